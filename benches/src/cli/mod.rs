@@ -114,7 +114,7 @@ pub(crate) enum Command {
     Compression(CompressionArgs),
     /// Print how well the realistic values compress by resource, and those of a real control plane.
     Ratios(RatiosArgs),
-    /// Give 3, 6 and 9 members in replica sets the same load; writes the cost per member and the capacity as a table and a plot.
+    /// Measure clusters of several sizes: the cost per member, the capacity, and rates with an emulated core for each member.
     ScaleOut(ScaleOutArgs),
     /// Measure the time from server start to the first linearizable read, then kill the server.
     StartTime(StartTimeArgs),

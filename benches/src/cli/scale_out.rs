@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 use super::positive;
+use crate::scale_out::slow::shape::Shape;
 
 /// A part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -13,8 +14,22 @@ pub(crate) enum ScaleOutCase {
     Cost,
     /// How much data fits, with the same quota for each member.
     Capacity,
-    /// The highest rate, with the same CPU limit for each member. Needs a writable cgroup.
+    /// `puts` and `watched`, but skipped without a writable cgroup and `cc`. This case and all below run in slow motion.
     Capped,
+    /// Puts by 256 callers for each member.
+    Puts,
+    /// Puts by 99 callers in all.
+    FewCallers,
+    /// Linearizable gets by 256 callers for each member.
+    Gets,
+    /// `puts` with three watchers of all keys and prev_kv; repeated at the watchers' pace if they fall behind.
+    Watched,
+    /// Whether the watchers' lag keeps growing during --lag-seconds of saturating puts.
+    Lag,
+    /// `kubemix` with three API servers, for each of --nodes.
+    Kubemix,
+    /// Check slow motion against a real core, twice the factor, and twice the quota and period.
+    Validate,
 }
 
 /// Options of `scale-out`.
@@ -29,10 +44,10 @@ pub(crate) struct ScaleOutArgs {
     /// Extra flag for every member.
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(crate) keelson_flag: Vec<String>,
-    /// Rounds of the cost case; the order of the clusters rotates.
+    /// Rounds of every case but capacity; the order of the clusters rotates.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
-    /// Duration of each load in seconds.
+    /// Duration of each load in seconds; slow seconds in slow motion.
     #[arg(long, default_value_t = 4.0, value_parser = seconds)]
     pub(crate) seconds: f64,
     /// Updates per second for the whole cluster, in the cost case.
@@ -44,22 +59,58 @@ pub(crate) struct ScaleOutArgs {
     /// Each member's quota in the capacity case, in MiB.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u64).range(2..=65_536))]
     pub(crate) quota_mib: u64,
-    /// Each member's CPU limit in the capped case, in percent of one core.
-    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u32).range(10..=10_000))]
-    pub(crate) cap_percent: u32,
-    /// The cgroup in which the capped case creates one for each member [default: this process's own].
+    /// Clusters for slow motion, as MEMBERS or MEMBERSxGROUPS. More than three members form sets of three.
+    #[arg(long, value_delimiter = ',', default_value = "3,6,9")]
+    pub(crate) shapes: Vec<Shape>,
+    /// Slow-motion factor [default: the lowest, from 4, that limits all members to two thirds of the machine].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=250))]
+    pub(crate) factor: Option<u32>,
+    /// Use the lowest factor that limits each member to this percentage of one core.
+    #[arg(long, conflicts_with = "factor", value_parser = clap::value_parser!(u32).range(10..=10_000))]
+    pub(crate) cap_percent: Option<u32>,
+    /// Round trip between members, in slow microseconds.
+    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(..=200_000))]
+    pub(crate) peer_round_trip_us: u32,
+    /// Duration of a sync, in slow microseconds.
+    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(..=200_000))]
+    pub(crate) sync_us: u32,
+    /// Run slow motion without mutual TLS.
+    #[arg(long)]
+    pub(crate) no_tls: bool,
+    /// Duration of the lag case, in slow seconds.
+    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
+    pub(crate) lag_seconds: f64,
+    /// Numbers of nodes for the kubemix case.
+    #[arg(long, value_delimiter = ',', default_value = "50000,100000,200000", value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    pub(crate) nodes: Vec<u32>,
+    /// A second keelson binary to measure in slow motion. The page shows its file name.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline: Option<PathBuf>,
+    /// Clusters that run the baseline.
+    #[arg(long, value_delimiter = ',', default_value = "3", requires = "baseline")]
+    pub(crate) baseline_shapes: Vec<Shape>,
+    /// Name of the build. Slow-motion samples with the same name and conditions accumulate [default: its version and checksum].
+    #[arg(long)]
+    pub(crate) label: Option<String>,
+    /// Do not fail if the machine has no CPU to spare. Such samples are marked, and never reach the page.
+    #[arg(long)]
+    pub(crate) allow_busy: bool,
+    /// Directory on a tmpfs, in which members in slow motion get a temporary one.
+    #[arg(long, default_value = "/dev/shm", value_name = "DIR")]
+    pub(crate) memory_directory: PathBuf,
+    /// The cgroup in which slow motion creates one for each member [default: this process's own].
     #[arg(long, value_name = "DIR")]
     pub(crate) cgroup: Option<PathBuf>,
     /// Directory in which the members get a temporary one. Its disk determines the results.
     #[arg(long, default_value = "target/scale-out")]
     pub(crate) directory: PathBuf,
-    /// First of 18 ports.
+    /// First port. A member takes two, and three in slow motion.
     #[arg(long, default_value_t = 25_700, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) port: u16,
-    /// Output directory for scale-out.md, scale-out.svg and scale-out.json.
+    /// Output directory for scale-out.{md,svg,json}, and for slow motion's scale-out-rates.{md,svg,json}.
     #[arg(long, default_value = "docs/benchmarks")]
     pub(crate) out: PathBuf,
-    /// Regenerate the page and the plot from scale-out.json without running anything.
+    /// Regenerate the pages and the plots from the JSON files without running anything.
     #[arg(long)]
     pub(crate) render: bool,
 }

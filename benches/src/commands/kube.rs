@@ -5,12 +5,9 @@ use std::time::Duration;
 use super::print;
 use crate::cli::KubeArgs;
 use crate::client::Failure;
-use crate::kube::rates::Cluster;
+use crate::kube::rates::{Cluster, NODES_BY_CHURN};
 use crate::kube::report::Report;
 use crate::kube::run::{self, Options};
-
-/// Nodes for each pod started a second.
-const NODES_BY_CHURN: f64 = 250.0;
 
 pub(super) async fn kubemix(args: &KubeArgs) -> Result<bool, Failure> {
     let churn = args.churn.unwrap_or(f64::from(args.nodes) / NODES_BY_CHURN);

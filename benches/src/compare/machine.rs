@@ -11,7 +11,7 @@ use crate::clock;
 use crate::load::process::{self, Processes};
 
 /// USER_HZ of every Linux of today.
-const TICKS_PER_SECOND: f64 = 100.0;
+pub(crate) const TICKS_PER_SECOND: f64 = 100.0;
 
 /// What the machine is.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

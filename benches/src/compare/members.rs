@@ -34,7 +34,7 @@ pub(crate) fn endpoint(port: u16) -> Endpoint {
     loopback(&[port], false)
 }
 
-fn loopback(ports: &[u16], is_secure: bool) -> Endpoint {
+pub(crate) fn loopback(ports: &[u16], is_secure: bool) -> Endpoint {
     Endpoint::new(ports.iter().map(|port| format!("127.0.0.1:{port}")).collect(), is_secure)
 }
 
@@ -74,7 +74,7 @@ impl Options {
                 Failure::Usage(format!("cannot listen on port {front}: {error}; choose another --port"))
             };
             let listener = TcpListener::bind(("127.0.0.1", front)).await.map_err(taken)?;
-            proxies.spawn(proxy::serve(listener, port + 1, round_trip));
+            proxies.spawn(proxy::serve(listener, port + 1, move || round_trip));
         }
         Ok(proxies)
     }

@@ -85,7 +85,7 @@ impl Resource {
 }
 
 /// The resources that are written, in the order of their places.
-const WRITTEN: [Resource; 7] = [
+pub(crate) const WRITTEN: [Resource; 7] = [
     Resource::Leases,
     Resource::Nodes,
     Resource::Pods,
@@ -204,6 +204,11 @@ impl Objects {
     /// Adds one.
     pub(crate) fn add(&self, object: Rc<Object>) {
         self.0.borrow_mut().push(object);
+    }
+
+    /// Sorts them by key.
+    pub(crate) fn sort(&self) {
+        self.0.borrow_mut().sort_by(|a, b| a.key.cmp(&b.key));
     }
 
     /// How many there are.

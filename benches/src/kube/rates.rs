@@ -33,6 +33,8 @@ pub(crate) struct Cluster {
     pub(crate) event_ttl_seconds: u32,
 }
 
+/// Nodes for each pod started a second, by default.
+pub(crate) const NODES_BY_CHURN: f64 = 250.0;
 /// Objects that controllers write, by node.
 pub(crate) const OTHERS_BY_NODE: usize = 2;
 /// One in so many of those objects, and of the writes to them, is of a custom resource.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::results::{Resource, Shape};
 use crate::cli::ScaleOutArgs;
 use crate::client::{Connection, Endpoint, Failure};
-use crate::compare::members::{endpoint, quoted};
+use crate::compare::members::{loopback, quoted};
 use crate::compare::upkeep::{metric_sum, scrape};
 use crate::load::payload::Keys;
 use crate::load::process::{self, Processes};
@@ -29,6 +29,31 @@ pub(super) struct Cluster {
     /// With their client ports.
     members: Vec<(u16, Server)>,
     directory: PathBuf,
+    is_secure: bool,
+}
+
+/// How to start a [`Cluster`].
+pub(super) struct Launch<'a> {
+    /// The directory in which the members get a temporary one.
+    pub(super) parent: &'a Path,
+    /// Each member's command, up to its flags.
+    pub(super) commands: Vec<Vec<String>>,
+    /// The port of each member's proxy; empty if peers connect directly.
+    pub(super) proxy_ports: Vec<u16>,
+    pub(super) flags: Vec<String>,
+    pub(super) quota_mib: u64,
+    pub(super) is_secure: bool,
+}
+
+/// The client port of a member. The next one is its peer port.
+pub(super) fn client_port(args: &ScaleOutArgs, member: usize) -> u16 {
+    args.port + 2 * member as u16
+}
+
+/// The boundaries that divide `keys` into equal parts.
+pub(super) fn boundaries(keys: &Keys, parts: usize) -> Vec<String> {
+    let first_key = |part| keys.key(keys.count * part / parts as u64).escape_ascii().to_string();
+    (1..parts as u64).map(first_key).collect()
 }
 
 /// What one member has used since its start.
@@ -47,63 +72,94 @@ impl Cluster {
         key_count: u64,
         quota_mib: u64,
     ) -> Result<Cluster, Failure> {
-        let directory = args.directory.join(format!("run-{}", std::process::id()));
-        fs::create_dir_all(&args.directory)
+        let (keys, mut flags) = (Keys::new(PREFIX, KEY_BYTES, key_count)?, Vec::new());
+        if shape.sets > 1 {
+            flags.push(format!("--replication-factor={}", shape.members / shape.sets));
+            flags.push(format!("--raft-boundaries={}", boundaries(&keys, shape.sets).join(",")));
+        }
+        let commands = vec![vec![keelson.display().to_string()]; shape.members];
+        let launch = Launch {
+            parent: &args.directory,
+            commands,
+            proxy_ports: Vec::new(),
+            flags,
+            quota_mib,
+            is_secure: false,
+        };
+        Cluster::launch(args, keys, launch).await
+    }
+
+    /// Starts it empty, and waits until every member serves.
+    pub(super) async fn launch(
+        args: &ScaleOutArgs,
+        keys: Keys,
+        launch: Launch<'_>,
+    ) -> Result<Cluster, Failure> {
+        let Launch { parent, commands, proxy_ports, flags, quota_mib, is_secure } = launch;
+        let directory = parent.join(format!("run-{}", std::process::id()));
+        fs::create_dir_all(parent)
             .and_then(|()| fs::create_dir(&directory))
             .map_err(|error| Failure::Usage(format!("cannot create `{}`: {error}", directory.display())))?;
-        let mut cluster =
-            Cluster { keys: Keys::new(PREFIX, KEY_BYTES, key_count)?, members: Vec::new(), directory };
-        let ports: Vec<u16> = (args.port..).step_by(2).take(shape.members).collect();
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let peers: Vec<_> = ports.iter().map(|port| format!("at-{port}={}", url(port + 1))).collect();
+        let mut cluster = Cluster { keys, members: Vec::new(), directory, is_secure };
+        let ports: Vec<u16> = (0..commands.len()).map(|member| client_port(args, member)).collect();
+        let url = |port: u16| loopback(&[port], is_secure);
+        let advertised = |member: usize| url(proxy_ports.get(member).copied().unwrap_or(ports[member] + 1));
+        let peers: Vec<_> = ports
+            .iter()
+            .enumerate()
+            .map(|(member, port)| format!("at-{port}={}", advertised(member)))
+            .collect();
         let mut common = vec![
             format!("--initial-cluster={}", peers.join(",")),
             format!("--quota-backend-bytes={}", quota_mib << 20),
             "--log-level=warn".to_owned(),
         ];
-        if shape.sets > 1 {
-            let first_key =
-                |set| cluster.keys.key(key_count * set / shape.sets as u64).escape_ascii().to_string();
-            let boundaries: Vec<_> = (1..shape.sets as u64).map(first_key).collect();
-            common.push(format!("--replication-factor={}", shape.members / shape.sets));
-            common.push(format!("--raft-boundaries={}", boundaries.join(",")));
-        }
+        common.extend(flags);
         // Otherwise the load would go to the process that listens there.
         for port in ports.iter().flat_map(|port| [*port, port + 1]) {
             std::net::TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
                 Failure::Usage(format!("port {port}: {error}; choose others with --port"))
             })?;
         }
-        for port in ports {
+        for (member, &port) in ports.iter().enumerate() {
             let data = cluster.directory.join(format!("at-{port}"));
             let own = [
-                keelson.display().to_string(),
                 format!("--name=at-{port}"),
                 format!("--data-dir={}", data.display()),
                 format!("--listen-client-urls={}", url(port)),
                 format!("--advertise-client-urls={}", url(port)),
                 format!("--listen-peer-urls={}", url(port + 1)),
-                format!("--initial-advertise-peer-urls={}", url(port + 1)),
+                format!("--initial-advertise-peer-urls={}", advertised(member)),
             ];
-            let words: Vec<_> =
-                own.iter().chain(&common).chain(&args.keelson_flag).map(|word| quoted(word)).collect();
+            let words: Vec<_> = commands[member]
+                .iter()
+                .chain(&own)
+                .chain(&common)
+                .chain(&args.keelson_flag)
+                .map(|word| quoted(word))
+                .collect();
             cluster.members.push((port, Server::start(&words.join(" "), &data.with_extension("log"))?));
         }
         for (port, server) in &mut cluster.members {
-            server.ready(&endpoint(*port), READY_TIMEOUT).await?;
+            server.ready(&url(*port), READY_TIMEOUT).await?;
         }
         Ok(cluster)
     }
 
     pub(super) fn endpoint(&self, member: usize) -> Endpoint {
-        endpoint(self.members[member].0)
+        loopback(&[self.members[member].0], self.is_secure)
+    }
+
+    /// An endpoint whose connections go to all members in turn.
+    pub(super) fn all_members(&self) -> Endpoint {
+        loopback(&Vec::from_iter(self.members.iter().map(|(port, _)| *port)), self.is_secure)
     }
 
     /// One connection to each member.
     pub(super) async fn connect(&self) -> Result<Vec<Connection>, Failure> {
         let mut connections = Vec::new();
-        for (port, _) in &self.members {
-            connections.push(Connection::open(&endpoint(*port)).await?);
+        for member in 0..self.members.len() {
+            connections.push(Connection::open(&self.endpoint(member)).await?);
         }
         Ok(connections)
     }

@@ -1,27 +1,18 @@
 //! The cost case: what each member uses per write of the cluster.
 
-use std::cell::Cell;
 use std::path::Path;
-use std::rc::Rc;
-use std::time::Duration;
-
-use tokio::task::JoinSet;
 
 use super::cluster::{Cluster, Usage};
 use super::results::{Cost, Load, Resource, Results, Shape};
 use super::updates::Updates;
+use super::watchers::{WATCHERS, Watchers};
 use crate::cli::ScaleOutArgs;
-use crate::client::wire::WatchCreateRequest;
-use crate::client::{Connection, Failure, stream};
+use crate::client::Failure;
 use crate::compare::machine::Others;
 use crate::load::report::Latency;
-use crate::rounds::server::head_revision;
 
 /// More than any load writes.
 pub(super) const QUOTA_MIB: u64 = 64 << 10;
-const WATCHERS: usize = 3;
-/// How long after the last write the watchers may take.
-const EVENTS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One round on one cluster: each load once.
 pub(super) async fn run(
@@ -32,16 +23,17 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let cluster = Cluster::start(args, keelson, shape, args.keys, QUOTA_MIB).await?;
     let (mut updates, rate) = (Updates::prepare(&cluster).await?, f64::from(args.rate));
-    updates.run(Some(rate), args.seconds / 4.0).await?;
+    updates.run(rate, args.seconds / 4.0).await?;
     let per_set = (shape != Shape::CONTROL).then_some((Load::PerSet, rate * shape.sets as f64 / 3.0));
     for (load, rate) in [(Load::Updates, rate), (Load::Watched, rate)].into_iter().chain(per_set) {
+        let count = if load == Load::Watched { WATCHERS } else { 0 };
         let watchers =
-            Watchers::start(&cluster, shape, if load == Load::Watched { WATCHERS } else { 0 }).await?;
+            Watchers::start((0..count).map(|n| cluster.endpoint(n * shape.members / count)), false).await?;
         let [mut before, mut after] = [(); 2].map(|()| vec![Usage::default(); shape.members]);
         cluster.add_metrics(&mut before)?;
         cluster.add_cpu(&mut before)?;
         let others = Others::begin(Some(cluster.processes()));
-        let tally = updates.run(Some(rate), args.seconds).await?;
+        let tally = updates.run(rate, args.seconds).await?;
         let writes = tally.latency.len();
         let missing = watchers.missing(writes).await;
         cluster.add_cpu(&mut after)?;
@@ -74,43 +66,4 @@ pub(super) async fn run(
         });
     }
     Ok(())
-}
-
-/// Watchers of all keys, at members that are evenly apart. They end when it is dropped.
-struct Watchers {
-    /// Events that each has received.
-    received: Vec<Rc<Cell<u64>>>,
-    tasks: JoinSet<()>,
-}
-
-impl Watchers {
-    async fn start(cluster: &Cluster, shape: Shape, count: usize) -> Result<Watchers, Failure> {
-        let mut watchers = Watchers { received: Vec::new(), tasks: JoinSet::new() };
-        for endpoint in (0..count).map(|n| cluster.endpoint(n * shape.members / count)) {
-            let request = WatchCreateRequest::all_keys(head_revision(&endpoint).await? + 1);
-            let (requests, mut responses) =
-                stream::watch(&mut Connection::open(&endpoint).await?, request).await?;
-            let received = Rc::new(Cell::new(0));
-            watchers.received.push(Rc::clone(&received));
-            watchers.tasks.spawn_local(async move {
-                let _open = requests;
-                // A stream that fails shows in the missing events.
-                while let Ok(Some(response)) = responses.next().await {
-                    received.set(received.get() + response.events.len() as u64);
-                }
-            });
-        }
-        Ok(watchers)
-    }
-
-    /// Waits until each has `events`; returns how many are missing altogether.
-    async fn missing(self, events: u64) -> u64 {
-        let missing = || self.received.iter().map(|received| events.saturating_sub(received.get())).sum();
-        let arrived = async {
-            while missing() > 0 {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        };
-        tokio::time::timeout(EVENTS_TIMEOUT, arrived).await.map_or_else(|_| missing(), |()| 0)
-    }
 }

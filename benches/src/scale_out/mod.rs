@@ -1,53 +1,46 @@
-//! Scale-out: clusters of 3, 6 and 9 members in replica sets of three, on one machine, under the same load.
+//! Scale-out: clusters of several sizes in replica sets of three, on one machine. Only one cluster runs at a time.
 //!
-//! More members on the same cores are not faster. What one machine can show is that each member does less: the cost of a write to the
-//! busiest member, the data that fits into equal quotas, and the rate with equal CPU limits. Only one cluster runs at a time.
+//! In real time, more members on the same cores are not faster, but each does less: [`cost`] measures a write's cost to the busiest
+//! member, and [`capacity`] the data that fits into equal quotas. [`slow`] emulates a core for each member, and measures rates.
 //!
-//! Reading order: [`results`], [`cluster`], [`updates`] (the load), the cases [`cost`], [`capacity`] and [`capped`] with [`cgroup`], then
-//! [`page`] and [`plot`].
+//! Reading order: [`results`], [`cluster`], [`updates`] (the load), [`watchers`], [`cost`], [`capacity`], [`page`], [`plot`], [`slow`].
 
 mod capacity;
-mod capped;
-mod cgroup;
 mod cluster;
 mod cost;
 pub(crate) mod page;
 pub(crate) mod plot;
 pub(crate) mod results;
+pub(crate) mod slow;
 mod updates;
+mod watchers;
 
 use std::path::Path;
 use std::process::Command;
 
-use cgroup::Cgroups;
 use results::{Results, Shape};
 
 use crate::cli::{ScaleOutArgs, ScaleOutCase};
 use crate::client::Failure;
 use crate::compare::machine::{Machine, load_average};
 
-/// Runs the cases of `args` with the binary `keelson`.
+/// Runs the real-time cases of `args` with the binary `keelson`.
 ///
 /// # Errors
 /// [`Failure::Usage`] if the options do not fit this machine. Failures of a cluster are in the results.
 pub(crate) async fn run(args: &ScaleOutArgs, keelson: &Path) -> Result<Results, Failure> {
-    let version = Command::new(keelson).arg("--version").output()?.stdout;
-    let version = String::from_utf8_lossy(&version);
     let mut results = Results {
         machine: Machine::this(),
-        version: version.lines().find(|line| line.starts_with("Keelson")).unwrap_or_default().to_owned(),
+        version: version(keelson)?,
         flags: args.keelson_flag.clone(),
         rounds: args.rounds,
         seconds: args.seconds,
         rate: args.rate,
         keys: args.keys,
         quota_mib: args.quota_mib,
-        cap_percent: args.cap_percent,
         load_average: 0.0,
         costs: Vec::new(),
         capacities: Vec::new(),
-        rates: Vec::new(),
-        capped_skipped: None,
         failures: Vec::new(),
     };
     if args.cases.contains(&ScaleOutCase::Cost) {
@@ -67,32 +60,24 @@ pub(crate) async fn run(args: &ScaleOutArgs, keelson: &Path) -> Result<Results, 
             results.capacities.extend(bytes.map(|bytes| (shape, bytes)));
         }
     }
-    if args.cases.contains(&ScaleOutCase::Capped) {
-        for shape in Shape::IN_SETS {
-            match Cgroups::create(args.cgroup.as_deref(), shape.members, args.cap_percent) {
-                Ok(cgroups) => {
-                    eprintln!("capped: {shape}");
-                    let outcome = capped::run(args, keelson, shape, &cgroups).await;
-                    let rates = record(outcome, "capped", shape, &mut results.failures)?;
-                    results.rates.extend(rates.map(|rates| (shape, rates)));
-                }
-                Err(reason) => {
-                    eprintln!("capped: skipped: {reason}");
-                    results.capped_skipped = Some(reason);
-                    break;
-                }
-            }
-        }
-    }
     results.load_average = load_average();
     Ok(results)
+}
+
+fn version(keelson: &Path) -> Result<String, Failure> {
+    let output = Command::new(keelson).arg("--version").output()?.stdout;
+    Ok(String::from_utf8_lossy(&output)
+        .lines()
+        .find(|line| line.starts_with("Keelson"))
+        .unwrap_or_default()
+        .to_owned())
 }
 
 /// A cluster that fails does not cost the results of the others.
 fn record<T>(
     outcome: Result<T, Failure>,
     case: &str,
-    shape: Shape,
+    shape: impl std::fmt::Display,
     failures: &mut Vec<String>,
 ) -> Result<Option<T>, Failure> {
     match outcome {

@@ -1,8 +1,7 @@
 //! The results as a markdown page. Its section on what bounds the cluster is written by hand, and kept.
 
 use super::cluster::VALUE_BYTES;
-use super::results::{Check, Cost, Load, Rates, Resource, Results, Shape};
-use super::updates::CALLS;
+use super::results::{Check, Cost, Load, Resource, Results, Shape};
 use crate::compare::table::{cell, short};
 use crate::load::report::mib;
 
@@ -22,7 +21,7 @@ pub(crate) fn page(results: &Results, has_plot: bool, previous: &str) -> String 
          Measured with `keelson-load scale-out` on {} cores of {}, {:.0} GiB, Linux {}. {version}. Load average at the end: \
          {load_average:.1}.\n\n\
          All members and the load generator share this machine's cores and disk, so a larger cluster is not faster here. The figures \
-         show how much each member does and holds. They do not show the throughput or the latency of members on machines of their own. \
+         show how much each member does and holds. [Rates by cluster size](scale-out-rates.md) emulates members on machines of their own. \
          See [Scale out with replica sets](../operate/sets.md).\n",
         machine.cores, machine.processor, machine.memory_gib, machine.kernel
     );
@@ -42,7 +41,7 @@ pub(crate) fn page(results: &Results, has_plot: bool, previous: &str) -> String 
     if has_plot {
         out += "\n![the busiest member's cost per write, by cluster size](scale-out.svg)\n";
     }
-    out += &(costs(results) + &capacities(results) + &rates(results));
+    out += &(costs(results) + &capacities(results));
     if !results.failures.is_empty() {
         out += &format!("\n## Failures\n\n* {}\n", results.failures.join("\n* "));
     }
@@ -103,31 +102,8 @@ fn capacities(results: &Results) -> String {
     )
 }
 
-fn rates(results: &Results) -> String {
-    const TITLE: &str = "\n## Equal CPU limits\n\n";
-    if let Some(reason) = &results.capped_skipped {
-        return format!("{TITLE}Skipped: {reason}.\n");
-    }
-    let Some((_, first)) = results.rates.first() else { return String::new() };
-    let row = |(shape, rates): &(Shape, Rates)| {
-        let sustained = rates.sustained.zip(first.sustained).map(|(rate, first)| short(rate / first));
-        vec![
-            shape.to_string(),
-            short(rates.closed_loop / first.closed_loop),
-            sustained.unwrap_or("–".to_owned()),
-        ]
-    };
-    format!(
-        "{TITLE}A cgroup limits each member to {} % of one core, in periods of 10 ms. *Closed loop* is the rate of updates by {CALLS} \
-         callers. *Sustained* is the highest fixed rate without a growing queue, of 100, 90, 75 and 50 % of that. Throttling enlarges \
-         batches and distorts latency, so only ratios are given, from one round.\n{}",
-        results.cap_percent,
-        table(&["cluster", "closed loop", "sustained"], results.rates.iter().map(row))
-    )
-}
-
 /// With an empty line before it.
-fn table(head: &[impl AsRef<str>], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub(super) fn table(head: &[impl AsRef<str>], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let head: Vec<String> = head.iter().map(|name| name.as_ref().to_owned()).collect();
     let rule = vec!["---".to_owned(); head.len()];
     let lines = [head, rule].into_iter().chain(rows).map(|row| format!("| {} |\n", row.join(" | ")));

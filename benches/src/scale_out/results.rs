@@ -98,15 +98,6 @@ impl Cost {
     }
 }
 
-/// Updates per second with capped members.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Rates {
-    /// Of callers that each wait for their response.
-    pub(super) closed_loop: f64,
-    /// The highest fixed rate that it kept up with, of those tried.
-    pub(super) sustained: Option<f64>,
-}
-
 /// A run, with the options that it had.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Results {
@@ -118,14 +109,10 @@ pub(crate) struct Results {
     pub(super) rate: u32,
     pub(super) keys: u64,
     pub(super) quota_mib: u64,
-    pub(super) cap_percent: u32,
     pub(super) load_average: f64,
     pub(super) costs: Vec<Cost>,
     /// Bytes of keys and values at the first NOSPACE.
     pub(super) capacities: Vec<(Shape, u64)>,
-    pub(super) rates: Vec<(Shape, Rates)>,
-    /// Why the capped case did not run.
-    pub(super) capped_skipped: Option<String>,
     /// Loads with failed requests or missing events.
     pub(crate) failures: Vec<String>,
 }
@@ -180,14 +167,12 @@ impl Results {
     pub(crate) fn checks(&self) -> Vec<Check> {
         let cost = |resource| self.relative(Shape::NINE, Load::Updates, resource);
         let capacity = |shape| Some(self.capacities.iter().find(|(of, _)| *of == shape)?.1 as f64);
-        let rate = |shape| self.rates.iter().find(|(of, _)| *of == shape)?.1.sustained;
         let ratio = |of: &dyn Fn(Shape) -> Option<f64>| Some(of(Shape::NINE)? / of(Shape::THREE)?);
         let checks = [
             ("stored bytes per write, fullest member", cost(Resource::Stored), Some(Bound::AtMost(0.45))),
             ("log bytes per write, busiest member", cost(Resource::Log), Some(Bound::AtMost(0.45))),
             ("data held with equal quotas", ratio(&capacity), Some(Bound::AtLeast(2.5))),
             ("CPU per write, busiest member", cost(Resource::Cpu), None),
-            ("sustained rate with equal CPU limits", ratio(&rate), None),
         ];
         let check = |(name, ratio, bound): (_, Option<f64>, _)| Some(Check { name, ratio: ratio?, bound });
         checks.into_iter().filter_map(check).collect()
@@ -219,12 +204,9 @@ pub(super) mod tests {
             rate: 3,
             keys: 1,
             quota_mib: 1,
-            cap_percent: 15,
             load_average: 0.0,
             costs: vec![cost(Shape::THREE, 100.0), cost(Shape::NINE, busiest_of_nine)],
             capacities: vec![(Shape::THREE, 100), (Shape::NINE, held_by_nine)],
-            rates: Vec::new(),
-            capped_skipped: None,
             failures: Vec::new(),
         }
     }

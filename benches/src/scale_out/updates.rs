@@ -15,7 +15,7 @@ use crate::load::payload::{Keys, Values, slot_random};
 use crate::load::work::Update;
 
 /// Calls in flight at most, for any cluster. They divide evenly among 3, 6 and 9 members.
-pub(super) const CALLS: usize = 1080;
+const CALLS: usize = 1080;
 /// Keys that one transaction creates.
 pub(super) const TXN_KEYS: u64 = 100;
 
@@ -33,26 +33,23 @@ impl<'a> Updates<'a> {
     /// Connects, and creates all keys.
     pub(super) async fn prepare(cluster: &'a Cluster) -> Result<Updates<'a>, Failure> {
         let (keys, mut connections) = (&cluster.keys, cluster.connect().await?);
-        let (values, mut random) = (Values::new(VALUE_BYTES, 1), slot_random(0, 0));
-        for first in (0..keys.count).step_by(TXN_KEYS as usize) {
-            let indexes = first..(first + TXN_KEYS).min(keys.count);
-            put_all(&mut connections[0], keys, indexes, &values, &mut random).await?;
-        }
+        let values = Values::new(VALUE_BYTES, 1);
+        create_keys(&mut connections[0], keys, &values).await?;
         let range_end = wire::prefix_end(PREFIX.as_bytes());
         let all = wire::RangeRequest { key: PREFIX.into(), range_end, ..Default::default() };
         let known = Rc::new(KnownRevisions::read(&cluster.endpoint(0), keys, all).await?);
         Ok(Updates { cluster, connections, known, values, loads: 0 })
     }
 
-    /// Updates for some seconds: `rate` times a second, or as fast as responses come. What is not sent by then is dropped.
-    pub(super) async fn run(&mut self, rate: Option<f64>, seconds: f64) -> Result<Tally, Failure> {
+    /// Updates for some seconds, `rate` times a second. What is not sent by then is dropped.
+    pub(super) async fn run(&mut self, rate: f64, seconds: f64) -> Result<Tally, Failure> {
         self.loads += 1;
         let plan = Plan {
             endpoint: self.cluster.endpoint(0),
             connections: self.connections.len(),
             calls: CALLS / self.connections.len(),
             limit: Limit::Deadline(Duration::from_secs_f64(seconds)),
-            rate,
+            rate: Some(rate),
         };
         let update = |slot| Update {
             keys: self.cluster.keys.clone(),
@@ -70,6 +67,19 @@ impl<'a> Updates<'a> {
     pub(super) fn compares_failed(&self) -> i64 {
         self.known.compares_failed()
     }
+}
+
+/// Puts every key once.
+pub(super) async fn create_keys(
+    connection: &mut Connection,
+    keys: &Keys,
+    values: &Values,
+) -> Result<(), Failure> {
+    let mut random = slot_random(0, 0);
+    for first in (0..keys.count).step_by(TXN_KEYS as usize) {
+        put_all(connection, keys, first..(first + TXN_KEYS).min(keys.count), values, &mut random).await?;
+    }
+    Ok(())
 }
 
 /// Puts some keys in one transaction.

@@ -17,7 +17,7 @@ const WAITING_MAX: usize = 1024;
 /// The first of `read`, `deliver` or the wait.
 pub(super) fn run<T>(
     source: BorrowedFd<'_>,
-    delay: Duration,
+    delay: impl Fn() -> Duration,
     mut read: impl FnMut() -> io::Result<Option<T>>,
     mut deliver: impl FnMut(T) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -27,7 +27,7 @@ pub(super) fn run<T>(
         let events = poll((is_open && waiting.len() < WAITING_MAX).then_some(source), timeout)?;
         if events & libc::POLLIN != 0 {
             match read() {
-                Ok(Some(item)) => waiting.push_back((clock::now() + delay, item)),
+                Ok(Some(item)) => waiting.push_back((clock::now() + delay(), item)),
                 Ok(None) => is_open = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),

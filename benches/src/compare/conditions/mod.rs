@@ -5,7 +5,7 @@
 
 pub(crate) mod certificates;
 mod delay_line;
-pub(super) mod proxy;
+pub(crate) mod proxy;
 pub(super) mod syncs;
 
 use std::time::Duration;

@@ -14,9 +14,17 @@ use super::delay_line;
 const READ_BYTES: usize = 64 * 1024;
 
 /// Forwards the connections of `listener` to a loopback port, until it is dropped. Each lasts until one of its ends closes.
-pub(crate) async fn serve(listener: TcpListener, port: u16, round_trip: Duration) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    port: u16,
+    round_trip: impl Fn() -> Duration + Clone + Send + 'static,
+) {
     let error = loop {
-        match listener.accept().await.and_then(|(near, _)| connect(&near.into_std()?, port, round_trip / 2)) {
+        match listener
+            .accept()
+            .await
+            .and_then(|(near, _)| connect(&near.into_std()?, port, round_trip.clone()))
+        {
             // A member that is down rejects connections, and its peers retry.
             Err(error)
                 if !matches!(
@@ -32,18 +40,24 @@ pub(crate) async fn serve(listener: TcpListener, port: u16, round_trip: Duration
     eprintln!("  the proxy for port {port} has failed: {error}");
 }
 
-fn connect(near: &TcpStream, port: u16, one_way: Duration) -> io::Result<()> {
+fn connect(
+    near: &TcpStream,
+    port: u16,
+    round_trip: impl Fn() -> Duration + Clone + Send + 'static,
+) -> io::Result<()> {
     near.set_nonblocking(false)?;
     let far = &TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     for (from, to) in [(near, far), (far, near)] {
         to.set_nodelay(true)?;
-        let (from, to) = (from.try_clone()?, to.try_clone()?);
-        std::thread::Builder::new().name("proxy".to_owned()).spawn(move || forward(&from, &to, one_way))?;
+        let (from, to, round_trip) = (from.try_clone()?, to.try_clone()?, round_trip.clone());
+        std::thread::Builder::new()
+            .name("proxy".to_owned())
+            .spawn(move || forward(&from, &to, || round_trip() / 2))?;
     }
     Ok(())
 }
 
-fn forward(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) {
+fn forward(mut from: &TcpStream, mut to: &TcpStream, delay: impl Fn() -> Duration) {
     let (source, mut buffer) = (TcpStream::as_fd(from), vec![0; READ_BYTES]);
     let read = || from.read(&mut buffer).map(|count| (count > 0).then(|| buffer[..count].to_vec()));
     let ended = delay_line::run(source, delay, read, |bytes| to.write_all(&bytes));
@@ -63,7 +77,7 @@ mod tests {
         let bind = async || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let (front, back, round_trip) = (bind().await, bind().await, Duration::from_millis(40));
         let mut client = tokio::net::TcpStream::connect(front.local_addr().unwrap()).await.unwrap();
-        tokio::spawn(serve(front, back.local_addr().unwrap().port(), round_trip));
+        tokio::spawn(serve(front, back.local_addr().unwrap().port(), move || round_trip));
         let mut server = back.accept().await.unwrap().0;
         let (sent, began) = (Vec::from_iter((0..=250).cycle().take(3 * READ_BYTES)), clock::now());
         let (mut received, mut echoed) = (Vec::new(), Vec::new());

@@ -34,7 +34,7 @@ pub(crate) fn delayed<T: Send>(
     // It ends with the last process that has the filter. If it fails, so do their syncs.
     thread::Builder::new().name("syncs".to_owned()).spawn(move || {
         let read = || receive(&listener).map(Some);
-        if let Err(error) = delay_line::run(listener.as_fd(), delay, read, |id| resume(&listener, id)) {
+        if let Err(error) = delay_line::run(listener.as_fd(), || delay, read, |id| resume(&listener, id)) {
             eprintln!("  delaying syncs has failed: {error}");
         }
     })?;
