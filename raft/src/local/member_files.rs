@@ -36,11 +36,14 @@ impl MemberFiles {
 
     /// Reads them from the medium. Returns all errors.
     pub(crate) fn verify(&self) -> Vec<engine::Error> {
-        let names = [
-            self.stored.is_some().then_some(identity::FILE),
-            (!self.met.all().is_empty()).then_some(met::FILE),
-        ];
-        names.into_iter().flatten().filter_map(|name| self.verify_file(name).err()).collect()
+        self.names().filter_map(|name| self.verify_file(name).err()).collect()
+    }
+
+    /// Rewrites those that are corrupt or missing.
+    pub(crate) fn repair(&self) -> Result<()> {
+        self.names()
+            .filter(|name| self.verify_file(name).is_err())
+            .try_for_each(|name| self.rewrite(name).map(drop))
     }
 
     /// Rewrites a file and reads it back. Returns `false` if it is none of these.
@@ -51,6 +54,14 @@ impl MemberFiles {
             _ => return Ok(false),
         }
         Ok(self.verify_file(name).map(|()| true)?)
+    }
+
+    fn names(&self) -> impl Iterator<Item = &'static str> {
+        let names = [
+            self.stored.is_some().then_some(identity::FILE),
+            (!self.met.all().is_empty()).then_some(met::FILE),
+        ];
+        names.into_iter().flatten()
     }
 
     fn verify_file(&self, name: &str) -> engine::Result<()> {

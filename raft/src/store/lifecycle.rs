@@ -87,6 +87,8 @@ impl Store {
     pub fn give_up(&self, disk: &dyn Disk) -> Result<()> {
         let Parts { engine, applied, lifecycle, peer_service, .. } = &*self.parts;
         let Some(replacement) = lifecycle.replacement().cloned() else { return Ok(()) };
+        // The scrub may not have reached them, and the copies in memory end with this store.
+        self.parts.files.repair()?;
         give_up(disk, engine, applied.own_set(), peer_service.images.members(), replacement)
     }
 
