@@ -189,37 +189,46 @@ impl Reader<'_> {
 
     /// Visits up to `limit` pairs from `start` on, and returns their number.
     pub(crate) fn scan(&self, start: &[u8], limit: usize, visit: impl Fn(&[u8], &[u8])) -> Result<u64> {
-        let mut count = 0;
-        let mut visit = |key: &[u8], value: &[u8]| {
-            count += 1;
-            visit(key, value);
-        };
         match self {
             Reader::Keelson(snapshot) => {
-                for pair in snapshot.range(start..).take(limit) {
-                    let (key, value) = pair?;
-                    visit(&key, &value);
-                }
+                visit_all(snapshot.range(start..).take(limit), |key, value| visit(key, value))
             }
             Reader::Fjall(keyspace) => {
-                for pair in keyspace.range(start..).take(limit) {
-                    let (key, value) = pair.into_inner()?;
-                    visit(&key, &value);
-                }
+                visit_all(keyspace.range(start..).take(limit).map(fjall::Guard::into_inner), |key, value| {
+                    visit(key, value)
+                })
             }
             Reader::Redb(table) => {
-                for pair in table.range(start..)?.take(limit) {
-                    let (key, value) = pair?;
-                    visit(key.value(), value.value());
-                }
+                visit_all(table.range(start..)?.take(limit), |key, value| visit(key.value(), value.value()))
             }
-            Reader::Sled(db) => {
-                for pair in db.range(start..).take(limit) {
-                    let (key, value) = pair?;
-                    visit(&key, &value);
-                }
-            }
+            Reader::Sled(db) => visit_all(db.range(start..).take(limit), |key, value| visit(key, value)),
         }
-        Ok(count)
     }
+
+    /// Visits all pairs from the last one down, and returns their number.
+    pub(crate) fn scan_backwards(&self, visit: impl Fn(&[u8], &[u8])) -> Result<u64> {
+        match self {
+            Reader::Keelson(snapshot) => visit_all(snapshot.range(..).rev(), |key, value| visit(key, value)),
+            Reader::Fjall(keyspace) => {
+                visit_all(keyspace.iter().rev().map(fjall::Guard::into_inner), |key, value| visit(key, value))
+            }
+            Reader::Redb(table) => {
+                visit_all(table.iter()?.rev(), |key, value| visit(key.value(), value.value()))
+            }
+            Reader::Sled(db) => visit_all(db.iter().rev(), |key, value| visit(key, value)),
+        }
+    }
+}
+
+fn visit_all<T, E: std::error::Error + Send + Sync + 'static>(
+    pairs: impl Iterator<Item = std::result::Result<(T, T), E>>,
+    visit: impl Fn(&T, &T),
+) -> Result<u64> {
+    let mut count = 0;
+    for pair in pairs {
+        let (key, value) = pair?;
+        visit(&key, &value);
+        count += 1;
+    }
+    Ok(count)
 }

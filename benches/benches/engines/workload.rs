@@ -19,11 +19,12 @@ const GETS: u64 = 200_000;
 const SCANS: u64 = 20_000;
 const VERSIONED_KEYS: u64 = 200;
 const VERSIONS: u64 = 5000;
+const VERSION_SCANS: usize = 5;
 const POPS: u64 = 4000;
 const MIB: f64 = (1 << 20) as f64;
 
 /// What a run measures, in the order of [`Outcome::Figures`].
-pub(crate) const FIGURES: [&str; 11] = [
+pub(crate) const FIGURES: [&str; 12] = [
     "load, ms",
     "400 single commits, ms",
     "1,600 commits by 16 threads, ms",
@@ -31,6 +32,7 @@ pub(crate) const FIGURES: [&str; 11] = [
     "20,000 scans of 10 keys, ms",
     "one scan of everything, ms",
     "200 keys, 5,000 versions: scan, µs",
+    "the same backwards, µs",
     "4,000 pops in a transaction, ms",
     "reopen and get, ms",
     "peak memory, MiB",
@@ -100,14 +102,15 @@ impl Workload {
         })?;
         drop(reopened);
 
-        let versions = 1000.0 * self.scan_versions_ms(engine, tempfile::tempdir_in(directory)?.path())?;
+        let [forwards, backwards] = self.scan_versions_us(engine, tempfile::tempdir_in(directory)?.path())?;
         let pops = self.pops_ms(engine, tempfile::tempdir_in(directory)?.path())?;
         Ok(Outcome::Figures([
-            load, single, concurrent, gets, scans, scan, versions, pops, reopen, memory, disk,
+            load, single, concurrent, gets, scans, scan, forwards, backwards, pops, reopen, memory, disk,
         ]))
     }
 
-    fn scan_versions_ms(&self, engine: Engine, directory: &Path) -> Result<f64> {
+    /// The median of a few scans, forwards and backwards: a single scan is shorter than a time slice of background work.
+    fn scan_versions_us(&self, engine: Engine, directory: &Path) -> Result<[f64; 2]> {
         let store = engine.open(directory, self.cache_bytes)?;
         let keys: Vec<_> = (0..VERSIONED_KEYS).map(key).collect();
         for value in (1..=VERSIONS).map(u64::to_be_bytes) {
@@ -115,10 +118,18 @@ impl Workload {
         }
         let reader = store.reader()?;
         let check = |_: &[u8], value: &[u8]| assert_eq!(value, VERSIONS.to_be_bytes());
-        time_ms(|| {
-            assert_eq!(reader.scan(&[0], usize::MAX, check)?, VERSIONED_KEYS, "keys of the scan");
-            Ok(())
-        })
+        let median_us = |scan: &dyn Fn() -> Result<u64>| -> Result<f64> {
+            let mut times = [0.0; VERSION_SCANS];
+            for time in &mut times {
+                *time = time_ms(|| scan().map(|keys| assert_eq!(keys, VERSIONED_KEYS, "keys of the scan")))?;
+            }
+            times.sort_by(f64::total_cmp);
+            Ok(1000.0 * times[VERSION_SCANS / 2])
+        };
+        Ok([
+            median_us(&|| reader.scan(&[0], usize::MAX, check))?,
+            median_us(&|| reader.scan_backwards(check))?,
+        ])
     }
 
     fn pops_ms(&self, engine: Engine, directory: &Path) -> Result<f64> {
