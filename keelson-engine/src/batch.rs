@@ -70,6 +70,23 @@ pub struct Op {
     pub change: Change,
 }
 
+/// An [`Op`] that borrows its key and value.
+pub(crate) struct OpRef<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) old_lease: i64,
+    /// `None` for a deletion.
+    pub(crate) put: Option<PutRef<'a>>,
+}
+
+/// The encoded fields of [`Change::Put`].
+pub(crate) struct PutRef<'a> {
+    pub(crate) create: Option<i64>,
+    pub(crate) version: i64,
+    pub(crate) lease: i64,
+    pub(crate) value: &'a [u8],
+    pub(crate) value_crc: u32,
+}
+
 /// An [`Op`] as the log has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredOp {
@@ -202,11 +219,14 @@ impl Encoder {
     ) {
         self.begin_txn(ops.len());
         for op in ops {
-            let compressed = match &op.change {
+            let put = match op.change {
                 Change::Delete => None,
-                Change::Put { value, .. } => compress(&op.key, value),
+                Change::Put { create, version, lease, ref value, value_crc, .. } => {
+                    Some(PutRef { create, version, lease, value, value_crc })
+                }
             };
-            self.op(op, compressed.as_ref());
+            let compressed = put.as_ref().and_then(|put| compress(&op.key, put.value));
+            self.op(&OpRef { key: &op.key, old_lease: op.old_lease, put }, compressed.as_ref());
         }
     }
 
@@ -219,25 +239,25 @@ impl Encoder {
     }
 
     #[inline(always)] // `txn` then has no branches for compression.
-    pub(crate) fn op(&mut self, op: &Op, compressed: Option<&(Vec<u8>, Compression)>) {
+    pub(crate) fn op(&mut self, op: &OpRef<'_>, compressed: Option<&(Vec<u8>, Compression)>) {
         let buffer = &mut self.buffer;
-        let flags = match &op.change {
-            Change::Delete => TOMBSTONE,
-            Change::Put { create: None, .. } => CREATES,
-            Change::Put { .. } => 0,
+        let flags = match op.put {
+            None => TOMBSTONE,
+            Some(PutRef { create: None, .. }) => CREATES,
+            Some(_) => 0,
         };
         buffer.put_u8(if compressed.is_some() { flags | COMPRESSED } else { flags });
         put_varint(buffer, op.key.len() as u64);
-        buffer.put_slice(&op.key);
+        buffer.put_slice(op.key);
         put_varint(buffer, zigzag(op.old_lease));
-        let Change::Put { create, version, lease, value, value_crc, .. } = &op.change else { return };
+        let Some(PutRef { create, version, lease, value, value_crc }) = op.put else { return };
         put_varint(buffer, zigzag(create.unwrap_or(0)));
         put_varint(buffer, version.cast_unsigned());
-        put_varint(buffer, zigzag(*lease));
+        put_varint(buffer, zigzag(lease));
         let (stored, crc) = match compressed {
             None => {
                 put_varint(buffer, value.len() as u64);
-                (&value[..], *value_crc)
+                (value, value_crc)
             }
             Some((frame, compression)) => {
                 put_varint(buffer, frame.len() as u64);

@@ -34,6 +34,7 @@ mod scrub;
 mod survey;
 mod tombstones;
 mod transfer;
+mod value_batch;
 mod value_cache;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -73,6 +74,7 @@ use scrub::Scrub;
 pub use scrub::{ReadBack, ScrubStep};
 pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
 pub(crate) use tombstones::TombstoneHold;
+pub(crate) use value_batch::ValueBatch;
 
 /// Memtables that wait for their flush, at most: every read looks into each.
 const WAITING_MAX: usize = 8;

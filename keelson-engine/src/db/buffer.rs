@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::effects::{SpaceWrites, Writes};
 use super::key_set::KeySet;
 use super::scope::Scope;
+use super::write_key::WriteKey;
 use crate::table::KeyRange;
 use crate::types::Space;
 
@@ -40,10 +41,10 @@ impl WriteBuffer {
             self.gaps.get_mut()[scope.space()].remove(&key);
         }
         if writes.len() < CHUNKED_WRITES_MIN {
-            writes.insert(key.into_owned().into(), value.map(Bytes::copy_from_slice));
+            writes.insert(WriteKey::new(key.into_owned()), value.map(Bytes::copy_from_slice));
         } else {
             let value = value.map(|value| copy_to_chunk(&mut self.value_chunk, VALUE_CHUNK_BYTES, value));
-            writes.insert(copy_to_chunk(&mut self.key_chunk, KEY_CHUNK_BYTES, &key), value);
+            writes.insert(WriteKey::new(copy_to_chunk(&mut self.key_chunk, KEY_CHUNK_BYTES, &key)), value);
         }
     }
 

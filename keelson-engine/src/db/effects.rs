@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::scope::{NAMED, PerSpace, prefix_len};
-use crate::batch::{Change, Decoder, Encoder, HEADER_LEN, Header, Malformed, Op, StoredOp};
+use super::write_key::WriteKey;
+use crate::batch::{Change, Decoder, Encoder, HEADER_LEN, Header, Malformed, OpRef, PutRef, StoredOp};
 use crate::compression::Compressor;
 use crate::error::{Error, Result};
 use crate::log::{BODY_BYTES_MAX, Entry, GroupId, Kind, Log, Record};
@@ -27,7 +28,7 @@ pub(super) const TERM: u64 = 1;
 const IN_NAMED: i64 = 1;
 
 /// New values by key; `None` deletes.
-pub(super) type SpaceWrites = BTreeMap<Bytes, Option<Bytes>>;
+pub(super) type SpaceWrites = BTreeMap<WriteKey, Option<Bytes>>;
 /// All writes of a transaction, by the index's keys.
 pub(super) type Writes = PerSpace<SpaceWrites>;
 
@@ -38,7 +39,7 @@ impl Writes {
 
     /// In the order of the index.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Space, &Bytes, &Option<Bytes>)> {
-        let of = |space| self[space].iter().map(move |(key, value)| (space, key, value));
+        let of = |space| self[space].iter().map(move |(key, value)| (space, key.bytes(), value));
         of(Space::Kv).chain(of(NAMED))
     }
 
@@ -89,7 +90,11 @@ pub(super) fn deletions(keys: impl Iterator<Item = Result<Bytes>>) -> Result<Spa
     keys.map(|key| {
         let key = key?;
         bytes += key.len() as u64;
-        if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok((key, None)) }
+        if bytes > bytes_max {
+            Err(Error::TooLarge { bytes, bytes_max })
+        } else {
+            Ok((WriteKey::new(key), None))
+        }
     })
     .collect()
 }
@@ -114,7 +119,7 @@ pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor
     for ((space, key, value), latest) in changes() {
         let compressed =
             value.as_ref().and_then(|value| compressor.compress(&key[prefix_len(space, key)..], value));
-        encoder.op(&op(space, key, value, latest), compressed.as_ref());
+        encoder.op(&op(space, key, value.as_deref(), latest), compressed.as_ref());
     }
     let (bytes, bytes_max) = (encoder.original_len() as u64, BODY_BYTES_MAX as u64);
     if bytes > bytes_max {
@@ -123,19 +128,15 @@ pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor
     Ok(Some(encoder.finish(&Header::default())))
 }
 
-fn op(space: Space, key: &Bytes, value: &Option<Bytes>, latest: &Latest) -> Op {
-    let change = match value {
-        None => Change::Delete,
-        Some(value) => Change::Put {
-            create: latest.exists().then_some(latest.create),
-            version: latest.version + 1,
-            lease: 0,
-            value: value.clone(),
-            value_crc: crc32fast::hash(value),
-            value_at: 0,
-        },
-    };
-    Op { key: key.clone(), old_lease: if space == NAMED { IN_NAMED } else { 0 }, change }
+fn op<'a>(space: Space, key: &'a [u8], value: Option<&'a [u8]>, latest: &Latest) -> OpRef<'a> {
+    let put = value.map(|value| PutRef {
+        create: latest.exists().then_some(latest.create),
+        version: latest.version + 1,
+        lease: 0,
+        value,
+        value_crc: crc32fast::hash(value),
+    });
+    OpRef { key, old_lease: if space == NAMED { IN_NAMED } else { 0 }, put }
 }
 
 /// The record of the transaction with this revision.

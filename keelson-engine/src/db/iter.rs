@@ -4,7 +4,7 @@
 //! in growing batches, so that neighbours in a file share a read; memory is bounded by one batch at each end.
 
 use std::cmp::Ordering;
-use std::collections::{VecDeque, btree_map};
+use std::collections::btree_map;
 use std::iter::FusedIterator;
 
 use bytes::{Buf, Bytes};
@@ -14,7 +14,8 @@ use super::buffer::{WriteBuffer, unchunked};
 use super::key_set::KeySet;
 use super::scope::Scope;
 use super::snapshot::Snapshot;
-use crate::engine::Engine;
+use super::write_key::WriteKey;
+use crate::engine::{Engine, ValueBatch};
 use crate::error::Result;
 use crate::mvcc::live::LiveKeys;
 use crate::mvcc::view::View;
@@ -92,10 +93,10 @@ struct End<'t> {
     buffer: Option<&'t WriteBuffer>,
     /// Taken from `stored`, and waiting behind one of the transaction's own changes.
     deferred: Option<(Bytes, Option<Value>)>,
-    own: btree_map::Range<'t, Bytes, Option<Bytes>>,
+    own: btree_map::Range<'t, WriteKey, Option<Bytes>>,
     /// Taken from `own`; `None` after the last.
     next_own: Option<(&'t Bytes, &'t Option<Bytes>)>,
-    batch: VecDeque<(Bytes, Bytes)>,
+    batch: ValueBatch,
     /// How many keys it has returned since it last skipped a value.
     count: usize,
     /// The last key that it has passed: the other end stops here.
@@ -233,7 +234,7 @@ impl<'t> End<'t> {
             buffer,
             own: own_writes(buffer, space, range),
             next_own: None,
-            batch: VecDeque::new(),
+            batch: ValueBatch::default(),
             count: 0,
             last_key: Vec::new(),
         });
@@ -242,7 +243,7 @@ impl<'t> End<'t> {
     }
 
     fn next_key(&mut self, engine: &Engine, view: &View) -> Result<Option<Bytes>> {
-        if let Some((key, _)) = self.batch.pop_front() {
+        if let Some(key) = self.batch.pop_key() {
             return Ok(Some(key));
         }
         self.count = 0;
@@ -257,31 +258,20 @@ impl<'t> End<'t> {
         if self.batch.is_empty() {
             self.read_batch(engine, view)?;
         }
-        Ok(self.batch.pop_front())
+        Ok(self.batch.pop())
     }
 
     fn read_batch(&mut self, engine: &Engine, view: &View) -> Result<()> {
-        let (mut bytes, mut uncached) = (0, Vec::new());
-        while self.batch.len() < (self.count / 2).min(BATCH_KEYS_MAX)
+        let (mut keys_left, mut bytes) = ((self.count / 2).min(BATCH_KEYS_MAX), 0);
+        while keys_left > 0
             && bytes < BATCH_BYTES
             && let Some((key, value)) = self.next_entry(engine, view)?
         {
+            keys_left -= 1;
             bytes += key.len() + value.len();
-            let value = match value {
-                Value::Inline(bytes) => bytes,
-                Value::Pointer(pointer) => engine.value_if_cached(&pointer)?.unwrap_or_else(|| {
-                    uncached.push((self.batch.len(), value));
-                    Bytes::new()
-                }),
-            };
-            self.batch.push_back((key, value));
+            self.batch.push(key, value);
         }
-        for ((at, _), value) in
-            uncached.iter().zip(engine.unshared_values(uncached.iter().map(|(_, value)| value))?)
-        {
-            self.batch[*at].1 = value;
-        }
-        Ok(())
+        self.batch.read(engine)
     }
 
     /// The next key that exists. The transaction's own values come as inline ones.
@@ -355,10 +345,11 @@ impl<'t> End<'t> {
     }
 
     fn advance_own(&mut self) {
-        self.next_own = match self.direction {
+        let next = match self.direction {
             Direction::Forward => self.own.next(),
             Direction::Backward => self.own.next_back(),
         };
+        self.next_own = next.map(|(key, value)| (key.bytes(), value));
     }
 
     /// The order in which this end meets two keys.
@@ -439,6 +430,6 @@ fn own_writes<'t>(
     buffer: Option<&'t WriteBuffer>,
     space: Space,
     range: &KeyRange,
-) -> btree_map::Range<'t, Bytes, Option<Bytes>> {
+) -> btree_map::Range<'t, WriteKey, Option<Bytes>> {
     buffer.map(|buffer| range.within(&buffer.writes()[space])).unwrap_or_default()
 }

@@ -155,7 +155,7 @@
 // 1. `scope`, `effects`, `format`: keys and transactions in the log and in the index.
 // 2. `recent`, `key_set`, `reservations`, `order`, `turn`, `sequencer`: how commits are checked, ordered, synced and applied.
 //    `compression`: when dictionaries change.
-// 3. `snapshot`, `iter`, `feed`: reads. `buffer`, `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
+// 3. `snapshot`, `iter`, `feed`: reads. `write_key`, `buffer`, `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
 // 4. `threads`, `open`: background threads, and opening a store. `space`: automatic compaction, and shrinking when idle.
 //
 // WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
@@ -183,6 +183,7 @@ mod threads;
 mod transaction;
 mod turn;
 mod write;
+mod write_key;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -8,6 +8,7 @@ use super::effects::{Writes, deletions};
 use super::key_set::KeySet;
 use super::scope::Scope;
 use super::sequencer::Basis;
+use super::write_key::WriteKey;
 use super::{Db, Iter, Mismatch, retry};
 use crate::error::{Error, Result};
 use crate::table::KeyRange;
@@ -15,7 +16,8 @@ use crate::table::KeyRange;
 /// Puts a key, or with `None` deletes it.
 pub(super) fn one(db: &Db, scope: Scope<'_>, key: &[u8], value: Option<&[u8]>) -> Result<i64> {
     let mut writes = Writes::default();
-    writes[scope.space()].insert(scope.key(key).into_owned().into(), value.map(Bytes::copy_from_slice));
+    writes[scope.space()]
+        .insert(WriteKey::new(scope.key(key).into_owned()), value.map(Bytes::copy_from_slice));
     let submitted = db.sequencer().submit(&writes, None)?;
     drop(writes);
     db.sequencer().settle(submitted.ticket)?;

@@ -5,7 +5,7 @@
 //!
 //! INVARIANTS
 //! * A returned value has its own allocation. A slice would keep a whole commit, page or read in memory for as long as the caller likes.
-//! * A page is keyed by [`FileId`](crate::types::FileId), which a reused segment file does not keep, and holds only synced bytes.
+//! * A page is keyed by [`FileId`], which a reused segment file does not keep, and holds only synced bytes.
 //! * A page has no checksum. Each value is verified whenever it is copied out; on a mismatch the page is evicted, and the uncached read
 //!   reports the corruption or finds it repaired.
 
@@ -17,7 +17,7 @@ use super::Engine;
 use crate::error::Result;
 use crate::log::Location;
 use crate::table::reader::Cached;
-use crate::types::{Pointer, Value};
+use crate::types::{FileId, Pointer, Value};
 
 const PAGE_BYTES: u64 = 16 << 10;
 /// Longest stored value that is cached. For longer ones, the system call is the smaller part of a read.
@@ -27,52 +27,72 @@ const MISSES_PER_LOAD: u64 = 64;
 /// Separates the cache keys of pages from those of tables.
 const PAGE_KEY: u64 = 1 << 63;
 
+/// Unverified bytes of a file: a page, or one value in the log's tail.
+pub(super) struct Window {
+    file: FileId,
+    start: u64,
+    bytes: Bytes,
+}
+
+impl Window {
+    fn get(&self, pointer: &Pointer) -> Option<&[u8]> {
+        let from = u64::from(pointer.offset).checked_sub(self.start).filter(|_| pointer.file == self.file)?;
+        self.bytes.get(from as usize..)?.get(..pointer.len as usize)
+    }
+}
+
 impl Engine {
     /// As [`Engine::value`], through the cache.
     pub(crate) fn cached_value(&self, value: Value) -> Result<Bytes> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
-            Value::Pointer(pointer) => self
-                .value_if_cached(&pointer)?
-                .map_or_else(|| self.value(&value).map(|bytes| unshared(&bytes)), Ok),
+            Value::Pointer(pointer) => match self.stored_if_cached(&pointer, &mut None) {
+                Some(stored) => self.copy_or_decompress(&pointer, stored),
+                None => self.value(&value).map(|bytes| unshared(&bytes)),
+            },
         }
     }
 
-    /// As [`Engine::values`], each in its own allocation.
-    pub(crate) fn unshared_values<'v>(
-        &self,
-        values: impl Iterator<Item = &'v Value> + Clone,
-    ) -> Result<Vec<Bytes>> {
-        // All slices of a read live to the end, so that the last one does not look unique.
-        Ok(self.values(values)?.iter().map(unshared).collect())
-    }
-
-    /// A value from the log's tail or from a page, which this may load. `None` if the caller must read it from its file.
-    ///
     /// # Errors
-    /// [`Error::Corrupt`](crate::Error::Corrupt) if it does not decompress.
-    pub(crate) fn value_if_cached(&self, pointer: &Pointer) -> Result<Option<Bytes>> {
-        match (self.stored_if_cached(pointer), pointer.compression()) {
-            (Some(stored), Some(compression)) => {
-                self.noted(self.values.dictionaries.decompress(&stored, compression, &mut None)).map(Some)
+    /// [`Error::Corrupt`](crate::Error::Corrupt) if the value does not decompress.
+    pub(super) fn copy_or_decompress(&self, pointer: &Pointer, stored: &[u8]) -> Result<Bytes> {
+        match pointer.compression() {
+            Some(compression) => {
+                self.noted(self.values.dictionaries.decompress(stored, compression, &mut None))
             }
-            (stored, _) => Ok(stored),
+            None => Ok(Bytes::copy_from_slice(stored)),
         }
     }
 
-    fn stored_if_cached(&self, pointer: &Pointer) -> Option<Bytes> {
-        let from = u64::from(pointer.offset) % PAGE_BYTES;
-        let (start, to) = (u64::from(pointer.offset) - from, from + u64::from(pointer.len));
-        if pointer.len > VALUE_BYTES_MAX || to > PAGE_BYTES {
+    /// A value's verified bytes in `window`, which is replaced if it lacks them. `None` if the caller must read them from their file.
+    pub(super) fn stored_if_cached<'w>(
+        &self,
+        pointer: &Pointer,
+        window: &'w mut Option<Window>,
+    ) -> Option<&'w [u8]> {
+        if window.as_ref().is_none_or(|window| window.get(pointer).is_none()) {
+            *window = self.window(pointer);
+        }
+        let stored = window.as_ref()?.get(pointer)?;
+        if !pointer.leads_to(stored) {
+            self.cache.remove(&page_key(pointer));
             return None;
         }
-        let key = (PAGE_KEY | u64::from(pointer.file.encode()), start);
+        Some(stored)
+    }
+
+    /// Finds a value in the log's tail or in a page, which this may load.
+    fn window(&self, pointer: &Pointer) -> Option<Window> {
+        let (key @ (_, start), offset) = (page_key(pointer), u64::from(pointer.offset));
+        if pointer.len > VALUE_BYTES_MAX || offset + u64::from(pointer.len) > start + PAGE_BYTES {
+            return None;
+        }
         let page = if let Some(Cached::Page(page)) = self.cache.get(&key) {
             page
         } else {
             let (file, synced_len) = match self.values.locate(pointer)? {
                 Location::Memory(bytes) => {
-                    return pointer.leads_to(&bytes).then(|| Bytes::copy_from_slice(&bytes));
+                    return Some(Window { file: pointer.file, start: offset, bytes });
                 }
                 Location::File { file, synced_len } => (file, synced_len),
             };
@@ -86,12 +106,7 @@ impl Engine {
             self.cache.insert(key, Cached::Page(page.clone()));
             page
         };
-        let stored = Bytes::copy_from_slice(&page[from as usize..to as usize]);
-        if !pointer.leads_to(&stored) {
-            self.cache.remove(&key);
-            return None;
-        }
-        Some(stored)
+        Some(Window { file: pointer.file, start, bytes: page })
     }
 
     fn admits_page(&self) -> bool {
@@ -102,7 +117,12 @@ impl Engine {
     }
 }
 
+/// The file and offset of the page in which a value starts.
+fn page_key(pointer: &Pointer) -> (u64, u64) {
+    (PAGE_KEY | u64::from(pointer.file.encode()), u64::from(pointer.offset) / PAGE_BYTES * PAGE_BYTES)
+}
+
 /// Copies a value, unless it was read or decompressed alone.
-fn unshared(value: &Bytes) -> Bytes {
+pub(super) fn unshared(value: &Bytes) -> Bytes {
     if value.is_unique() { value.clone() } else { Bytes::copy_from_slice(value) }
 }

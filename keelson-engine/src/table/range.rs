@@ -1,5 +1,6 @@
 //! A part of a keyspace, and the order to walk it in.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, btree_map};
 use std::ops::{Bound, Range, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive};
 
@@ -90,10 +91,14 @@ impl KeyRange {
     }
 
     /// What `map` has in the range.
-    pub(crate) fn within<'a, T>(&self, map: &'a BTreeMap<Bytes, T>) -> btree_map::Range<'a, Bytes, T> {
+    pub(crate) fn within<'a, K: Borrow<[u8]> + Ord, T>(
+        &self,
+        map: &'a BTreeMap<K, T>,
+    ) -> btree_map::Range<'a, K, T> {
         // A map takes no range that ends before it begins.
-        let end = self.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(&self.start)));
-        map.range::<Bytes, _>((Bound::Included(&self.start), end))
+        let end =
+            self.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end.max(&self.start)[..]));
+        map.range::<[u8], _>((Bound::Included(&self.start[..]), end))
     }
 
     /// The median of those keys of the sorted `items` that split the range into two nonempty ones.

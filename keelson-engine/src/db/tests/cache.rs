@@ -55,3 +55,30 @@ fn scans_and_range_deletions_do_not_read_values_that_they_do_not_return() {
     assert_eq!(transaction.range(..).count(), 60, "a failed call removes nothing");
     assert_eq!(db.delete_range(..).unwrap(), 61);
 }
+
+#[test]
+fn a_scan_verifies_the_values_that_it_reads_ahead() {
+    let (db, flip) = store();
+    let scan = || db.range(..).rev().collect::<Result<Vec<_>, _>>();
+    flip();
+    assert!(matches!(scan(), Err(Error::Corrupt { .. })));
+    flip();
+    assert_eq!(scan().unwrap()[55].1, [5; 500][..]);
+}
+
+#[test]
+fn a_scan_reads_values_of_any_length_from_many_files() {
+    let db = open(&MemoryDisk::new());
+    let value = |key: u16| key.to_be_bytes().repeat([0, 10, 75, 256, 257, 1024, 1500][usize::from(key % 7)]);
+    for commit in 0..70u16 {
+        let mut transaction = db.begin();
+        (commit * 14..(commit + 1) * 14).for_each(|key| transaction.put(key.to_le_bytes(), value(key)));
+        transaction.commit().unwrap();
+        db.sequencer().end_segment().unwrap();
+    }
+    let mut want: Vec<_> = (0..70 * 14u16).map(|key| (key.to_le_bytes().to_vec(), value(key))).collect();
+    want.sort();
+    let scan = || db.range(..).map(Result::unwrap).map(|(key, value)| (key.to_vec(), value.to_vec()));
+    assert!(scan().eq(want.clone()));
+    assert!(scan().rev().eq(want.into_iter().rev()));
+}

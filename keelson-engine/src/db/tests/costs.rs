@@ -68,7 +68,8 @@ fn flush(db: &Db) {
 
 #[test]
 fn a_kept_key_or_value_holds_only_its_own_memory() {
-    for (tail_bytes, len) in [0, 8 << 20].into_iter().flat_map(|tail| [20, 1000, 5000].map(|len| (tail, len)))
+    for (tail_bytes, len) in
+        [0, 8 << 20].into_iter().flat_map(|tail| [20, 150, 1000, 5000].map(|len| (tail, len)))
     {
         let (db, value, key) = (open(tail_bytes), vec![1; len], 299u32.to_be_bytes());
         fill(&db, 300, &value);
