@@ -180,6 +180,24 @@ async fn a_corrupt_table_is_rebuilt_while_another_member_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_identity_is_rewritten_before_a_rebuild() {
+    use engine::disk::Disk as _;
+    let mut cluster = Cluster::start(3).await;
+    write(&cluster).await;
+    cluster.kill(1).await;
+    cluster.identity(1).store(&cluster.disks[0]).expect("stored");
+    cluster.open(1).await;
+    cluster.joined(1).await;
+    cluster.disks[0].remove("IDENTITY").expect("it exists");
+    let is_table = |name: &String| cluster.store(1).engine().place_of(name) == Place::Table;
+    let file = cluster.disks[0].list().expect("names").into_iter().rfind(is_table).expect("a table");
+    cluster.store(1).heal(&Damage { file, offset: 100, reason: "block".to_owned() });
+    cluster.give_up(1).await;
+    let identity = raft::Identity::load(&cluster.disks[0]).expect("intact").expect("rewritten");
+    assert_eq!(identity.store_id, cluster.identity(1).store_id);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_store_that_cannot_be_opened_is_rebuilt_without_a_leader() {
     let mut cluster = Cluster::start(3).await;
     write(&cluster).await;

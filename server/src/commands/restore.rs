@@ -77,7 +77,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     if let Some(selection) = flags.keys.selection()? {
         return match others.first() {
             Some(word) => Err(Failure::failed(&format!(
-                "{} cannot be used with --prefix, --exact-key or --namespace",
+                "{} is unknown, or cannot be used with --prefix, --exact-key or --namespace; see `keelson restore --help`",
                 word.display()
             ))),
             None => restore_selection(&flags, &selection),
@@ -86,6 +86,11 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let from = flags.from.as_ref().ok_or_else(|| {
         Failure::usage("--from DIR is required, unless --namespace, --prefix or --exact-key selects keys of a running cluster")
     })?;
+    if words.iter().any(|word| word.as_encoded_bytes().starts_with(b"--endpoints")) {
+        super::output::warn(
+            "without --namespace, --prefix or --exact-key, this writes a data directory, and nothing to --endpoints",
+        );
+    }
     let bump = flags.bump.given()?;
     let config = match config::load_offline(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,

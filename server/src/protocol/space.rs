@@ -112,7 +112,7 @@ pub fn printable(key: &[u8]) -> String {
     text
 }
 
-/// The inverse of [`printable`]; `None` if a backslash begins anything else.
+/// The inverse of [`printable`] and of `escape_ascii`; `None` if a backslash begins anything else.
 #[must_use]
 pub fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
     let digit = |digit: &u8| char::from(*digit).to_digit(16).map(|digit| digit as u8);
@@ -120,7 +120,10 @@ pub fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
     loop {
         let (byte, rest) = match text {
             [] => return Some(key),
-            [b'\\', b'\\', rest @ ..] => (b'\\', rest),
+            [b'\\', byte @ (b'\\' | b'"' | b'\''), rest @ ..] => (*byte, rest),
+            [b'\\', b'n', rest @ ..] => (b'\n', rest),
+            [b'\\', b'r', rest @ ..] => (b'\r', rest),
+            [b'\\', b't', rest @ ..] => (b'\t', rest),
             [b'\\', b'x', high, low, rest @ ..] => (digit(high)? * 16 + digit(low)?, rest),
             [b'\\', ..] => return None,
             [byte, rest @ ..] => (*byte, rest),
@@ -153,8 +156,13 @@ mod tests {
         let key: Vec<u8> = (0..=255).chain(*br"\x41\\").collect();
         let printed = printable(&key);
         assert!(printed.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{printed}");
+        assert_eq!(
+            unescape(key.escape_ascii().to_string().as_bytes()),
+            Some(key.clone()),
+            "as `diff` prints it"
+        );
         assert_eq!(unescape(printed.as_bytes()), Some(key));
-        for bad in [r"\", r"\n", r"\x4", r"\x+4", r"\xgg"] {
+        for bad in [r"\", r"\q", r"\x4", r"\x+4", r"\xgg"] {
             assert_eq!(unescape(bad.as_bytes()), None, "{bad}");
         }
     }

@@ -181,6 +181,33 @@ async fn a_namespace_that_cannot_be_restored_is_rejected_with_the_reason() {
 }
 
 #[tokio::test]
+async fn a_point_that_would_lose_later_changes_is_reported() {
+    let cluster = Cluster::new(1, "").await;
+    let (secret, other) = ("/registry/secrets/shop/a", "/registry/namespaces/other");
+    for key in [SHOP, other, secret] {
+        cluster.put(key, object(key, &[])).await;
+    }
+    cluster.delete(SHOP).await;
+    cluster.delete(other).await;
+    expect(cluster.run("backup --to early"), Ok(""));
+    expect(cluster.run("restore --namespace shop --namespace other"), Ok("select it alone with --at 5"));
+    cluster.put(secret, object("rotated", &[])).await;
+    expect(cluster.run("backup --to late"), Ok(""));
+    for source in ["", " --from late"] {
+        expect(cluster.run(format!("restore --namespace shop{source}")), Err("pass --at 4"));
+        assert!(
+            cluster.listed(&format!("diff --namespace shop{source}")).contains(&secret.to_owned()),
+            "{source}"
+        );
+    }
+    cluster.delete(SHOP).await;
+    expect(
+        cluster.run("restore --namespace shop --from early --dry-run"),
+        Ok("after the newest backup; omit --from"),
+    );
+}
+
+#[tokio::test]
 async fn losses_outside_the_namespace_are_named() {
     let cluster = Cluster::new(1, "").await;
     let with_spec = |spec: Value| json!({"metadata": {"uid": "u"}, "spec": spec}).to_string().into_bytes();

@@ -27,9 +27,13 @@ pub(super) async fn newest(cluster: &Retrying, range: &KeyRange) -> Result<i64> 
     Ok(response.into_inner().header.map_or(0, |header| header.revision))
 }
 
-/// The revision of the last deletion in `range`, and a key that it deleted.
-pub(super) async fn last_deletion(cluster: &Retrying, range: &KeyRange) -> Result<Option<(i64, Bytes)>> {
-    let revisions = (1, newest(cluster, range).await?);
+/// The revision of the last deletion in `range` from revision `from` on, and a key that it deleted.
+pub(super) async fn last_deletion(
+    cluster: &Retrying,
+    range: &KeyRange,
+    from: i64,
+) -> Result<Option<(i64, Bytes)>> {
+    let revisions = (from, newest(cluster, range).await?);
     let filter = pb::watch_create_request::FilterType::Noput;
     Ok(cluster.call(async |client| last_event(&client, range, revisions, Some(filter)).await).await?)
 }

@@ -14,7 +14,7 @@ use crate::client::{Client, Retrying};
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::diff::Change;
 use crate::tools::kube::Object;
-use crate::tools::scan::{Scan, Snapshot as _};
+use crate::tools::scan::{Scan, Snapshot as _, key_range};
 
 /// The time that controllers get to see earlier writes; the store cannot observe their caches. `order` says where it is needed.
 const WATCH_DELAY: Duration = Duration::from_secs(1);
@@ -48,6 +48,13 @@ impl Plan {
         let then = source.open(selection, point, Some(&now), &mut warnings).await?;
         let revision = then.revision();
         check_namespaces(selection, &then, &now).await?;
+        for name in selection.namespaces.iter().filter(|_| *point == Point::BeforeDelete(None)) {
+            if now.first(&key_range(&selection.namespace_key(name))).await?.is_some() {
+                return Err(BackupError::NotThere(format!(
+                    "namespace {name} has been restored since its last deletion; to revert all changes since then too, pass --at {revision}"
+                )));
+            }
+        }
         for (range, label) in selection.explicit.iter().zip(&selection.labels) {
             if then.first(range).await?.is_none() && !(deletes_new && now.first(range).await?.is_some()) {
                 return Err(BackupError::NotThere(format!(

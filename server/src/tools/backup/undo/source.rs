@@ -67,13 +67,13 @@ impl<'a> Source<'a> {
         {
             view
         } else {
-            self.open(selection, from, None, &mut warnings).await?.keys_only()
+            self.open(selection, from, Some(&after), &mut warnings).await?.keys_only()
         };
         let ranges = selection.ranges([&before, &after]).await?;
         Ok((compare(&before, &after, &ranges, each).await?, warnings))
     }
 
-    /// The keys at a point. `now` is the cluster that they will be restored into.
+    /// The keys at a point. `now` is the cluster that they will be restored into, or the view that they are compared with.
     pub(super) async fn open(
         &self,
         selection: &Selection,
@@ -91,6 +91,7 @@ impl<'a> Source<'a> {
             return self.open_at(*at, first).await;
         }
         let mut earliest: Option<View<'_>> = None;
+        let mut revisions = Vec::new();
         for subject in &subjects {
             let search = Search { subject, layout: &selection.layout };
             let view = match &self.0 {
@@ -103,9 +104,20 @@ impl<'a> Source<'a> {
                     subject.start.escape_ascii()
                 ));
             }
+            revisions.push(view.revision());
             earliest = earliest.into_iter().chain([view]).min_by_key(View::revision);
         }
-        Ok(earliest.expect("there is a subject"))
+        let earliest = earliest.expect("there is a subject");
+        for (subject, revision) in subjects.iter().zip(revisions).filter(|(_, at)| *at > earliest.revision())
+        {
+            warnings.push(format!(
+                "\"{}\" was deleted later than another part of the selection, so its changes after revision {} are missing; to include \
+                 them, select it alone with --at {revision}",
+                subject.start.escape_ascii(),
+                earliest.revision()
+            ));
+        }
+        Ok(earliest)
     }
 
     async fn open_at(&self, at: At, readable: &KeyRange) -> Result<View<'_>> {
@@ -140,7 +152,7 @@ impl Search<'_> {
         let terminating = current.filter(|pair| is_one_key(self.subject) && is_terminating(pair));
         let deletion = match terminating {
             Some(pair) => Some((pair.mod_revision, pair.key)),
-            None => history::last_deletion(cluster, self.subject).await?,
+            None => history::last_deletion(cluster, self.subject, 1).await?,
         };
         let (mut revision, key) = deletion.ok_or_else(|| {
             self.not_found(&format!("the cluster's history. If it has been compacted, {USE_BACKUPS}"))
@@ -162,8 +174,7 @@ impl Search<'_> {
         now: Option<&View<'_>>,
         warnings: &mut Vec<String>,
     ) -> Result<View<'static>> {
-        catalogue.newest()?;
-        let name = self.subject.start.escape_ascii();
+        let (newest, name) = (catalogue.newest()?.revision, self.subject.start.escape_ascii());
         let current = if let Some(now) = now { now.first(self.subject).await? } else { None };
         let mut revision = match current {
             Some(_) if !is_one_key(self.subject) => {
@@ -192,6 +203,8 @@ impl Search<'_> {
                                 "using the backup of {}, the last that has \"{name}\"; changes between it and the deletion are missing",
                                 backup.time()
                             ));
+                        } else if let Some(View::Live(live)) = now {
+                            warnings.extend(self.later_deletion(live.cluster, newest).await);
                         }
                         return Ok(view);
                     }
@@ -199,6 +212,17 @@ impl Search<'_> {
             }
         }
         Err(self.not_found("the backups. See `keelson backup --list`"))
+    }
+
+    /// A warning if the cluster's history has a deletion after revision `newest`, which the backups cannot show.
+    async fn later_deletion(&self, cluster: &Retrying, newest: i64) -> Option<String> {
+        let name = self.subject.start.escape_ascii();
+        match history::last_deletion(cluster, self.subject, newest + 1).await {
+            Ok(deletion) => deletion.map(|(revision, _)| {
+                format!("\"{name}\" was last deleted at revision {revision}, after the newest backup; omit --from to undo that deletion")
+            }),
+            Err(error) => Some(format!("cannot check whether \"{name}\" was deleted again after the newest backup: {error}")),
+        }
     }
 
     /// Whether the deletion had not begun at this version.

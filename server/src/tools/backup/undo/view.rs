@@ -67,6 +67,12 @@ impl Snapshot for View<'_> {
 fn explain(error: ClientError, revision: i64) -> BackupError {
     if error.has_message("revision has been compacted") {
         BackupError::NotThere(format!("revision {revision} has been compacted in the cluster; {USE_BACKUPS}"))
+    } else if error.has_message("corrupt data") {
+        BackupError::NotThere(format!(
+            "{error}; if no member has an intact copy, delete the selected keys that cannot be read, and {USE_BACKUPS} and --at"
+        ))
+    } else if error.has_message("permission denied") {
+        BackupError::NotThere("permission denied: the user needs access to all selected keys".to_owned())
     } else {
         error.into()
     }
