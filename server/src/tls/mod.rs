@@ -139,7 +139,8 @@ impl Tls {
     /// a busy member could not receive the events of other sets as fast as they arise. Clients are too many to get one each.
     pub(crate) fn buffered<S: AsyncRead>(&self, socket: S) -> BufReader<S> {
         let is_peer = matches!(self.settings.audience, Audience::Peers);
-        BufReader::with_capacity(if is_peer { PEER_BUFFER_BYTES } else { 0 }, socket)
+        // Every read bypasses the smallest buffer.
+        BufReader::with_capacity(if is_peer { PEER_BUFFER_BYTES } else { 1 }, socket)
     }
 
     /// Shakes hands with a client that comes from `address`, if it has one. `None` if that fails, which is logged with
