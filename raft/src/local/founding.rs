@@ -95,7 +95,10 @@ impl Identity {
     /// The first voters of a group that the cluster is founded with.
     pub(crate) fn initial_voters(&self, group: GroupId) -> impl Iterator<Item = u64> {
         let set = self.founding_sets().nth(self.set_of_initial_group(group) as usize);
-        set.into_iter().flat_map(|(_, members)| members).map(|member| member.id)
+        set.into_iter()
+            .flat_map(|(_, members)| members)
+            .filter(|member| !member.is_learner)
+            .map(|member| member.id)
     }
 
     /// Each interval that a group other than home starts with.

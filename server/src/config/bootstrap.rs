@@ -61,14 +61,8 @@ impl Config {
         };
         let members: Vec<Member> = self.initial_cluster.iter().map(member).collect();
         let mut ids: Vec<u64> = members.iter().map(|member| member.id).collect();
-        let mut division = match self.raft_groups {
-            0 | 1 => Division::default(),
-            groups => Division { groups, boundaries: self.raft_boundaries.clone() },
-        };
-        if division != Division::default() {
-            // Members that were told of other groups begin another cluster, and refuse each other.
-            ids.push(ids::member_id(&division.boundaries, &division.groups.to_string()));
-        }
+        let mut division = self.division();
+        ids.extend(division_id(&division));
         if self.replication_factor.is_some_and(|factor| members.len() > factor as usize) {
             // Each set gets a group, whatever --raft-groups says.
             division.boundaries.clone_from(&self.raft_boundaries);
@@ -85,6 +79,21 @@ impl Config {
             founder.map_err(|error| ConfigError::invalid(format!("--initial-cluster: {error}")))?;
         }
         Ok(origin)
+    }
+
+    /// Gives the origin of an etcd member the raft groups of the flags. As in a new cluster, they are part of the cluster ID.
+    pub(crate) fn apply_raft_groups(&self, origin: &mut Origin) {
+        origin.division = self.division();
+        if let Some(id) = division_id(&origin.division) {
+            origin.cluster_id = ids::cluster_id(&[origin.cluster_id, id]);
+        }
+    }
+
+    fn division(&self) -> Division {
+        match self.raft_groups {
+            0 | 1 => Division::default(),
+            groups => Division { groups, boundaries: self.raft_boundaries.clone() },
+        }
     }
 
     /// This member as it would be listed.
@@ -151,6 +160,11 @@ impl Config {
         }
         Ok(())
     }
+}
+
+/// The share of several raft groups in the cluster ID, so that members with different groups reject each other.
+fn division_id(division: &Division) -> Option<u64> {
+    (division.groups > 1).then(|| ids::member_id(&division.boundaries, &division.groups.to_string()))
 }
 
 /// The members in the flag's notation.

@@ -106,6 +106,8 @@ fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
     let error =
         run(dir, &format!("{} --initial-cluster-state=existing", nodes[0].among(&nodes))).unwrap_err();
     assert!(error.contains("--initial-cluster-state=new"), "{error}");
+    let error = run(dir, &format!("{} --raft-groups=3", nodes[0].among(&nodes))).unwrap_err();
+    assert!(error.contains("restored or imported for --raft-groups=1"), "{error}");
     block_on(async {
         // The second time each is given a cluster of itself alone, which a restart ignores.
         for (round, key) in [(0, "first"), (1, "second")] {
@@ -261,6 +263,19 @@ fn etcds_wal_is_imported_from_its_own_directory() {
     assert!(run(dir, &importing).unwrap_err().contains("set --wal-dir"));
     let _running = start(dir, &format!("{importing} --wal-dir=fast"));
     block_on(async { assert_eq!(node.count().await.1, 2) });
+}
+
+#[test]
+fn the_import_command_creates_raft_groups() {
+    let sources = sources();
+    let dir = sources.path();
+    etcd_directory(&dir.join("snapshot"), &dir.join("etcd"));
+    for (source, node) in [("snapshot", Node::new("a")), ("etcd", Node::new("b"))] {
+        let flags = format!("{} --raft-groups=3 --raft-boundaries=m,p", node.listening());
+        run(dir, &format!("import --from {source} {flags}")).unwrap();
+        let _running = start(dir, &flags);
+        run(dir, &format!("ranges move m --to 2 --endpoints 127.0.0.1:{}", node.client)).unwrap();
+    }
 }
 
 #[test]

@@ -6,18 +6,21 @@ use std::path::PathBuf;
 
 use prost::Message as _;
 use server::pb::etcdserverpb as pb;
+use server::pb::keelsonpb::GroupListRequest;
 
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::clients::keelsonpb::groups_client::GroupsClient;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::wal::WalFile;
-use crate::common::{Connection, soon};
+use crate::common::{Connection, soon, until};
 use crate::restore::{block_on, etcd_database, put, sources, write_etcd_files};
 
 const READY: &str = "ready to serve client requests";
 const VOTED: &str = "voted for the newest etcd log";
+const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,c";
 
 /// The directories of stopped etcd members, whose IDs count from 1.
 struct Etcd {
@@ -117,6 +120,18 @@ impl Etcd {
                 soon(KvClient::new(self.connect(id).await).range(range)).await.unwrap().into_inner();
             let keys: String = response.kvs.iter().map(|pair| char::from(pair.key[0])).collect();
             assert_eq!((response.header.unwrap().member_id, &keys[..]), (id.into(), want));
+        });
+    }
+
+    /// Writes `a`, `b` and `c`, and checks that they are in the three groups of [`GROUPS`]. The last also has the database's key.
+    fn writes_to_three_groups(&self, id: u8) {
+        block_on(async {
+            let connection = self.connect(id).await;
+            for key in ["a", "b", "c"] {
+                put(connection.clone(), key).await;
+            }
+            let list = soon(GroupsClient::new(connection).group_list(GroupListRequest {})).await.unwrap();
+            assert_eq!(Vec::from_iter(list.get_ref().groups.iter().map(|group| group.keys)), [1, 1, 2]);
         });
     }
 
@@ -248,4 +263,70 @@ fn a_defragmentation_reports_etcds_files_until_they_are_deleted() {
     std::fs::remove_dir_all(etcd.store(1).with_file_name("member")).unwrap();
     let line = erase();
     assert!(line.contains("erased all"), "{line}");
+}
+
+#[test]
+fn a_single_member_imports_into_raft_groups() {
+    for (etcd, more) in [(Etcd::new(1, &["ab|"]), ""), (Etcd::new(3, &["ab|"; 3]), "--force-new-cluster")] {
+        for (more, keys) in [(more, "ab"), ("", "abc")] {
+            let member = etcd.start_with(1, &format!("{GROUPS} {more}"));
+            etcd.serves(1, &member, keys);
+            etcd.writes_to_three_groups(1);
+        }
+    }
+}
+
+#[test]
+fn a_cluster_switches_into_raft_groups_without_its_learner_and_a_late_voter() {
+    let etcd = Etcd::new(3, &["a|", "a|b", "a|", "a|"]);
+    let [first, second] = [1, 2].map(|id| etcd.start_with(id, GROUPS));
+    etcd.serves(1, &first, "ab");
+    etcd.writes_to_three_groups(1);
+    let [third, learner] = [3, 4].map(|id| etcd.start_with(id, GROUPS));
+    etcd.serves(3, &third, "abc");
+    etcd.serves(4, &learner, "abc");
+    second.0.end("TERM");
+    etcd.writes_to_three_groups(3);
+    block_on(async {
+        let revision = put(etcd.connect(3).await, "b").await;
+        let mut learner = MaintenanceClient::new(etcd.connect(4).await);
+        until(async || {
+            learner.status(pb::StatusRequest {}).await.unwrap().into_inner().header.unwrap().revision
+                == revision
+        })
+        .await;
+    });
+}
+
+#[test]
+fn members_with_different_raft_groups_neither_vote_nor_copy() {
+    let etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
+    let waits = |flags| {
+        let (_running, lines) = etcd.start_with(3, flags);
+        lines.find("has other --raft-groups or --raft-boundaries");
+        assert!(["ETCD-VOTE", "IDENTITY"].iter().all(|file| !etcd.store(3).join(file).exists()), "{flags}");
+    };
+    let first = etcd.start_with(1, GROUPS);
+    ["", "--raft-groups=3", "--raft-groups=2 --raft-boundaries=b,c"].into_iter().for_each(waits);
+    let _second = etcd.start_with(2, GROUPS);
+    etcd.serves(1, &first, "ab");
+    waits("");
+    etcd.serves(3, &etcd.start_with(3, GROUPS), "ab");
+}
+
+#[test]
+fn a_completed_import_keeps_its_raft_groups() {
+    let etcd = Etcd::new(1, &["a|"]);
+    etcd.serves(1, &etcd.start(1), "a");
+    etcd.start_with(1, GROUPS).1.find("remove the flag, and use `keelson groups`");
+    etcd.serves(1, &etcd.start(1), "a");
+}
+
+#[test]
+fn replica_sets_are_rejected_before_anything_is_written() {
+    for (voters, want) in [(6, "only a snapshot file"), (1, "not a multiple of the replication factor")] {
+        let etcd = Etcd::new(voters, &vec!["a|"; voters.into()]);
+        etcd.start_with(1, "--replication-factor=3").1.find(want);
+        assert!(!etcd.store(1).exists());
+    }
 }

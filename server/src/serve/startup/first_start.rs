@@ -71,7 +71,7 @@ pub(crate) fn check(
     }
     let adopted = reconcile(&identity.origin, &settings.bootstrap, settings.force_new_cluster)?;
     if let Some(origin) = &adopted {
-        sets::check_adoption(settings, origin)?;
+        sets::check_adoption(settings, &identity.origin, origin)?;
     }
     let disk = Arc::clone(opened.engine.disk());
     let store = Unstarted::open(opened, identity)?;

@@ -1,6 +1,6 @@
-//! `--replication-factor`: it forms the replica sets of a new cluster. A founder that has data must not contradict it.
+//! `--replication-factor` and `--raft-groups` divide a new cluster. A founder that has data must not contradict them.
 //!
-//! A member that joins learns its set from the cluster, and ignores the flag.
+//! A member that joins learns its set and groups from the cluster, and ignores the flags.
 
 use raft::sets::SET_SIZES;
 use raft::{Identity, Origin};
@@ -29,22 +29,32 @@ pub(in crate::serve) fn check_founded(settings: &Settings, identity: &Identity) 
     let least = identity.replication_factor().map_or(0, |_| (members.len() / size) as u32 + 1);
     if settings.raft_groups != 0 && settings.raft_groups.max(least) != division.groups {
         return Err(ServeError::Config(format!(
-            "this cluster was created with {} raft groups, not --raft-groups={}; remove the flag",
+            "this cluster was created with {} raft groups, not --raft-groups={}; remove the flag, and use `keelson groups` to change \
+             their number",
             division.groups, settings.raft_groups
         )));
     }
     Ok(())
 }
 
-/// Rejects the flag for restored or imported data that is about to take its members from the flags: each would have all keys.
+/// Rejects flags that would divide restored or imported data differently than `stored`, before it takes `origin` from the flags.
 ///
 /// # Errors
 /// [`ServeError::Config`].
-pub(super) fn check_adoption(settings: &Settings, origin: &Origin) -> Result<(), ServeError> {
+pub(super) fn check_adoption(
+    settings: &Settings,
+    stored: &Origin,
+    origin: &Origin,
+) -> Result<(), ServeError> {
+    let (groups, wanted) = (stored.division.groups, settings.raft_groups);
     match settings.dialer.replication_factor() {
         Some(factor) if origin.members.len() > factor as usize => Err(ServeError::Config(format!(
             "the data was restored or imported for one replica set, so --replication-factor={factor} cannot divide it; restore or \
              import it again with all flags of this start"
+        ))),
+        _ if wanted != 0 && wanted != groups => Err(ServeError::Config(format!(
+            "the data was restored or imported for --raft-groups={groups}, not {wanted}; remove the flag, or restore or import it \
+             again with all flags of this start"
         ))),
         _ => Ok(()),
     }

@@ -68,7 +68,8 @@ impl Switch {
         config: &Config,
         settings: &Settings,
     ) -> Result<Option<Switch>, ServeError> {
-        let etcd = EtcdMember::open(source, config.etcd_wal_dir.as_deref(), settings)?;
+        let mut etcd = EtcdMember::open(source, config.etcd_wal_dir.as_deref(), settings)?;
+        config.apply_raft_groups(&mut etcd.origin);
         let adopted = first_start::adopted_by_etcd_data(config, &etcd.origin, etcd.has_run)?;
         let is_alone = etcd.origin.members.len() == 1 && etcd.voter_sets.len() == 1;
         let is_restored = !etcd.has_run && etcd.last.term <= RESTORED_TERM;

@@ -55,9 +55,12 @@ impl Peers {
                     switched.push(peer)
                 }
                 other => {
-                    let reason = other
-                        .err()
-                        .unwrap_or_else(|| format!("{} belongs to another cluster", urls.join(",")));
+                    let reason = other.err().unwrap_or_else(|| {
+                        format!(
+                            "{} belongs to another cluster, or has other --raft-groups or --raft-boundaries",
+                            urls.join(",")
+                        )
+                    });
                     log.waiting(
                         "peer takes no part in the switch from etcd",
                         format!("member {id:x}: {reason}"),

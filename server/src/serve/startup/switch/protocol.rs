@@ -34,7 +34,7 @@ pub(super) enum Status {
 /// A member that has only etcd's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ballot {
-    /// etcd's.
+    /// etcd's, combined with the raft groups if there are several.
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
     /// The end of its log.
