@@ -45,6 +45,8 @@ mod release_5bcff03 {
 }
 
 #[warn(unused, clippy::all)]
+pub mod archive;
+#[warn(unused, clippy::all)]
 pub mod surface;
 
 #[cfg(test)]

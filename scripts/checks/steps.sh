@@ -12,8 +12,10 @@ use_tools() {
 }
 
 check_rust() {
-  step cargo clippy --workspace --all-targets --quiet -- -D warnings
-  RUSTDOCFLAGS="-D warnings" step cargo doc --workspace --no-deps --quiet
+  # Two benchmarks need these. rustdoc gets them too, so that it reuses the dependencies that clippy has checked.
+  local features=benches/engines,benches/instructions
+  step cargo clippy --workspace --features "$features" --all-targets --quiet -- -D warnings
+  RUSTDOCFLAGS="-D warnings" step cargo doc --workspace --features "$features" --no-deps --quiet
 }
 
 # The fuzz targets are a workspace of their own, and include the server's parsers by path.

@@ -58,6 +58,8 @@ done
 define hosts/arm64 'build cargo jq aarch64-unknown-linux-gnu' 'The binaries type-check for aarch64 Linux' \
   scripts/tests/hosts/cross-check.sh aarch64-unknown-linux-gnu
 define hosts/macos 'build cargo jq aarch64-apple-darwin' 'The same for macOS' scripts/tests/hosts/cross-check.sh aarch64-apple-darwin
+define hosts/delayed-syncs 'build cargo' "keelson-load delays a server's syncs, on Linux 5.19 or later with seccomp notifications" \
+  cargo test --workspace --bin keelson-load conditions::syncs -- --ignored
 define hosts/memory-limit "$loaded root memory-cgroup" 'A member limited to 512 MiB survives bursts of large puts'
 define hosts/name-lookups 'static-binaries myhostname root ip curl jq readelf' "The released binaries survive the host's NSS modules"
 

@@ -4,8 +4,6 @@
 
 mod fixture;
 
-use std::process::Command;
-
 use engine::{Db, DbOptions};
 
 use crate::surface::release_file;
@@ -13,7 +11,7 @@ use crate::surface::release_file;
 #[test]
 fn a_store_with_keyspaces_opens_and_continues() {
     let (dir, archive) = (tempfile::tempdir().unwrap(), release_file("5bcff03", "embedded.tar.gz"));
-    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&dir).status().unwrap().success());
+    crate::archive::unpack(archive, &dir);
     let open = || Db::open(dir.path().join("store"), DbOptions::default()).unwrap();
     let (db, recorded) = (open(), std::fs::read_to_string(dir.path().join("record.txt")).unwrap());
     assert_eq!(db.keyspace_names().unwrap(), ["user", "users"]);

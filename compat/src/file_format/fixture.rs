@@ -1,7 +1,6 @@
 //! A data directory of release 1068678, and what that release served from it.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use bytes::Bytes;
 
@@ -16,8 +15,7 @@ impl Fixture {
     pub(super) fn load(name: &str) -> Fixture {
         let archive = format!("{}/releases/1068678/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
         let directory = tempfile::tempdir().unwrap();
-        let status = Command::new("tar").args(["-xzf", &archive]).current_dir(&directory).status().unwrap();
-        assert!(status.success(), "failed to unpack {archive}");
+        crate::archive::unpack(archive, &directory);
         let files = std::fs::read_dir(directory.path().join("m1")).unwrap().map(|entry| {
             let entry = entry.unwrap();
             (entry.file_name().into_string().unwrap(), std::fs::read(entry.path()).unwrap().into())

@@ -10,6 +10,8 @@ use std::process::{Child, ChildStderr, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 pub use super::ports::port;
 
 /// How long a member may take to start, to log a line or to end.
@@ -65,8 +67,18 @@ impl Running {
 
     /// Sends `signal`, without waiting for its effect.
     pub fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args(["-s", signal, &self.0.id().to_string()]).status();
-        assert!(sent.expect("kill runs").success());
+        let signal = match signal {
+            "ALRM" => Signal::ALARM,
+            "INT" => Signal::INT,
+            "KILL" => Signal::KILL,
+            "STOP" => Signal::STOP,
+            "TERM" => Signal::TERM,
+            "USR1" => Signal::USR1,
+            "USR2" => Signal::USR2,
+            "XCPU" => Signal::XCPU,
+            other => panic!("unknown signal {other}"),
+        };
+        kill_process(Pid::from_child(&self.0), signal).expect("the process exists");
     }
 
     /// Ends it by `signal`; panics if that does not end it well.

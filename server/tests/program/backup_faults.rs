@@ -73,9 +73,7 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
 #[test]
 fn a_corrupt_copy_by_26ac069_is_named_and_replaced() {
     let (place, archive) = (Place::new(), compat::surface::release_file("26ac069", "corrupt-backups.tar.gz"));
-    assert!(
-        Command::new("tar").arg("-xzf").arg(archive).current_dir(place.path(".")).status().unwrap().success()
-    );
+    compat::archive::unpack(archive, place.path("."));
     expect(place.run("check encrypted"), Ok("pass --identity to verify"));
     let (_member, address) = start(&place, &[]);
     for (to, public, private, suffix) in [

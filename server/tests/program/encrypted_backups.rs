@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use age::secrecy::ExposeSecret as _;
 use server::backup::{Catalogue, Recipients, SaveOptions, save_cluster_with};
@@ -287,7 +286,7 @@ fn a_clean_backup_has_only_retained_data() {
 fn the_fixture_of_format_4_restores() {
     let place = Place::new();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/formats/4/encrypted-backup.tar.gz");
-    assert!(Command::new("tar").args(["-xzf", archive]).current_dir(&place.0).status().unwrap().success());
+    compat::archive::unpack(archive, &place.0);
     let record: serde_json::Value =
         serde_json::from_slice(&std::fs::read(place.path("hashkv.json")).unwrap()).unwrap();
     let hash = record[0]["HashKV"]["hash"].as_u64().unwrap().try_into().unwrap();

@@ -68,9 +68,7 @@ fn probes_are_served_after_signals_that_etcd_ignores() {
     let (dir, client, peer) = (tempfile::tempdir().unwrap(), port(), port());
     let (running, _) = Running::ready(&mut keelson(&member(dir.path(), client, peer)));
     for signal in ["USR1", "USR2", "ALRM", "XCPU"] {
-        assert!(
-            Command::new("kill").args(["-s", signal, &running.id().to_string()]).status().unwrap().success()
-        );
+        running.signal(signal);
     }
     for (port, path, want) in [
         (client, "/health", r#""health":"true""#),
@@ -94,7 +92,7 @@ fn with_reuse_port_a_new_process_waits_for_the_old_one() {
         lines.find("waiting for another process");
         (running, lines)
     });
-    assert!(Command::new("kill").arg(canceled.id().to_string()).status().unwrap().success());
+    canceled.signal("TERM");
     canceled_lines.find("stopped during startup");
     old.end("TERM");
     lines.find("ready to serve client requests");

@@ -142,9 +142,7 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
     let metrics = page(([127, 0, 0, 1], ports[1]).into(), "GET", "/metrics").await.text;
     assert!(metrics.contains("keelson_resource_writes_total{resource=\"pods\"} 30\n"), "{metrics}");
 
-    let stop =
-        std::process::Command::new("kill").args(["-s", "STOP", &running[2].0.id().to_string()]).status();
-    assert!(stop.expect("kill runs").success());
+    running[2].0.signal("STOP");
     let partial = text(ports[0], &[]);
     assert!(partial.contains("2 of 3 members") && partial.contains("member m2 is missing: "), "{partial}");
     assert!(partial.contains("m1 started"), "{partial}");

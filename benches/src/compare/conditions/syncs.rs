@@ -107,6 +107,7 @@ mod tests {
     use crate::clock;
 
     #[test]
+    #[ignore = "needs Linux 5.19 and seccomp notifications: scripts/tests/run hosts/delayed-syncs"]
     fn both_kinds_of_sync_succeed_no_sooner_than_the_delay() {
         let (file, delay) = (tempfile::NamedTempFile::new().unwrap(), Duration::from_millis(50));
         for flag in ["--", "--data"] {

@@ -22,7 +22,7 @@ async fn the_exit_code_is_the_result_whatever_happens_to_the_pipes() {
     let dir = tempfile::tempdir().expect("a directory");
     let noisy = "head -c 200000 /dev/zero | tr '\\0' x >&2;";
     for (text, want) in [
-        (r#"grep -q '"providerID":"test://a"'"#.to_owned(), Ok(true)),
+        (r#"case $(cat) in *'"providerID":"test://a"'*) ;; *) exit 1 ;; esac"#.to_owned(), Ok(true)),
         ("exit 3".to_owned(), Ok(false)),
         ("echo no rack >&2; exit 1".to_owned(), Err("failed (exit status: 1): no rack")),
         ("kill -9 $$".to_owned(), Err("SIGKILL")),

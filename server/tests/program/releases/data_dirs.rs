@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::Command;
 
 use super::Fixture;
 use crate::backups::expect;
@@ -85,9 +84,7 @@ fn bad_directories_are_rejected_and_a_missing_set_needs_newest_keys() {
 fn the_offline_fixture_restores_with_the_same_bump_on_every_member() {
     let fixture = Fixture::unpack("26b16b3", "two-sets");
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/formats/4/offline-backup.tar.gz");
-    assert!(
-        Command::new("tar").args(["-xzf", archive]).current_dir(&fixture.dir).status().unwrap().success()
-    );
+    compat::archive::unpack(archive, &fixture.dir);
     let cluster = [1, 2, 3, 4, 5, 6].map(|n| format!("m{n}=unix://m{n}:2380")).join(",");
     let ids = [1, 4].map(|n| {
         let flags =

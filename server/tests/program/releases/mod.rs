@@ -36,7 +36,7 @@ impl Fixture {
 
     fn unpack_file(archive: &Path) -> Fixture {
         let dir = tempfile::tempdir().unwrap();
-        assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&dir).status().unwrap().success());
+        compat::archive::unpack(archive, &dir);
         let record = std::fs::read_to_string(dir.path().join("record.txt")).unwrap();
         Fixture { dir, record: record.lines().map(str::to_owned).collect() }
     }
