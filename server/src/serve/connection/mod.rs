@@ -27,7 +27,6 @@ mod streams;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -95,14 +94,14 @@ impl Connections {
             keepalive_timeout: listen.keepalive_timeout.unwrap_or(FOR_EVER),
             ping_min_time: listen.keepalive_min_time,
             spare: Spare::default(),
-            urgency: Arc::new(|| false),
+            urgency: Urgency::new(|| false),
             shedding: None,
         }
     }
 
     /// The same, for connections whose requests go to `store`.
     pub(super) fn of_store(self, store: raft::Store) -> Self {
-        Connections { urgency: Arc::new(move || store.take_urgency()), ..self }
+        Connections { urgency: Urgency::new(move || store.take_urgency()), ..self }
     }
 
     /// The same, for connections that are shed while `shedding` is raised.
@@ -245,6 +244,7 @@ impl Connections {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use tokio::io::AsyncWriteExt as _;
@@ -272,7 +272,7 @@ mod tests {
             keepalive_timeout: FOR_EVER,
             ping_min_time: Duration::ZERO,
             spare: Spare::default(),
-            urgency: Arc::new(|| false),
+            urgency: Urgency::new(|| false),
             shedding: None,
         }
     }
@@ -299,7 +299,7 @@ mod tests {
             }
         });
         let stopping = FlagPole::default();
-        tokio::spawn(Connections { urgency: Arc::new(move || is_urgent), ..connections() }.serve_stream(
+        tokio::spawn(Connections { urgency: Urgency::new(move || is_urgent), ..connections() }.serve_stream(
             server,
             front,
             stopping.flag(),

@@ -4,7 +4,8 @@
 //! any other, and of raft. Here it gets one slice, and then every other task and socket has its turn.
 //!
 //! Equal slices would act before the classes of requests do: all heartbeats of a kube-apiserver share one connection. So a connection with
-//! [urgent work](raft::Store::take_urgency) gets several slices in a round.
+//! [urgent work](raft::Store::take_urgency) gets several slices in a round. On a busy shard each of them would still wait for all other
+//! connections. So while an urgent connection fills its slices, the others go to the back of the run queue several times before they run.
 //!
 //! Does not know: how many streams are accepted, which is in `intake`.
 //!
@@ -35,8 +36,30 @@ pub(super) const SLICE: Duration = Duration::from_millis(1);
 /// Slices in a round, from urgent work until the end of the next round.
 pub(super) const URGENT_SLICES: usize = 8;
 
-/// Returns whether the shard has done urgent work since the last call.
-pub(super) type Urgency = Arc<dyn Fn() -> bool + Send + Sync>;
+/// Turns that other connections skip before each slice, while an urgent one is short of time. A turn with no other work takes no time.
+const SKIPPED_TURNS: usize = 16;
+/// How long an urgent connection counts as short of time after it has filled a slice.
+const SHORTAGE: Duration = Duration::from_millis(100);
+
+/// The urgent work of a shard's connections. A clone has the same state.
+#[derive(Clone)]
+pub(super) struct Urgency {
+    /// Returns whether the shard has done urgent work since the last call.
+    take: Arc<dyn Fn() -> bool + Send + Sync>,
+    short_until: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Urgency {
+    pub(super) fn new(take: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Urgency { take: Arc::new(take), short_until: Arc::default() }
+    }
+
+    fn is_short_of_time(&self) -> bool {
+        let mut until = self.short_until.lock();
+        until.take_if(|until| *until <= Instant::now());
+        until.is_some()
+    }
+}
 
 type Stream = BoxFuture<'static, ()>;
 
@@ -84,15 +107,25 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, urgency: Urgency, in
             }
             if is_closed { Poll::Ready(true) } else { Poll::Pending }
         };
+        let mut skipped = 0;
         let is_done = poll_fn(|context| {
+            if !is_urgent && !was_urgent && skipped < SKIPPED_TURNS && urgency.is_short_of_time() {
+                skipped += 1;
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            skipped = 0;
             // Work from before this poll was another task's.
-            urgency();
+            (urgency.take)();
             let polled = run_slice(context);
-            if urgency() && !std::mem::replace(&mut is_urgent, true) {
+            if (urgency.take)() && !std::mem::replace(&mut is_urgent, true) {
                 intake.set_slices(URGENT_SLICES);
             }
             let is_done = ready!(polled);
             slices += 1;
+            if !is_done && is_urgent {
+                *urgency.short_until.lock() = Some(Instant::now() + SHORTAGE);
+            }
             if !is_done && (is_urgent || was_urgent) && slices < URGENT_SLICES {
                 // The tasks that are ready run in between, but not those that have used up their slices.
                 context.waker().wake_by_ref();
@@ -158,9 +191,35 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn among_many_busy_connections_an_urgent_one_keeps_its_weight_and_none_starves() {
+        use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+        let is_urgent = Arc::new(AtomicBool::new(false));
+        let noted = Arc::clone(&is_urgent);
+        let urgency = Urgency::new(move || noted.swap(false, Relaxed));
+        let steps: Arc<[AtomicUsize]> = (0..100).map(|_| AtomicUsize::new(0)).collect();
+        for number in 0..steps.len() {
+            let (steps, is_urgent) = (Arc::clone(&steps), Arc::clone(&is_urgent));
+            Streams::spawn(&Executor::default(), urgency.clone(), Intake::default()).execute(async move {
+                loop {
+                    is_urgent.store(number == 0, Relaxed);
+                    steps[number].fetch_add(1, Relaxed);
+                    coop::consume_budget().await;
+                }
+            });
+        }
+        while steps[0].load(Relaxed) < 20_000 {
+            yield_now().await;
+        }
+        for other in &steps[1..] {
+            let weight = steps[0].load(Relaxed) / other.load(Relaxed).max(1);
+            assert!((URGENT_SLICES..=2 * SKIPPED_TURNS).contains(&weight), "{weight}");
+        }
+    }
+
     #[tokio::test]
     async fn a_stream_outlives_its_connection_and_the_panic_of_another() {
-        let streams = Streams::spawn(&Executor::default(), Arc::new(|| false), Intake::default());
+        let streams = Streams::spawn(&Executor::default(), Urgency::new(|| false), Intake::default());
         let ((resume, resumed), (finish, finished)) = (oneshot::channel(), oneshot::channel());
         streams.execute(async { finish.send(resumed.await).expect("the test waits") });
         streams.execute(async { panic!("intended") });
