@@ -1,4 +1,4 @@
-//! The command line, and what it teaches.
+//! The subcommands, flags and help texts of `keelson-operator`.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,6 @@
-//! Whether a node is what a migration wants it to be.
+//! Checks a node against a migration's requirements, such as a kernel or kubelet version.
 //!
-//! A trait that cannot be read never makes a node due: not knowing is no reason to drain.
+//! A property that the node does not report counts as unknown, and never causes a drain.
 
 use std::cmp::Ordering;
 

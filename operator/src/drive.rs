@@ -1,6 +1,6 @@
-//! Drives one drain from the command line, until the node is empty or something keeps it from being so.
+//! Runs one drain from the command line, until the node is empty or the drain is blocked or undone.
 //!
-//! Nothing is kept but on the node: whoever ends this and calls it again goes on with the drain that was begun.
+//! All state is stored on the Node, so running the command again resumes an interrupted drain.
 
 use std::time::Duration;
 

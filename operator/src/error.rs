@@ -1,4 +1,4 @@
-//! What can go wrong before anything is planned.
+//! The crate's errors: invalid files, manifests or settings, and failed requests to the API server.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
-//! What would become of a pod if its node were drained.
+//! Predicts the outcome for each pod if its node is drained.
 //!
-//! The questions are asked in the order in which `kubectl drain` asks them, then what the API server's eviction asks. A pod
-//! that blocks its node for good is found before anything is touched, and so the node is left alone.
+//! It applies the checks of `kubectl drain` in the same order, then those of the Eviction API. So a pod that
+//! would block a drain forever is detected before the node is changed.
 
 use std::collections::BTreeMap;
 

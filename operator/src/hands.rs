@@ -1,7 +1,8 @@
-//! The one place that changes nodes and pods.
+//! Executes a drain's actions through the API server. No other module modifies nodes or pods.
 //!
-//! Each write names what it was decided on: a node by the version that was read, a pod by its UID. So a write that comes late,
-//! or twice, does no harm, and a refusal is an answer to be told, not an error: whoever drives a drain looks again anyway.
+//! Each write has a precondition: the node's resource version, or the pod's UID. So a late or duplicate write
+//! is harmless. A rejection is returned as an outcome, not as an error, since the drain's driver reads the
+//! cluster again anyway.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self as core, Pod, Taint};

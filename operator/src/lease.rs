@@ -1,8 +1,9 @@
-//! Which of several replicas works: the one that holds a Lease, as in Kubernetes' own controllers and with their times.
+//! Leader election among the operator's replicas, with a Lease and the timeouts of Kubernetes' own
+//! controllers.
 //!
-//! Whether another holder is still there is judged by how long its record has not changed, on the clock of who looks: clocks of
-//! different machines need not agree. A holder that cannot renew in time stops by itself, five seconds before others may
-//! begin. What it has written until the last moment does no harm, since each write names what it was decided on.
+//! A candidate considers the Lease expired once its record has not changed for the lease duration on the
+//! candidate's own clock, so clocks need not be synchronized. A leader that cannot renew steps down five
+//! seconds before another may take over. Its late writes are harmless, since each has a precondition.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

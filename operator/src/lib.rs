@@ -1,12 +1,16 @@
-//! Drains and recycles the nodes of a Kubernetes cluster, by policies, and says beforehand what it would do.
+//! A Kubernetes operator that drains and replaces nodes according to policies, and can preview its plan.
 //!
-//! It knows Kubernetes and nothing of Keelson's store. What decides is pure: a cluster and a time go in, decisions with their
-//! reasons come out. What reads and writes is thin, and decides nothing.
+//! It does not depend on Keelson's store. Decisions are pure functions of the cluster's state and the time,
+//! and come with their reasons. The modules that do I/O contain no decision logic.
 //!
-//! Reading order: [`api`] (the kinds that people write), [`cluster`] (what is known of a cluster), [`pdb`] and [`eviction`]
-//! (what would become of a pod), [`plan`] (which nodes go, and when), [`lint`], [`drain`] (one node, step by step);
-//! [`steer`] (all drains together); then [`source`] (where a cluster is read from), [`hands`] (what changes it), [`control`] (what
-//! carries all of that out), [`run`] (a replica); [`drive`] and [`text`] are for people at a terminal.
+//! READING ORDER
+//! 1. [`api`]: the custom resources; [`cluster`]: the model of a cluster.
+//! 2. [`pdb`] and [`eviction`]: whether a pod can be evicted; [`plan`]: which nodes to drain, and when;
+//!    [`lint`]: configuration checks.
+//! 3. [`drain`]: the state machine of one drain; [`steer`]: coordination of all drains.
+//! 4. [`source`]: reads a cluster; [`hands`]: modifies nodes and pods; [`control`]: the controller; [`run`]:
+//!    one replica.
+//! 5. [`drive`]: a drain from the command line; [`text`]: terminal output.
 
 pub mod api;
 pub mod cluster;

@@ -1,4 +1,5 @@
-//! The program: reads a cluster, asks, prints; drains one node; or carries out policies.
+//! The `keelson-operator` binary: dispatches the subcommands, which print plans and lint findings, drain one
+//! node, or run the controller.
 
 mod cli;
 mod migrate;

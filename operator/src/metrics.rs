@@ -1,4 +1,5 @@
-//! What monitoring reads: counts of what was done, and how the pools stand. No node or pod has a series of its own.
+//! Prometheus metrics: counters of the operator's actions, and the state of each pool. There are no per-node
+//! or per-pod series.
 
 use std::cell::RefCell;
 

@@ -1,7 +1,8 @@
-//! What a PodDisruptionBudget lets happen; and while it lets nothing go, whether it ever will.
+//! Evaluates a PodDisruptionBudget: whether it allows an eviction now, later or never.
 //!
-//! The API server answers an eviction that a budget refuses in the same way each time. The difference is in the sums: if all
-//! pods are healthy and none may go, none ever will. So a drain that takes long is told from one that never ends.
+//! The API server rejects an eviction in the same way whether the block is temporary or permanent. The pod
+//! counts show the difference: a budget that allows no disruption while all its pods are healthy never will.
+//! That distinguishes a slow drain from one that cannot finish.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;

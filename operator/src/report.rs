@@ -1,6 +1,7 @@
-//! What people are told while the operator works: a line of JSON for each decision, and events on nodes and on pods that hold them.
+//! Reports the operator's activity: a JSON log line for each decision, and Kubernetes events on nodes and on
+//! the pods that block drains.
 //!
-//! Both say what changes, once. How things stand is in the status of the objects.
+//! Both report each change once. The current state is in the objects' status.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! A replica of the operator: follows the cluster, and works while it holds the Lease.
+//! One replica of the operator: watches the cluster, and reconciles while it holds the leader Lease.
 
 use std::collections::BTreeMap;
 use std::path::Path;

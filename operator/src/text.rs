@@ -1,4 +1,4 @@
-//! Plans, findings and the course of a drain, for people.
+//! Formats plans, lint findings and a drain's progress for the terminal.
 
 use std::fmt;
 

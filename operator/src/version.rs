@@ -1,8 +1,9 @@
-//! The order of versions: kernels, releases of systems, kubelets.
+//! Compares versions of kernels, OS releases and kubelets.
 //!
-//! They are no semantic versions: `5.15.0-1023-aws` is a later build of 5.15.0, not a draft of it. So they are compared as
-//! package managers do: runs of digits as numbers, runs of letters as text, and what stands between only separates. What goes
-//! on is later than what has ended, digits are later than letters, and `~` announces a version that is yet to come.
+//! Semantic versioning does not apply: `5.15.0-1023-aws` is a later build of 5.15.0, not a pre-release. So
+//! versions are compared as by package managers: runs of digits as numbers, runs of letters as text, and
+//! other characters only as separators. A version sorts after its own prefix, digits sort after letters, and
+//! `~` marks a pre-release.
 
 use std::cmp::Ordering;
 

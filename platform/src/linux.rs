@@ -1,4 +1,4 @@
-//! The calls on Linux. Each error is the kernel's.
+//! The Linux implementations of the crate's calls. Errors are returned as the kernel reports them.
 
 use std::ffi::{c_int, c_ulong};
 use std::io;

@@ -1,4 +1,5 @@
-//! The program: reads its configuration, sets up logging, serves until it is told to end; or runs a command.
+//! The entry point of `keelson`: runs a subcommand, or reads the configuration, sets up logging and serves
+//! until shutdown.
 
 mod commands;
 

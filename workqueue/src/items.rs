@@ -1,10 +1,10 @@
-//! Which item is where. Pure: time is an argument, and nobody waits here.
+//! The queue's state machine. It never blocks, and takes the time as an argument.
 //!
-//! An item that needs work is *dirty*, from `add` until a worker gets it; while a worker has it, it is *processing*. It can
-//! be both: then the worker may have looked too early, and the item is queued again once it is done.
+//! An item is *dirty* from `add` until a worker gets it, and *processing* while a worker has it. If it is
+//! both, the worker may have read stale state, so the item is queued again when the worker is done.
 //!
-//! A delay is no task and no timer of its own. Whoever comes next finds the items whose time has come, and adds them as of
-//! that time; who waits is told how long at most.
+//! Delayed items have no tasks or timers. The next operation adds those that are due, as of their due time,
+//! and a waiting worker gets the next deadline.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! The queue between what tells of changes and the workers that act on them.
+//! A deduplicating work queue with retry backoff, for controllers.
 //!
-//! A reconciler does not handle events; it brings one thing, named by a key, from what it is to what it shall be. So the
-//! queue holds keys, and however often a key is added before a worker has it, the worker gets it once:
+//! A reconciler does not handle individual events: it brings the object that a key names to its desired
+//! state. So the queue holds keys, and however often a key is added before a worker has it, the worker gets
+//! it once:
 //!
 //! ```
 //! # async fn reconcile(_node: &str) -> Result<(), ()> { Ok(()) }
@@ -20,17 +21,17 @@
 //! # })
 //! ```
 //!
-//! The words and their meaning are those of client-go's `workqueue`, which every controller of Kubernetes is built on; so
-//! are the names of the [metrics](Metrics). One thing differs: [`Queue::shut_down_with_drain`] also waits for keys that no
-//! worker has taken yet, as client-go promises, where its code waits only for those being worked on.
+//! Method names, semantics and [metrics](Metrics) follow client-go's `workqueue`, which Kubernetes'
+//! controllers use. One thing differs: [`Queue::shut_down_with_drain`] also waits for keys that no worker has
+//! taken yet, as client-go documents, although its code waits only for those being worked on.
 //!
 //! The crate knows nothing of what the keys name. It starts no task, and time is tokio's.
 //!
-//! Reading order: `items` (which key is where), `limits` (how long to wait after a failure), `metrics`, and this file,
-//! which adds the waiting.
+//! Reading order: `items` (the state machine), `limits` (retry backoff), `metrics`, and this file, which adds
+//! the waiting.
 //!
 //! INVARIANTS
-//! * A key is never with two workers.
+//! * No two workers process the same key at once.
 //! * A key that was added after a worker got it is handed out once more after [`Queue::done`].
 
 mod items;

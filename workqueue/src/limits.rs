@@ -1,4 +1,4 @@
-//! How long an item that failed must wait: each time twice as long, and never more than so many a second over all.
+//! Retry delays for failed items: exponential backoff per item, and an overall rate limit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What a queue tells about itself: client-go's metrics under its names, so that dashboards and alerts for controllers of
-//! Kubernetes fit.
+//! A queue's metrics, under client-go's names, so that dashboards and alerts for Kubernetes controllers work
+//! with them.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Amounts as people write them in manifests: lengths of time, and shares of a number of things.
+//! Quantities in manifests: durations (`90s`, `1d12h`), and counts or percentages (`3`, `10%`).
 
 use std::borrow::Cow;
 use std::fmt;

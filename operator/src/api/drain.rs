@@ -1,8 +1,8 @@
-//! NodeDrain: one machine that is to be emptied, and how far that is.
+//! The NodeDrain custom resource: a request to drain one node, and its progress.
 //!
-//! There is one for each drain, whoever wants it: policies and migrations make them, and so may people, autoscalers and
-//! whoever hears of a machine's end. Whatever can be asked of the API server is not written here, so that nothing is lost
-//! with an operator that dies.
+//! Policies and migrations create one for each drain. So can users, autoscalers and handlers of termination
+//! notices. It does not duplicate state that can be read from the API server, so a crash of the operator
+//! loses nothing.
 
 use jiff::Timestamp;
 use kube::CustomResource;

@@ -1,6 +1,7 @@
-//! The kinds that people write, in the group `ops.keelson.dev`. A field is here once something honours it.
+//! The custom resources of the API group `ops.keelson.dev`. A field is added only once it is implemented.
 //!
-//! The definitions for the API server come from these types ([`definitions`]), so that what it admits is what is read here.
+//! The CRDs are generated from these types ([`definitions`]), so the API server validates the same schema
+//! that the operator parses.
 
 mod amount;
 mod drain;

@@ -1,9 +1,9 @@
-//! What the operator knows of a cluster: of each object the few fields that decide anything.
+//! The operator's model of a cluster: Kubernetes objects, reduced to the fields that affect decisions.
 //!
-//! So a store of 20,000 pods stays small, and what decides can be read and tested without the hundred optional fields of
-//! Kubernetes' types. Only `objects`, `hints` and `placement` know those.
+//! This keeps a cache of 20,000 pods small, and the decision logic can be read and tested without the many
+//! optional fields of Kubernetes' types. Only `objects`, `hints` and `placement` use those types.
 //!
-//! A time that an object does not tell is `None`, and never makes anything due.
+//! A missing timestamp is `None`, and never makes a drain due.
 
 mod hints;
 mod machine;

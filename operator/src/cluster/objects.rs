@@ -1,4 +1,4 @@
-//! From Kubernetes' types to ours.
+//! Converts Kubernetes API objects to the operator's reduced types.
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};

@@ -1,4 +1,4 @@
-//! Writes what [`steer`](crate::steer) says of all drains.
+//! The cluster-wide reconciliation: runs [`steer`](crate::steer), and writes its changes to the API server.
 
 use std::collections::BTreeSet;
 

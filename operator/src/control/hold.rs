@@ -1,6 +1,7 @@
-//! When voluntary work is on hold, and which work is exempt because a machine ends whether or not it is drained.
+//! Decides when voluntary drains are on hold. Work for a machine that will be terminated anyway is exempt.
 //!
-//! A hold lasts while a watched kind is stale, or while the error budget of the API server is spent.
+//! A hold lasts while the cache of a watched kind is stale, or while the API server's error budget is
+//! exhausted.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The watched kinds: what the store keeps of an object, and which work a change wakes.
+//! The watched resource kinds: how each is cached, and which reconciliations a change enqueues.
 
 use std::borrow::Cow;
 use std::fmt::Debug;

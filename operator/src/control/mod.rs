@@ -1,20 +1,21 @@
-//! The controller: hears what happens in the cluster, asks the pure parts what follows, and writes that.
+//! The controller: watches the cluster, calls the pure decision functions, and applies their results.
 //!
 //! ```text
-//! watches ──▶ Store ──▶ Queue ──▶ workers ──┬─ Key::All: steer  ──▶ NodeDrains, their turns, status   (all)
-//!                                           └─ Key::Drain: step ──▶ lock, evict, turn off, unlock     (one)
+//! watches ──▶ Store ──▶ Queue ──▶ workers ──┬─ Key::All: steer  ──▶ NodeDrains, admission, status    (all)
+//!                                           └─ Key::Drain: step ──▶ lock, evict, terminate, unlock   (one)
 //! ```
 //!
-//! Nothing is decided here. Everything that is written is derived anew from what the API server says, so it may fail, be
-//! done twice, or end between any two writes. A write names the version that it was decided on.
+//! Reconciliation is level-triggered: every write is derived from the API server's current state. So a write
+//! may fail or be repeated, and the process may crash between any two. Each write is conditional on the
+//! resource version that it was derived from.
 //!
-//! All of it runs in one task: to stop it, drop it.
+//! The whole controller runs in one task, and stops when it is dropped.
 //!
 //! INVARIANTS
-//! * Turns are given by one worker, one after the other, and each is known here before the next is given.
-//! * After a write whose answer was lost, that object is read before turns are given again.
-//! * No voluntary drain starts or advances while a watched kind is stale.
-//! * Work for a machine with a deadline is never on hold (`hold`).
+//! * One worker admits drains, one at a time, and each admission is in the cache before the next.
+//! * If the response to a write is lost, that object is read again before another drain is admitted.
+//! * No voluntary drain starts or advances while the cache of a watched kind is stale.
+//! * Work for a machine with a termination deadline is never on hold (`hold`).
 
 mod all;
 mod attempts;

@@ -1,11 +1,14 @@
-//! What is known of the cluster now: a copy that watches keep up to date, trimmed to what decides anything.
+//! The controller's cache of the cluster, kept current by watches and reduced to the fields that affect
+//! decisions.
 //!
-//! Objects lie in the order of their names, so that one is found without an index.
+//! Objects are sorted by name, so lookups need no index.
 //!
-//! Lists, watch events and the responses to the operator's own requests arrive in any order, and are ordered by resource version.
+//! Lists, watch events and the responses to the operator's own requests arrive in any order, and are ordered
+//! by resource version.
 //!
-//! INVARIANT: a kind contains every change up to its `version`, and possibly some newer objects. Anything older is ignored, so it
-//! neither overwrites an object nor restores a deleted one. Only a list from a server whose versions went back resets that.
+//! INVARIANT: a kind contains every change up to its `version`, and possibly some newer objects. Anything
+//! older is ignored, so it neither overwrites an object nor restores a deleted one. Only a list from a server
+//! whose versions went back resets that.
 
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The controller's use of providers: which machines they cannot terminate, and what follows from their responses.
+//! Sends termination requests to providers and handles their responses. Also finds the nodes that their
+//! provider cannot terminate.
 
 use std::collections::BTreeMap;
 

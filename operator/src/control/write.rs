@@ -1,5 +1,5 @@
-//! Writes to the objects of our own kinds. Each names the version that it was decided on, and what the API server made of it
-//! is known here before the next decision.
+//! Writes to the operator's custom resources. Each update is conditional on the resource version that it was
+//! derived from, and its result is cached before the next decision.
 
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, ResourceExt as _};

@@ -1,8 +1,8 @@
-//! The mark on a node that is drained: who drains it, which machine is meant, and what to take back.
+//! The drain lock on a node. It records the drain that holds it, the machine's identity, and the state to
+//! restore on unlock.
 //!
-//! All of it is one annotation, written by one patch together with the cordon and the taint, so a node is locked or it is
-//! not. The patch carries the version of the node that was read: of two that lock at the same time one is refused, and no
-//! taint that somebody set meanwhile is lost.
+//! The lock is one annotation, written atomically with the cordon and the taint. The patch carries the node's
+//! resource version, so one of two concurrent attempts fails, and no taint that was added meanwhile is lost.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};

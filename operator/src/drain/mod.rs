@@ -1,8 +1,9 @@
-//! A drain, step by step: a pure function of what the API server says now and of the little that was noted before.
+//! The state machine of one drain: a pure function of the cluster's current state and the drain's stored
+//! progress.
 //!
-//! Whoever drives it reads the cluster, asks [`step`], stores the [`Progress`], carries out the actions, and begins again. An
-//! action may fail, or succeed without an answer; the driver may die between any two of them, and another one goes on. What
-//! was done shows in the cluster, so it is not noted anywhere else.
+//! The driver loops: it reads the cluster, calls [`step`], stores the [`Progress`], and executes the actions.
+//! An action may fail, or succeed with its response lost. The driver may crash between any two actions, and
+//! another can resume. Their effects are visible in the cluster, so they are not recorded separately.
 //!
 //! ```text
 //! Pending ──its turn──▶ Admitted ──lock──▶ Draining ──▶ Detaching ──┬─▶ Drained ──by hand──▶ Renewed ──unlock──▶ Done
@@ -13,19 +14,22 @@
 //!
 //! The controller also moves a drain from `Terminating` to `Undoing` if its provider rejects the termination.
 //!
-//! Whose turn it is, and whether another node has taken the place of one that is gone, is seen only by who sees all drains:
-//! that is [`steer`](crate::steer)'s to say.
+//! Admitting a drain and matching a removed node with its replacement need a view of all drains, so
+//! [`steer`](crate::steer) does both.
 //!
-//! A machine that starts anew while it is locked is a new one, and what was wanted has come to pass: so a node is never
-//! drained a second time because an old mark was still on it.
+//! A machine that restarts while it is locked counts as renewed, which completes the drain. So a leftover
+//! lock never causes a second drain.
 //!
 //! INVARIANTS
-//! * No pod is evicted before the node is locked, and none is deleted while it could still end by itself before the deadline.
-//! * A node whose pods would never go is not locked; if only a PDB says so, it is locked for a bounded trial.
-//! * What an undone drain leaves is the node as it was found: who had cordoned it finds it cordoned.
-//! * No machine is turned off before its pods are gone, except for pods that are reported as left behind: those that return despite
-//!   the cordon, and those still terminating after a forced deadline.
-//! * No node is deleted, and no pod is deleted without a grace period, before the machine is gone. Finalizers are never removed.
+//! * No pod is evicted before the node is locked, and none is deleted while it could still terminate
+//!   gracefully before the deadline.
+//! * A node whose pods can never be evicted is not locked. If only a PDB blocks them, it is locked for a
+//!   bounded trial.
+//! * Undoing a drain restores the node's previous state, including an earlier cordon.
+//! * No machine is terminated before its pods are gone, except for pods that are reported as left behind:
+//!   those that return despite the cordon, and those still terminating after a forced deadline.
+//! * No node is deleted, and no pod is deleted without a grace period, before the machine is gone. Finalizers
+//!   are never removed.
 
 mod lock;
 mod order;

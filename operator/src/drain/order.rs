@@ -1,4 +1,5 @@
-//! What a drain is asked for, whoever asks.
+//! The parameters of one drain, from a NodeDrain or the command line: the node, the deadline, and how its
+//! pods and its machine are handled.
 
 use jiff::Timestamp;
 

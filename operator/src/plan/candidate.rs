@@ -1,4 +1,5 @@
-//! One node, with all that speaks for its going. Pods and budgets are not looked at here.
+//! One node as a candidate for a drain: its policy, causes, earliest start and priority. Pods and budgets are
+//! checked elsewhere.
 
 use std::collections::BTreeMap;
 

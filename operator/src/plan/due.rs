@@ -1,7 +1,8 @@
-//! Why a node is to go, and from when on.
+//! The causes for draining a node, such as its age, a migration or a termination notice, and when each is
+//! due.
 //!
-//! Whatever is drawn by lot comes from the node's identity, so it is the same in each run and for each replica, and needs no
-//! memory.
+//! Jitter is derived from the node's identity, so it is the same in every run and on every replica, and needs
+//! no stored state.
 
 use jiff::{SignedDuration, Timestamp};
 use xxhash_rust::xxh3::xxh3_64;

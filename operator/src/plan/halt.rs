@@ -1,5 +1,5 @@
-//! What keeps a pool from beginning anything new, apart from budgets: somebody paused it, its drains fail, its provider does, or
-//! what was drained has left pods without a home.
+//! The conditions, other than budgets, that stop new drains in a pool: it is paused, its drains or its
+//! provider keep failing, or earlier drains have left pods unschedulable.
 
 use std::collections::{BTreeMap, BTreeSet};
 

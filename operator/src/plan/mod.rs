@@ -1,8 +1,10 @@
-//! Which nodes would be drained, when, and why not: a pure function of a cluster and the time.
+//! Plans which nodes to drain and when, and explains why others wait: a pure function of the cluster and the
+//! time.
 //!
-//! Each node is asked in turn: is there a reason for it to go (`due`), is a window open (`candidate`), would every pod let it
-//! go ([`eviction`](crate::eviction)), and have the budgets room (`room`)? The first no is the answer. Those that are due are
-//! asked in the order that their policies give, so a plan says who is next.
+//! Each node passes four checks, and the first that fails is reported: it has a cause (`due`), a maintenance
+//! window is open (`candidate`), all its pods can be evicted ([`eviction`](crate::eviction)), and the budgets
+//! allow it (`room`). Due nodes are checked in the order that their policies specify, so the plan also shows
+//! which is next.
 
 mod candidate;
 pub(crate) mod due;

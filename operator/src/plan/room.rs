@@ -1,8 +1,8 @@
-//! How many more nodes may be away: of a pool, of a zone, of the whole cluster.
+//! Unavailability budgets: how many more nodes may be drained in a pool, a zone and the whole cluster.
 //!
-//! Away is who cannot take pods, whoever is to blame: a node that broke uses up the budget as one that is drained does. To
-//! drain a node that is away already takes nothing more. But it may come back, as a whole zone does after an outage, and then only as
-//! many may be in the middle of a drain as the budget says.
+//! Every node that cannot take pods counts, whether it has failed or is being drained. Draining a node that
+//! is already unavailable uses no further budget. But such nodes may recover, as a whole zone does after an
+//! outage, so the budget also limits the number of concurrent drains.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
-//! A program that turns machines off. It gets the request as JSON on its standard input.
+//! The exec provider: runs an external program to terminate a machine, with the request as JSON on stdin.
 //!
-//! It ends with 0 once the machine is gone, with 3 while that is under way, and with anything else if it cannot be; the end of
-//! its standard error is then reported.
+//! Exit code 0 means that the machine is gone, and 3 that termination is in progress. Any other is a failure,
+//! which is reported with the end of stderr.
 //!
-//! It runs in a process group of its own, which is killed if the program times out or the replica stops leading. Children that
-//! outlive a program that exited are neither killed nor waited for.
+//! It runs in a process group of its own, which is killed if the program times out or the replica stops
+//! leading. Children that outlive a program that exited are neither killed nor waited for.
 
 use std::convert::Infallible;
 use std::process::Stdio;

@@ -1,7 +1,8 @@
-//! A server that turns machines off, asked by HTTP.
+//! The webhook provider: terminates a machine through an HTTP request with a JSON body.
 //!
-//! It gets the request as JSON, and answers 200 once the machine is gone, 202 while that is under way, and anything else if it
-//! cannot be. With a secret, the header `x-keelson-signature` has the HMAC-SHA256 of the body, as `sha256=` and hex.
+//! Status 200 means that the machine is gone, and 202 that termination is in progress. Any other is a
+//! failure. With a secret, the header `x-keelson-signature` has the HMAC-SHA256 of the body, as `sha256=` and
+//! hex.
 
 use std::path::PathBuf;
 

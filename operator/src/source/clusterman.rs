@@ -1,7 +1,8 @@
-//! NodeMigrations of Clusterman, Yelp's autoscaler, as ours: what nodes shall be is said in nearly the same words.
+//! Converts the NodeMigrations of Clusterman, Yelp's autoscaler, to the operator's, whose node requirements
+//! are nearly the same.
 //!
-//! One that is over there is paused here, so that nothing happens by mistake. `cluster` has no meaning here: a migration is for the
-//! cluster whose API server has it.
+//! A migration that has ended in Clusterman is imported as paused, so that it does not run again by accident.
+//! The field `cluster` is ignored: a migration applies to the cluster that stores it.
 
 use serde::Deserialize;
 

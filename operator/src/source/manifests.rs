@@ -1,7 +1,7 @@
-//! Manifests: YAML or JSON, as people write them and as `kubectl get -o yaml` prints them.
+//! Reads a cluster from YAML or JSON manifests, handwritten or from `kubectl get -o yaml`.
 //!
-//! Kinds that no plan depends on are passed over, so that a whole folder can be given. An object that seems meant for one of
-//! the kinds that matter is an error instead: passing it over would change the plan in silence.
+//! Kinds that do not affect a plan are skipped, so a whole directory can be given. An object that looks like
+//! a mistyped relevant kind is an error, since skipping it would silently change the plan.
 
 use std::path::{Path, PathBuf};
 

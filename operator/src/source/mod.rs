@@ -1,4 +1,4 @@
-//! Where a cluster is read from: an API server, or manifests. Nothing is ever written.
+//! Loads a cluster's state from an API server or from manifests. Read-only.
 
 pub mod clusterman;
 pub(crate) mod document;

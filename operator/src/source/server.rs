@@ -1,4 +1,4 @@
-//! An API server: lists what a plan depends on, page by page, and keeps only the few fields that matter.
+//! Reads a cluster from an API server with paginated lists, and keeps only the fields that a plan needs.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;

@@ -1,4 +1,5 @@
-//! Why something waits: the `Waiting` condition and the message of NodeDrains, from a plan or from a step.
+//! Explains why a drain is waiting: builds the `Waiting` condition and the message of NodeDrains, from a plan
+//! or from a step.
 
 use jiff::Timestamp;
 

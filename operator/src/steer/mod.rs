@@ -1,10 +1,10 @@
-//! What is to become of all drains: a pure function of a cluster and the time.
+//! Coordinates all drains: a pure function of the cluster and the time, which returns the changes to write.
 //!
-//! [`plan`](crate::plan) says which nodes go now. This makes it so: a [`NodeDrain`] for each, and its turn to those whose turn
-//! it is. It is the one place that sees all drains, so it also says which node has taken the place of which,
-//! gives way when drains wait for one another, and forgets what is long over.
+//! [`plan`](crate::plan) selects the nodes to drain now. This module creates a [`NodeDrain`] for each, and
+//! admits it. As the only module that sees all drains, it also matches removed nodes with their replacements,
+//! resolves deadlocks between drains, and deletes old finished ones.
 //!
-//! Whoever carries the changes out must do so one after the other, before it asks again: budgets are kept by that.
+//! The caller must apply the changes in order before it calls again, or budgets may be exceeded.
 
 mod arrivals;
 mod explain;

@@ -1,4 +1,5 @@
-//! Names of drains: the node's, and what tells one machine and one reason from others.
+//! Deterministic names for NodeDrains: the node's name, and a hash of its UID, its boot ID and the first
+//! cause.
 
 use xxhash_rust::xxh3::Xxh3;
 

@@ -1,4 +1,4 @@
-//! From a NodeDrain and the policy of its pool to what [`drain`](crate::drain) is asked for.
+//! Builds the parameters for [`drain`](crate::drain) from a NodeDrain and the policy of its pool.
 
 use jiff::Timestamp;
 

@@ -1,4 +1,4 @@
-//! How policies and migrations stand, for people and programs that ask the API server. Only what is new is written.
+//! Computes the status of NodePolicies and NodeMigrations. A status is written only if it has changed.
 
 use std::collections::BTreeSet;
 

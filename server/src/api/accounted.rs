@@ -1,6 +1,7 @@
-//! What the requests for keys, leases, locks and elections are to the store's accounting, which `keelson top` shows.
+//! Classifies KV, lease, lock and election requests for the request accounting that `keelson top` shows.
 //!
-//! [`Accounted::is_costly`] runs for every request, and only compares lengths. [`Accounted::subject`] runs for those that are sampled.
+//! [`Accounted::is_costly`] runs for every request, and only compares lengths. [`Accounted::subject`] runs
+//! for those that are sampled.
 
 use prost::Message as _;
 use raft::activity::{Effect, Subject};

@@ -1,4 +1,4 @@
-//! `keelsonpb.Activity`: who loads the cluster. etcd has nothing like it.
+//! The `keelsonpb.Activity` service behind `keelson top`: load by client and key. Not part of etcd's API.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Answers with very many rows at once: transactions that read whole ranges, and ranges in another order than the keys'.
+//! Builds large responses off the shard's thread: transactions that read whole ranges, and ranges that are
+//! not in key order.
 //!
-//! To read, sort and encode them takes long, and a shard's other clients, and raft's heartbeats, would wait for it. So they are made by
-//! whoever reads the whole history ([`super::readers`]), and put on the wire as they come from there.
+//! Reading, sorting and encoding them would delay the shard's other clients and raft's heartbeats. So that
+//! runs on the thread for long reads ([`super::readers`]), and the shard only sends the encoded bytes.
 
 use bytes::Bytes;
 use prost::Message;

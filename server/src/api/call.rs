@@ -1,4 +1,5 @@
-//! What every call passes on its way in and out.
+//! The steps common to all gRPC calls: metadata checks, metrics, accounting, the caller's store handle and
+//! the response header.
 
 use std::sync::Arc;
 

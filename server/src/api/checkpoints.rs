@@ -1,12 +1,14 @@
-//! Checkpoints of a running member, sent file by file: what backups are made of.
+//! Streams a checkpoint of a running member to a backup client, file by file.
 //!
-//! One keeper does it, behind everything else: it catches up, flushes, lets the engine give its files a second name in a folder of
-//! the data directory, and reads them from there as fast as the other side takes them. Files that never change are named by what is in
-//! them, so nobody asks for them twice. Meanwhile the member goes on; what it would have used again or removed stays until the call ends.
-//! On a volume without hard links, the engine keeps the files open instead.
+//! One low-priority task catches up with the log, flushes, has the engine hard-link its files into a
+//! subdirectory of the data directory, and sends them at the client's pace. Immutable files are named by
+//! their content, so a client can skip those that it has. The member keeps serving, but the checkpoint's
+//! files are not reused or freed until the call ends. On a volume without hard links, the engine keeps the
+//! files open instead.
 //!
-//! A member of a cluster with several replica sets has only a part of the keys. It serves only a client that names its set in the metadata
-//! [`WANTED_SET`]. Any other is refused, and finds in the refusal's metadata [`SETS`] which sets a backup needs.
+//! With several replica sets, a member has only some of the keys. It then serves only a client that names its
+//! set in the metadata [`WANTED_SET`]. Other requests are rejected, and the error's metadata [`SETS`] lists
+//! the sets that a backup needs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! `etcdserverpb.Cluster`: who is in the cluster.
+//! The `etcdserverpb.Cluster` service: lists, adds, updates, promotes and removes members.
 
 use std::sync::Arc;
 

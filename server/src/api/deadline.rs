@@ -1,7 +1,7 @@
-//! The client's deadline: `grpc-timeout`. What is not answered by then ends with `DEADLINE_EXCEEDED`.
+//! Enforces the client's `grpc-timeout`: a call that exceeds it ends with `DEADLINE_EXCEEDED`.
 //!
-//! Calls without one cost a look at their headers. A call that has ended leaves nothing behind; whether a write that was
-//! under way happens is as open as if the client had gone.
+//! A call without a deadline costs one header lookup. An expired call leaves no state behind. A write in
+//! flight may or may not take effect, as after a disconnect.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,8 +1,8 @@
-//! etcd's Downgrade, of a cluster whose storage has one format.
+//! etcd's Downgrade RPC, which can validate a target version but never starts a downgrade.
 //!
-//! To validate a target is to compare it with the version that the cluster speaks, as etcd does. Nothing can be enabled:
-//! what an older etcd stores is no format of Keelson's, and a client that was told of a downgrade under way would wait
-//! for one that never comes. So nothing is ever under way either, and to cancel that succeeds, as in etcd.
+//! `VALIDATE` compares the target with the cluster's etcd version, as etcd does. `ENABLE` is rejected:
+//! Keelson cannot write an older etcd's storage format, so the client would wait forever. `CANCEL` succeeds,
+//! as it does in etcd when no downgrade is in progress.
 
 use crate::protocol::error::Refusal;
 use crate::protocol::pb::etcdserverpb::downgrade_request::DowngradeAction;

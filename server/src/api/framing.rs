@@ -1,4 +1,4 @@
-//! gRPC's messages as bytes, for answers that are put on the wire piece by piece.
+//! gRPC's wire framing (length prefix, compression, trailers), for responses that are sent in chunks.
 
 use std::io::Write as _;
 

@@ -1,4 +1,5 @@
-//! `keelsonpb.Groups`: raft groups, and who owns which keys. etcd has nothing like it.
+//! The `keelsonpb.Groups` service: manages raft groups and the key ranges that they own. Not part of etcd's
+//! API.
 
 use std::sync::Arc;
 

@@ -1,14 +1,15 @@
-//! etcd's HashKV: a checksum over the history, equal to etcd's for the same history and compactions. And Hash, over all.
+//! The HashKV and Hash RPCs. HashKV equals etcd's for the same history and compactions. Hash also covers
+//! state other than keys.
 //!
-//! CRC-32C over the name of etcd's bucket and then, for each change in the order of revisions, the key and the value
-//! that etcd stores for it: main and sub revision, and the key with its metadata as protobuf. Of what lies at or below
-//! the compaction revision only what is still visible at the hashed revision counts, so that it does not matter how
-//! far the removal of the rest has come.
+//! HashKV is a CRC-32C over the name of etcd's bucket and then, for each change in revision order, the key
+//! and value that etcd stores for it: the main and sub revision, and the `KeyValue` as protobuf. Versions at
+//! or below the compaction revision count only if they are visible at the hashed revision, so the progress of
+//! their physical removal does not matter.
 //!
-//! While it compacts to a revision, etcd computes the hash of that revision over what was there before, and gives it to
-//! whoever asks later, until it restarts. Here nothing reads the whole store because of a compaction. But a hash that was
-//! asked for before is given again, so that nobody sees one change: [`AskedHashes`]. Else the answer is the one that etcd
-//! gives after a restart; which of the two it is, its `compact_revision` tells.
+//! When etcd compacts to a revision, it hashes that revision over the uncompacted history, and serves that
+//! hash until it restarts. Keelson does not scan the store for a compaction. But it caches hashes that were
+//! requested earlier ([`AskedHashes`]), so that a client does not see one change. Otherwise it returns the
+//! hash that etcd would after a restart. The response's `compact_revision` shows which case applies.
 
 use std::collections::VecDeque;
 

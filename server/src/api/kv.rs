@@ -1,4 +1,4 @@
-//! `etcdserverpb.KV`: the writes; the ranges are in `range`.
+//! The write methods of the `etcdserverpb.KV` service. Range reads are in `range`.
 
 use std::sync::Arc;
 

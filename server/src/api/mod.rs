@@ -1,24 +1,27 @@
-//! etcd's gRPC services: protobuf in, typed requests to the store, protobuf out. Nothing is decided here.
+//! The gRPC services. They convert protobuf requests to typed store requests, and the results back. etcd's
+//! semantics are implemented in the store.
 //!
-//! * [`codec`]: messages on the wire; `nested`: transactions inside transactions.
-//! * `translate`: protobuf ↔ typed, field by field.
-//! * `call`: what every call passes: counted, metadata checked, header of the answer.
-//! * `deadline`: enforces `grpc-timeout`.
-//! * `routes`: the handler of each method.
-//! * `unary`: one request, one response, for the hot methods of KV. `erased`: the other unary methods, through tonic.
-//! * one file for each service: `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`; `range`: KV's two ranges, on `rows`, which
-//!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
-//!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
-//! * `activity`: who loads the cluster; `accounted`: what it learns of each request.
-//! * `read_ahead`: prepares the next chunks of lists and snapshots on idle cores.
-//! * `recipes`: locks and elections, which are made of the others' calls.
-//! * `checkpoints`: a running member's files, for a backup; `stalled`: aborts a copy whose client does not read.
-//! * `space`: what takes the space; `backup_reports`: a client has stored a backup.
-//! * `groups`, `sets`, `backups`, `policies`: what etcd does not have: raft groups and their keys; replica sets; a member's files; admission control.
+//! * [`codec`]: message encoding; `nested`: decodes nested transactions; `translate`: converts between
+//!   protobuf and the store's types.
+//! * `call`: the metrics, metadata checks and response header of every call; `deadline`: enforces
+//!   `grpc-timeout`.
+//! * `routes`: the handler of each method. `unary`: the fast path for KV; `erased`: the other unary methods,
+//!   through tonic.
+//! * `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`: one of etcd's services each. `hash`,
+//!   `snapshot`, `downgrade`: methods of `maintenance`.
+//! * `range`: Range and RangeStream; `rows`: sends a message of any length in chunks; `framing`: gRPC's wire
+//!   format.
+//! * `readers`: the thread for long reads; `apart`: builds large responses there; `read_ahead`: prepares the
+//!   next chunks of lists and snapshots on idle cores.
+//! * `recipes`: locks and elections, built on keys, leases and watches.
+//! * `activity`: load by client and key; `accounted`: classifies requests for it.
+//! * `checkpoints`: streams a member's files for a backup; `stalled`: aborts a stream whose client does not
+//!   read.
+//! * `groups`, `sets`, `backups`, `backup_reports`, `policies`, `space`: Keelson's own services for raft
+//!   groups, replica sets, backups, admission control and space usage.
 //!
-//! A stream of answers is a state that makes the next answer when it is asked for one: the connection asks
-//! when it can send, so a slow client holds back the reading, and at most a few chunks are queued for it. No task is
-//! spawned for a call.
+//! Response streams are pull-based: the connection polls for the next response when it can send. So a slow
+//! client applies backpressure, and at most a few chunks are queued for it. No task is spawned for a call.
 
 mod accounted;
 mod activity;

@@ -1,9 +1,9 @@
-//! `KV/Range` and `KV/RangeStream`, whose answers may be as large as the store.
+//! `KV/Range` and `KV/RangeStream`, whose responses may be as large as the store.
 //!
-//! The answer to Range is one message. That to RangeStream is chunks of rows, whose number grows or shrinks towards the
-//! request limit, as etcd cuts them; only the last has a header, the count, and whether there are more. What needs all rows
-//! at once comes as one chunk: a count, one key, an order by something else than the key; if those are many, it is made apart from all
-//! else.
+//! Range responds with one message. RangeStream responds with several, and adapts the number of keys in each
+//! so that its size approaches the request limit, as etcd does. Only the last has the header, `count` and
+//! `more`. A count, a single key, or a result that is not in key order is one message. A large one is built
+//! on the thread for long reads.
 
 use std::sync::Arc;
 

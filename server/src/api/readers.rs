@@ -1,5 +1,5 @@
-//! Who reads the whole history, for snapshots and hashes, and makes answers that take long. That keeps a core busy, so it has a thread of its
-//! own, which no other client waits for.
+//! The job queue for long reads: snapshots, hashes and large responses. They are CPU-bound, so they run on a
+//! dedicated thread, where they do not delay other requests.
 //!
 //! At most [`JOBS_MAX`] jobs wait or run at once; further requests are rejected before they have any effect.
 

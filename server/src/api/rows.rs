@@ -1,14 +1,16 @@
-//! A message with rows, put on the wire piece by piece.
+//! Encodes a range response in chunks, without holding the whole message in memory. A row is one key-value
+//! pair.
 //!
-//! gRPC tells the length of a message before it. It is known from the index: so the rows are measured first, and then
-//! read and sent one piece after the other, each when the connection has room. What fits into the first piece is not measured.
-//! A [`Piece`] is read first and encoded later, on any thread; its values are decompressed straight into its buffer.
+//! A gRPC message starts with its length. So the length is first computed from the index, unless the response
+//! fits in one chunk. Each chunk is then read when the connection can send it. A chunk ([`Piece`]) is encoded
+//! later, on any thread, and its values are decompressed straight into its buffer.
 //!
-//! To a compressed request a message is compressed too if it fits into the first piece. Of a longer one nobody knows how
-//! long it would be; it goes as it is, which gRPC allows message by message.
+//! The response to a compressed request is compressed only if it fits in one chunk, since the compressed
+//! length of a longer one is not known in advance. gRPC allows that choice per message.
 //!
-//! INVARIANT: a message has just the length that was told, even if a read fails. grpc-go would report a status within a message as
-//! `Internal: unexpected EOF`. So the rest is filled with `more = true`, which is right for the rows before it, and the status follows.
+//! INVARIANT: a message has exactly its announced length, even if a read fails. grpc-go would report a status
+//! within a message as `Internal: unexpected EOF`. So the rest is padded with `more = true`, which is correct
+//! for the rows already sent, and the status follows.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;

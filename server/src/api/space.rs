@@ -1,4 +1,5 @@
-//! `keelsonpb.Space`: what takes the space, and the versions of a key. Both are read on the thread for long reads.
+//! `keelsonpb.Space`: space usage by prefix, and the versions of a key. Both are read on the thread for long
+//! reads.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Protobuf ↔ typed, field by field. Keys and values are moved, not copied.
+//! Converts between protobuf messages and the store's request and response types. Keys and values are moved,
+//! not copied.
 
 use bytes::Bytes;
 use raft::request::{

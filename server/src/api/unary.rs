@@ -1,7 +1,8 @@
-//! Calls with one request and one answer, without what streams need.
+//! A fast path for unary calls, which bypasses tonic's streams.
 //!
-//! Nearly every request comes as one frame, and is decoded where it lies; one that was cut up or compressed goes tonic's way. The answer is
-//! one frame too, with its status behind it. tonic makes a stream of either: that took a tenth of what a small put costs.
+//! Nearly every request arrives in one frame, and is decoded in place. A fragmented or compressed one falls
+//! back to tonic. The response is one frame, followed by the trailers. tonic wraps both in streams, which
+//! took a tenth of the cost of a small put.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -1,11 +1,11 @@
-//! `etcdserverpb.Watch`.
+//! The `etcdserverpb.Watch` service.
 //!
-//! A stream's requests and its answers share one state, [`Session`]: it waits for whichever comes first, a
-//! request, an answer of the store, or the end. It is driven by the connection, when there is room to send.
+//! Each stream has one [`Session`], which waits for a client request, a response from the store, or the end
+//! of the stream. The connection polls it when it can send.
 //!
-//! What many watchers are told alike is encoded once: an answer is its fields, and events of which each may come
-//! from an encoding that all of them share. An answer with a million events is one message, which is put on the wire piece
-//! by piece, its length first. So the service writes its messages itself, with no generated code.
+//! An event that goes to many watchers is encoded once, and their responses share the bytes. A very large
+//! response is one message that is sent in chunks, its length first. For both reasons the service encodes its
+//! messages itself, without generated code.
 
 use std::ops::Range;
 use std::sync::Arc;

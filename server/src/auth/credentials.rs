@@ -1,4 +1,4 @@
-//! What a request says of who sends it.
+//! Extracts a request's credentials: the auth token, and the common name of the client certificate.
 
 use http::HeaderMap;
 

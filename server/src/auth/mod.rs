@@ -1,16 +1,16 @@
-//! Who is calling: passwords, tokens, the names of certificates.
+//! Authentication: identifies the caller by password, token or client certificate.
 //!
-//! READING ORDER: `passwords`: hashing them, in a thread of its own; `tokens`: what a client shows after it has logged in, and
-//! [`jwt`], which it may show instead; `credentials`: what a request says of who sends it.
-//! Here: [`Logins`], which makes a [`Caller`] of all that.
+//! READING ORDER: `passwords`: hashing, on a dedicated thread; `tokens`: simple tokens; [`jwt`]: signed
+//! tokens; `credentials`: extracts a request's credentials. Here: [`Logins`], which resolves them to a
+//! [`Caller`].
 //!
-//! WHAT IT DOES NOT KNOW: what a user may do. That is decided by the store, with the request in hand.
+//! Authorization is not done here: the store checks permissions when it executes a request.
 //!
-//! A SESSION begins with a password and ends when nobody has used it for `--auth-token-ttl`, or up to half as long again:
-//! that it is in use is told to the cluster now and then, not with each call. It is known to all members, through their
-//! restarts too. etcd's are lost with a restart, and end at each member by itself.
+//! A SESSION starts with a password login, and expires after 1 to 1.5 times `--auth-token-ttl` without use,
+//! because its use is replicated periodically and not on every call. Sessions are replicated, and survive
+//! restarts. etcd's are lost on restart, and expire on each member separately.
 //!
-//! INVARIANT: no password and no token is logged, stored or shown. The store has hashes of both.
+//! INVARIANT: passwords and tokens are never logged, stored or displayed. The store has only their hashes.
 
 pub(crate) mod audit;
 mod credentials;

@@ -1,6 +1,7 @@
-//! Hashing passwords and comparing them: some 50 ms of a core each, so it is done in one thread, behind everything else.
+//! Hashes and verifies passwords with bcrypt. Each takes about 50 ms of CPU, so they run on one low-priority
+//! thread.
 //!
-//! At most [`WAITING_MAX`] wait for it, each until its client gives up; further requests are rejected.
+//! At most [`WAITING_MAX`] requests are queued, each until its client cancels; further ones are rejected.
 
 use std::sync::Arc;
 

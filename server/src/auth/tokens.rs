@@ -1,6 +1,6 @@
-//! Tokens as etcd's simple ones look: sixteen letters, a dot, and a number of the log.
+//! Tokens in the format of etcd's simple tokens: sixteen letters, a dot and a log index.
 //!
-//! The letters are the secret. The number says up to where a member must have applied the log to know the login.
+//! The letters are the secret. A member must have applied the log up to that index to know the session.
 
 use raft::auth::SessionId;
 use ring::digest::{SHA256, digest};

@@ -1,4 +1,5 @@
-//! A whole file: one planned tree, and buckets that are small enough to be made at once.
+//! Assembles a bbolt file: the meta pages, one large bucket that is streamed leaf by leaf, and small buckets
+//! that are built in memory.
 
 use super::layout::{fill, write_items};
 use super::{HEAD_BYTES, KEY_BYTES_MAX, Kind, Layout, PAGE_BYTES, Plan, head};

@@ -1,9 +1,10 @@
-//! A tree that is planned first and written then.
+//! Computes the page layout of a B+tree from its keys and value lengths, then writes its pages.
 //!
 //! INVARIANTS
-//! * What is written has the keys and lengths that were planned, in the same order.
-//! * Every branch has at least two children; it takes overflow pages if their keys need them. bbolt panics when it rebalances below a
-//!   branch with one child. It also makes each row at most half as long as the one below, so the tree ends in one root.
+//! * The written items have the keys and lengths that were planned, in the same order.
+//! * Every branch has at least two children; it takes overflow pages if their keys need them. bbolt panics
+//!   when it rebalances below a branch with one child. It also makes each level at most half as wide as the
+//!   one below, so the tree ends in one root.
 
 use super::{HEAD_BYTES, ITEM_BYTES, Kind, PAGE_BYTES, head};
 

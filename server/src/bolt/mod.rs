@@ -1,11 +1,11 @@
-//! bbolt's file format: what etcd keeps its database in, and what backups of it are.
+//! Reads and writes bbolt's file format, which etcd uses for its database and snapshots.
 //!
-//! A file is written once, from front to back, and its first page names the last. So a tree is planned before it is
-//! written: [`Plan`] hears how long each item will be, [`Layout`] knows where each page will stand.
+//! A file is written sequentially, but its first page refers to its last. So a tree is laid out before it is
+//! written: [`Plan`] collects the length of each item, and [`Layout`] assigns the page numbers.
 //!
-//! LAYOUT, in pages of 4 KiB and little endian: two copies of `meta`, a free list (empty), the planned tree, the trees of
-//! the other buckets, and last the leaf that names all buckets. An item longer than a page has a leaf of its own that goes
-//! on over the pages behind it; so does a branch with long keys.
+//! LAYOUT (4 KiB pages, little-endian): two copies of `meta`, an empty free list, the planned tree, the trees
+//! of the other buckets, and the root leaf that lists all buckets. An item longer than a page gets its own
+//! leaf with overflow pages. A branch with long keys overflows too.
 //!
 //! SOURCE: go.etcd.io/bbolt, internal/common (page.go, meta.go, bucket.go), version 2 of the format.
 

@@ -1,10 +1,11 @@
-//! Reading a file of bbolt's, item by item, in the order of keys.
+//! Reads the items of a bbolt file in key order.
 //!
-//! Nothing in it is trusted: every length and page number is checked against the file, and errors name the page.
+//! Nothing in it is trusted: every length and page number is checked against the file, and errors name the
+//! page.
 //!
-//! LIMITS. A walk of a bucket visits each page at most once, so it reads and returns no more bytes than the file has. A cycle, a
-//! shared subtree or overlapping pages are rejected at the first repeated page. See also [`DEPTH_MAX`], [`BRANCH_BYTES_MAX`]
-//! and [`LEAF_BYTES_MAX`].
+//! LIMITS. A walk of a bucket visits each page at most once, so it reads and returns no more bytes than the
+//! file has. A cycle, a shared subtree or overlapping pages are rejected at the first repeated page. See also
+//! [`DEPTH_MAX`], [`BRANCH_BYTES_MAX`] and [`LEAF_BYTES_MAX`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

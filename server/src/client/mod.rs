@@ -1,8 +1,8 @@
 //! A client of etcd's API, for commands that read or write another store.
 //!
-//! `options`: where that store is and who asks; `endpoint`: one address of it; `connection`: HTTP/2 to there;
-//! `diagnosis`: why that failed; [`rpc`]: the generated gRPC clients.
-//! A client has one connection, and does not reconnect; `retrying` wraps it in one that does.
+//! `options`: endpoints and credentials; `endpoint`: one address; `connection`: HTTP/2; `diagnosis`: explains
+//! a failed connection; [`rpc`]: the generated gRPC clients. A client has one connection, and does not
+//! reconnect; `retrying` wraps it in one that does.
 
 mod connection;
 mod diagnosis;

@@ -1,4 +1,4 @@
-//! Where another store is, and who asks it.
+//! The client's options: endpoints, TLS files and credentials.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `keelson backup --to DIR`: one more backup of a member that serves.
+//! `keelson backup --to DIR`: takes an incremental backup, or lists or verifies existing ones.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;

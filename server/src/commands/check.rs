@@ -1,4 +1,4 @@
-//! `keelson check DIR`: reads everything and says what is damaged, with file and offset.
+//! `keelson check DIR`: verifies a whole data directory, and reports corruption by file and offset.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Write as _};

@@ -1,4 +1,4 @@
-//! `keelson du`: what takes the space under a prefix.
+//! `keelson du`: shows the space usage under a key prefix.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! How a command ends without having done what was asked.
+//! The error of a subcommand: a message and an exit code.
 
 use server::client::ClientError;
 use server::config::ConfigError;

@@ -1,4 +1,5 @@
-//! Flags of the commands that talk to a store that serves, and how they go together with the server's own.
+//! The etcdctl-style connection flags of the subcommands, and the parsing of command lines that also contain
+//! server flags.
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;

@@ -1,4 +1,4 @@
-//! The flag of the commands that read encrypted backups.
+//! `--identity`: the private keys with which commands read encrypted backups.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `keelson import --from SOURCE FLAGS`: a data directory made from what another store has.
+//! `keelson import --from SOURCE FLAGS`: creates a data directory from an etcd snapshot or data directory.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

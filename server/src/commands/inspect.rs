@@ -1,4 +1,4 @@
-//! `keelson inspect DIR`: what is in a data directory, from what a start reads of it.
+//! `keelson inspect DIR`: summarizes a data directory, from the parts that a member reads at startup.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `keelson migrate --from ENDPOINTS FLAGS`: a data directory made from a store that goes on serving.
+//! `keelson migrate --from ENDPOINTS FLAGS`: creates a data directory from a running etcd.
 
 use std::ffi::OsString;
 

@@ -1,4 +1,4 @@
-//! `keelson mirror --to ENDPOINTS`: an etcd kept equal to a store that serves.
+//! `keelson mirror --to ENDPOINTS`: continuously replicates a running cluster to an etcd.
 
 use std::ffi::OsString;
 

@@ -1,12 +1,11 @@
-//! Commands beside the server: `keelson check DIR` and `keelson inspect DIR` look at a data directory that nobody uses,
-//! `keelson import`, `keelson restore` and `keelson migrate` make one, the
-//! others talk to a store that serves.
+//! The subcommands of `keelson`. `check` and `inspect` read an offline data directory; `import`, `restore`,
+//! `migrate` and `salvage` create one; the others are clients of a running cluster.
 //!
-//! What several need: `document`, `flags`, `output`, `progress`, `table`, `waiting`, `failure`.
+//! Shared helpers: `document`, `flags`, `output`, `progress`, `table`, `waiting`, `failure`.
 //!
-//! Those that look change nothing, not even a lock file is made, and refuse a directory that a process uses. What they find
-//! goes to stdout, for people or as JSON; progress and refusals to stderr. The end is 0 if all is well, 1 if there is
-//! damage or the directory cannot be looked at, 2 for words that are no command line.
+//! `check` and `inspect` write nothing, not even a lock file, and reject a directory that is in use. Results
+//! go to stdout, as text or JSON; progress and errors go to stderr. The exit code is 0 on success, 1 for a
+//! corrupt or unreadable directory, and 2 for a usage error.
 
 mod backup;
 mod backup_offline;

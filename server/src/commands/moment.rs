@@ -1,4 +1,5 @@
-//! The value of `--at`: a revision, also of one backup; a time with its zone; or a duration before now.
+//! Parses `--at`: a revision, optionally of a specific backup; a timestamp with a time zone; or a relative
+//! time such as `5m ago`.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;

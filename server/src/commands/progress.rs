@@ -1,4 +1,5 @@
-//! How far a long command has come: a bar on a terminal, and lines that stay for what matters anywhere.
+//! Progress of a long command on stderr: a progress bar on a terminal, and permanent lines for important
+//! events on any output.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;

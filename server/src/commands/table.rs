@@ -1,4 +1,4 @@
-//! Columns for people.
+//! Formats rows as a text table with aligned columns.
 
 /// A head and its rows, each column as wide as its widest word.
 pub(super) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {

@@ -1,4 +1,5 @@
-//! What a command that goes on by itself waits for: a word from its user, or its end.
+//! Lets a long-running command wait for confirmation (a line on stdin, or SIGUSR1) or for termination (SIGINT
+//! or SIGTERM).
 
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -1,4 +1,4 @@
-//! What `--auth-token` says: a kind of token, and for signed ones how. Keys are named by their files, which are read later.
+//! Parses `--auth-token`: the token type, and the options for JWT. The key files are read later.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

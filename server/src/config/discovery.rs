@@ -1,4 +1,4 @@
-//! Flags of discovery: where the members of a new cluster are written down, if not in `--initial-cluster`.
+//! Validates the discovery flags, which replace `--initial-cluster` with a discovery service or DNS.
 
 use super::flags::{ClusteringFlags, DiscoveryFallback};
 use super::given::{Given, broken_rule};

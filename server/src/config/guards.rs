@@ -1,6 +1,8 @@
-//! Rules for all settings that protect something: none is dropped without a warning, and a blank allow-list allows nothing.
+//! Rules common to all security settings ("guards"): none is overridden or ignored without a warning, and a
+//! blank allow-list allows nothing.
 //!
-//! Does not know what any of them protects. An empty variable, and what etcd takes for unset in a file, never get here.
+//! The settings are not interpreted here. Empty environment variables, and file values that etcd treats as
+//! unset, are filtered out earlier.
 
 use super::given::{Given, Origin, broken_rule, setting_of};
 use super::notice::Notice;

@@ -1,7 +1,7 @@
-//! What a configuration has to tell its operator once the log is open, in etcd's words where etcd has some.
+//! Log messages that arise while the configuration is parsed, with etcd's wording where it has any.
 //!
-//! The log is set up by the configuration, so nothing can be logged while that is read: notices are kept, in order, and
-//! logged by whoever opens the log. Does not know: who found what.
+//! Logging depends on the configuration, so it is not available yet. Notices are collected in order, without
+//! their origin, and the caller logs them once logging is set up.
 
 use std::fmt;
 use std::path::PathBuf;

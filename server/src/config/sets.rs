@@ -1,4 +1,5 @@
-//! The rules of `--replication-factor` that hold for every start. Those for founders are in `bootstrap`.
+//! Validates `--replication-factor` at every start. The additional checks for a new cluster are in
+//! `bootstrap`.
 
 use raft::FormatVersion;
 use raft::sets::SET_SIZES;

@@ -1,8 +1,9 @@
-//! Rules about TLS: which listeners need it, and whether what is given makes it.
+//! Validates the TLS flags: which listeners need TLS, and whether the flags suffice for it. The files are not
+//! read here.
 //!
-//! Lives here: etcd's rules, in about its words, and two that are stricter. A flag that restricts who may connect needs a CA file:
-//! etcd would ignore the flag, or accept any public CA. And a member without a peer CA accepts no peer, unless it is told to.
-//! Does not know: what is in the files.
+//! The rules and messages follow etcd's, but two rules are stricter. A flag that restricts who may connect
+//! requires a CA file, whereas etcd would ignore the flag or accept any public CA. And a member without a
+//! peer CA accepts no peer, unless it is configured to.
 
 use std::path::{Path, PathBuf};
 

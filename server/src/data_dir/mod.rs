@@ -1,10 +1,11 @@
-//! The data directory, before its files are anybody's business: whose it is, who uses it, and making it.
+//! Checks, locks and creates the data directory before the store opens it.
 //!
 //! INVARIANTS
-//! * [`look`] changes nothing. A start that it refuses leaves no trace.
-//! * [`take_existing`] makes nothing: a directory that was never used has no file to lock, and so nobody to take it from.
-//! * Only [`make`] makes anything. It is called last, when all else that can be refused has not been.
-//! * Files that are not Keelson's, such as those of a launcher, stop nothing and are never removed.
+//! * [`look`] is read-only, so a start that it rejects leaves no trace.
+//! * [`take_existing`] creates nothing: a directory that was never used has no lock file, so no process can
+//!   hold it.
+//! * Only [`make`] creates anything. It is called last, after all other checks have passed.
+//! * Foreign files, such as those of a launcher, do not prevent a start and are never removed.
 
 pub(crate) mod permissions;
 

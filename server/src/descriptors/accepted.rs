@@ -1,6 +1,7 @@
-//! An accepted connection that the budget can close from any thread.
+//! An accepted connection that the file descriptor budget can close from any thread.
 //!
-//! Closing frees the descriptor at once, whatever the connection's task is waiting for. That task gets an error from its next read or write.
+//! Closing frees the descriptor at once, whatever the connection's task is waiting for. That task gets an
+//! error from its next read or write.
 
 use std::io;
 use std::pin::Pin;

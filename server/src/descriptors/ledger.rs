@@ -1,14 +1,16 @@
-//! The rules of the budget: which connection is admitted, and which is closed. No I/O and no clock.
+//! The rules of the file descriptor budget: which connection is admitted, and which is closed. No I/O and no
+//! clock.
 //!
-//! | limit = | |
+//! | part of the limit | use |
 //! | --- | --- |
-//! | files | every descriptor that is no accepted connection |
+//! | files | every descriptor that is not an accepted connection |
 //! | headroom | kept free for the files that are opened before the next count |
-//! | peers | as many as there are |
-//! | three reserves | one each for the other classes, so that a flood on one port shuts no other |
+//! | peers | peer connections, however many |
+//! | three reserves | for clients, metrics and unidentified peers, so a flood on one port blocks no other |
 //! | the rest | for any class; clients displace the other two |
 //!
-//! The peer and metrics ports never stop accepting, or a peer or a probe would wait in the listen queue behind a flood.
+//! The peer and metrics ports never stop accepting, or a peer or a probe would wait in the listen queue
+//! behind a flood.
 //!
 //! INVARIANT: a client is closed only once files and peers have taken half of the headroom.
 

@@ -1,7 +1,9 @@
-//! Who founds a cluster, where `--initial-cluster` does not say it: read from another store (`registry`) or from DNS (`records`).
+//! Discovers the initial members of a cluster without `--initial-cluster`: from a discovery service
+//! (`registry`) or from DNS (`records`).
 //!
-//! Asked once, by a member without data; one that has data goes by it, as in etcd. Does not know: ids, and whether the members
-//! that were found fit this one, which are [`Config::bootstrap`](crate::config::Config::bootstrap)'s.
+//! As in etcd, discovery runs once, and only on a member without data.
+//! [`Config::bootstrap`](crate::config::Config::bootstrap) then derives the IDs, and checks the result
+//! against this member's configuration.
 
 mod records;
 mod registry;

@@ -1,8 +1,8 @@
-//! Members of a new cluster as DNS has them: SRV records `_etcd-server-ssl._tcp.DOMAIN` and `_etcd-server._tcp.DOMAIN`, for peers
-//! with and without TLS.
+//! DNS discovery: finds the initial members in the SRV records `_etcd-server-ssl._tcp.DOMAIN` (with TLS) and
+//! `_etcd-server._tcp.DOMAIN` (without).
 //!
-//! Records have no names for members, and ids do not need them. The one whose address this member advertises is this member; the
-//! others are called by numbers, until they tell their names themselves.
+//! SRV records have no member names, and member IDs do not depend on names. This member is recognized by its
+//! advertised address. The others are numbered until they publish their names.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,11 +1,11 @@
-//! The registry that a new cluster's members find each other by: keys in another store, etcd's or Keelson's.
+//! etcd's v3 discovery protocol: the members of a new cluster register in another etcd or Keelson cluster.
 //!
 //! LAYOUT (etcd's `v3discovery`), under `/_etcd/registry/TOKEN/`:
-//! * `_config/size`: how many members the cluster begins with; written by whoever makes the token.
-//! * `members/ID`, the id in hexadecimal: `NAME=URL,NAME=URL`; each member writes its own.
+//! * `_config/size`: the initial cluster size, written by the creator of the token.
+//! * `members/ID`, with the ID in hexadecimal: `NAME=URL,NAME=URL`. Each member writes its own.
 //!
-//! The first so many by revision are the cluster. All that a member does may be done twice, so whatever breaks on the way is
-//! answered by beginning again.
+//! The first `size` members by revision form the cluster. Every step is idempotent, so a member starts over
+//! after a transient failure.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a gRPC call answers, as JSON.
+//! Converts the responses and errors of a gRPC call to HTTP responses with JSON bodies.
 
 use axum::body::Body as Text;
 use axum::response::Response;

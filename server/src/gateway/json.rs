@@ -1,6 +1,8 @@
-//! Messages as JSON: names as in the `.proto` files, 64-bit numbers as strings, bytes in base64, nothing that is empty.
+//! Converts protobuf messages to and from JSON: names as in the `.proto` files, 64-bit numbers as strings,
+//! bytes in base64, empty fields omitted.
 //!
-//! Transactions may be nested deeper than serde_json and prost allow by themselves, so the recursion into messages is done here.
+//! Transactions may be nested deeper than serde_json and prost allow by themselves, so the recursion into
+//! messages is done here.
 
 use std::sync::LazyLock;
 

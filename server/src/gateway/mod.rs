@@ -1,15 +1,15 @@
-//! The JSON gateway: `POST /v3/kv/range` and the like, for whoever has no gRPC.
+//! The JSON gateway: `POST /v3/kv/range` and the like, for clients without gRPC.
 //!
-//! A request becomes the gRPC call that its path names, which is made as if it had come over the wire: it meets the same checks, limits,
-//! counters and logs. Paths, JSON and errors are those of etcd's grpc-gateway.
+//! Each request becomes an in-process gRPC call, with the same checks, limits, metrics and logs as one from
+//! the network. Paths, JSON and errors are those of etcd's grpc-gateway.
 //!
 //! * `routes`: the path of each method.
-//! * `json`: messages as JSON and back.
-//! * `requests`: a body's JSON values as the messages of a call; `answers`: what the call answers as JSON, a line for each message of a
+//! * `json`: converts messages to and from JSON.
+//! * `requests`: parses the request body; `answers`: writes the response, one line for each message of a
 //!   stream.
 //! * `socket`: the same over a WebSocket.
 //!
-//! Does not know: any method. All it needs is in their descriptors.
+//! The conversion is driven by protobuf descriptors, with no code for individual methods.
 
 mod answers;
 mod json;

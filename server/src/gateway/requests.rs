@@ -1,4 +1,4 @@
-//! JSON values that come in pieces, as the messages of a gRPC call.
+//! Parses the JSON values of a request body incrementally, and converts them to gRPC messages.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::StreamExt as _;

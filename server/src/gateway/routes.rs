@@ -1,4 +1,4 @@
-//! Which path is which method: those of etcd's API, some of them under two names.
+//! Maps the gateway's URL paths to gRPC methods. As in etcd, some methods have two paths.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

@@ -1,4 +1,5 @@
-//! A call over a WebSocket, for web pages: each message of the client is a request, each of the server a line of the answer.
+//! The JSON gateway over a WebSocket, for browsers. Each client message is one request, and each server
+//! message one response.
 
 use axum::extract::WebSocketUpgrade;
 use axum::extract::ws::{Message, WebSocket};

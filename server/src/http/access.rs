@@ -1,7 +1,8 @@
-//! Who may ask for a client's pages: by the `Host` that a request is addressed to, and from which web pages.
+//! The `Host` allow-list and CORS for the HTTP endpoints of a client port.
 //!
-//! Both guard people's browsers: the first against names that an attacker points at this machine (DNS rebinding),
-//! the second against scripts of other sites. With TLS the first is not needed: the name is in the certificate.
+//! Both protect against attacks through browsers: the allow-list against DNS rebinding, and CORS against
+//! scripts of other origins. With TLS the allow-list is not needed, since the certificate proves the host
+//! name.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! `/health`, and the checks behind `/livez` and `/readyz`.
 //!
-//! `/health` answers JSON with the first thing that is wrong. The other two run named checks, each of which
-//! can be excluded or asked for alone; what fails is always listed, what is well only if `verbose`.
+//! `/health` responds with JSON that names the first failure. The other two run named checks, each of which
+//! can be excluded or requested alone. Failed checks are always listed, and passed ones only with `verbose`.
 
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
-//! What is not gRPC: health, version, metrics, and what a member shows on its peer port.
+//! The plain HTTP endpoints: health, version, metrics, and those of the peer port.
 //!
 //! Texts, codes and headers are those of etcd's Go handlers, down to the newline after an error.
 //!
 //! | port | paths |
 //! | --- | --- |
-//! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics` `/debug/vars`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if asked for |
+//! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics` `/debug/vars`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if enabled |
 //! | metrics | `/health` `/livez[/check]` `/readyz[/check]` `/metrics` |
 //! | status | the status page; see `status` |
 //! | peer | `/version` `/members` `/raft/probing`; `/keelson/join` is in `serve/auto_join` |

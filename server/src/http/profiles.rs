@@ -1,7 +1,7 @@
-//! Where the program spends its time: `/debug/pprof/`, for Go's `pprof` and whatever else reads its format.
+//! `/debug/pprof/`: CPU profiles in the format of Go's `pprof`.
 //!
-//! There is a profile of CPU time. What else etcd has there is about Go's runtime: this program has no other heap profile than its metrics,
-//! no goroutines and no collector.
+//! etcd's other profiles describe the Go runtime (heap, goroutines, garbage collector), and have no
+//! counterpart here. Memory usage is in the metrics.
 
 use std::io::Write as _;
 use std::time::Duration;

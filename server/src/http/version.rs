@@ -1,4 +1,4 @@
-//! Versions: of etcd's API, which clients act on, and `/version`, which shows them beside Keelson's own.
+//! `/version`: reports the version of etcd's API, which clients act on, and Keelson's own.
 
 use axum::extract::State;
 use axum::http::{HeaderValue, Method, header};

@@ -1,8 +1,9 @@
-//! One line of the log: an event as text.
+//! Formats a log event as one line.
 //!
-//! LAYOUT of a JSON line: `{"level":"info","ts":"2026-12-01T02:03:04.123456Z","caller":"server/src/serve.rs:12",
-//! "msg":"…", FIELDS}`; of a console line: time, level, caller and message between tabs, then the fields as JSON with
-//! blanks. Times are UTC with microseconds.
+//! LAYOUT of a JSON line:
+//! `{"level":"info","ts":"2026-12-01T02:03:04.123456Z","caller":"server/src/serve.rs:12", "msg":"…",
+//! FIELDS}`. A console line has the time, level, caller and message separated by tabs, then the fields as
+//! JSON with spaces. Times are UTC with microseconds.
 
 use std::fmt;
 

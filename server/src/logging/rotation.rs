@@ -1,14 +1,14 @@
-//! A log file that is put aside when it is large, as etcd's is: the same settings, the same names.
+//! Log rotation by size, with etcd's settings and file names. It does not parse lines.
 //!
-//! LAYOUT: `a.log` is written; put aside it becomes `a-2026-12-01T02-03-04.567.log` beside it, in UTC, and with
-//! `compress` a `.gz` of that name. Files of such names are ours: the oldest go by number and by age.
+//! LAYOUT: `a.log` is rotated to `a-2026-12-01T02-03-04.567.log` (UTC) in the same directory, with `.gz`
+//! appended if `compress` is set. All files with such names are pruned by count and age, oldest first.
 //!
-//! Lives here: writing, putting aside, tidying. Does not know: what a line is. A file is put aside in the course of a
-//! write, by a rename; a thread of its own compresses and removes, since that may take seconds.
+//! Rotation is a rename during a write. A background thread compresses and deletes files, since that may take
+//! seconds.
 //!
 //! INVARIANTS
-//! * A line is in one file as a whole, and no file is larger than the limit unless a single line is.
-//! * If a file cannot be put aside, lines go on into the old one; the next line tries again.
+//! * A line is never split across files, and no file exceeds the limit unless a single line does.
+//! * If a rotation fails, the line goes to the old file, and the next write retries.
 
 #![allow(clippy::disallowed_methods, reason = "logs are no part of the store, and a simulation writes none")]
 

@@ -1,4 +1,4 @@
-//! Times as lines of the log show them, and as names of files put aside have them. UTC.
+//! Formats and parses the UTC timestamps in log lines and in the names of rotated files.
 
 use std::time::Duration;
 

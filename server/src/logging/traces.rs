@@ -1,7 +1,8 @@
 //! Traces of calls, sent to an OpenTelemetry collector: etcd's `--enable-distributed-tracing`.
 //!
-//! Whether a call is traced is its client's decision, if the client traces; else chance decides. Spans are gathered and sent by a thread
-//! of their own; a collector that is slow or gone costs spans, never calls.
+//! A call follows its client's sampling decision if there is one, and is otherwise sampled at random. A
+//! background thread exports spans in batches, so a slow or unavailable collector loses spans but never
+//! affects calls.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Admission control: requests by class, and the usage of quotas by prefix.
+//! Metrics of admission control: requests by class, and the usage of quotas by prefix.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Bucket, Histogram, Metric, MetricFamily, MetricType};

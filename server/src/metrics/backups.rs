@@ -1,4 +1,5 @@
-//! When this member was last backed up. It is not stored: alerts take the maximum over time and over all members.
+//! The metric with the time of this member's last backup. It is not stored: alerts take the maximum over time
+//! and over all members.
 
 use prometheus::{IntGauge, Registry};
 

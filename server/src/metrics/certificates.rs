@@ -1,4 +1,5 @@
-//! When the certificates in use expire. A scrape reloads changed files, as a handshake does.
+//! Metrics with the expiry times of the certificates in use. A scrape reloads changed files, as a handshake
+//! does.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Requests by the version that clients say they speak.
+//! Counts requests by the API version that the client reports.
 //!
-//! The label's value comes from outside, so only so many are told apart. Those seen before are found in a short
-//! list under a lock that readers share.
+//! Clients control this label, so its cardinality is capped. Known versions are looked up in a short list
+//! under a read lock.
 
 use parking_lot::RwLock;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};

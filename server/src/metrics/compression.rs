@@ -1,4 +1,4 @@
-//! Compression of values.
+//! Metrics of value compression.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};

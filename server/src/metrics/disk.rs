@@ -1,7 +1,7 @@
-//! How long the disk takes.
+//! Disk metrics, chiefly the latency of log syncs and flushes.
 //!
-//! etcd's two alerts of a slow disk look at these. Its "backend commit" writes out what the log already has;
-//! here that is the flush of a memtable.
+//! etcd's two alerts for a slow disk use these histograms. Its "backend commit" persists data that is already
+//! in the log. The equivalent here is a memtable flush.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What the storage engine knows of itself; etcd has no word for these, so their names begin with `keelson_`.
+//! Metrics of the storage engine. etcd has no equivalents, so their names start with `keelson_`.
 
 use std::sync::Arc;
 

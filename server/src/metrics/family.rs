@@ -1,4 +1,4 @@
-//! Families of metrics made on the spot, for what is known elsewhere and only read.
+//! Helpers for collectors that build Prometheus metric families at scrape time, from values kept elsewhere.
 
 use prometheus::core::Desc;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};

@@ -1,4 +1,4 @@
-//! The work of raft groups: entries and peer messages. Syncs are the count of etcd's WAL fsync histogram.
+//! Metrics of raft groups: entries and peer messages. Syncs are the count of etcd's WAL fsync histogram.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};

@@ -1,8 +1,8 @@
-//! Calls by method and code, as grpc-go's middleware counts them: a call begins once its request is decoded
-//! and ends with a code. What a client gives up ends as `Canceled`.
+//! Counts gRPC calls by method and status code, as grpc-go's middleware does. A call starts once its request
+//! is decoded. One that the client abandons ends as `Canceled`.
 //!
-//! How long calls took is here too, under the names that etcd has for it: of each method with `--metrics=extensive`, and of
-//! what is applied, hashed or defragmented always. All children of a family are found beforehand.
+//! The latency histograms have etcd's names: per method with `--metrics=extensive`, and always for apply,
+//! hash and defragment. All labeled series are resolved in advance.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Log lines that were not written.
+//! Metrics of dropped log lines.
 
 use std::sync::atomic::Ordering;
 

@@ -3,15 +3,17 @@
 //! * [`grpc`]: calls by method and code, counted where a call begins and ends.
 //! * [`clients`]: requests by the version of the client.
 //! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
-//! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
-//! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource. `logging`: lost log lines.
+//! * [`store`]: the store's state, read at each scrape; `peers`: traffic between members.
+//! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource.
+//!   `logging`: lost log lines.
 //! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
 //! * `sets`: replica sets and the moves between them.
-//! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`: when they expire.
-//! * [`process`]: the process as the kernel sees it, read when somebody asks.
+//! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`:
+//!   when they expire.
+//! * [`process`]: process statistics, read at each scrape.
 //!
-//! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
-//! found beforehand: no name is looked up, no lock taken.
+//! etcd's metrics without an equivalent here are omitted. On the request path, counters are atomics that were
+//! resolved in advance, so an update needs no name lookup or lock.
 
 mod admission;
 pub(crate) mod backups;

@@ -1,4 +1,4 @@
-//! What passes between this member and each other one, in etcd's families. A member alone shows none of them.
+//! Metrics of the traffic with each peer, under etcd's names. A member without peers exports none.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Bucket, Counter, Histogram, Metric, MetricFamily, MetricType};

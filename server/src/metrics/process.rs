@@ -1,4 +1,4 @@
-//! The process as the kernel sees it: `/proc/self`, read on every scrape.
+//! Process metrics, read from `/proc/self` at each scrape.
 
 use std::str::FromStr;
 

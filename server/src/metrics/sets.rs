@@ -1,4 +1,5 @@
-//! Replica sets and the moves between them, from the replicated state: every member exports the same, but for its own set and outages.
+//! Metrics of replica sets and the moves between them. They come from the replicated state, so all members
+//! export the same values, except for their own set and the outages that they see.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType};

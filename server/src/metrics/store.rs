@@ -1,4 +1,4 @@
-//! What the store knows of itself.
+//! Metrics of the replicated store's state, read at each scrape.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};

@@ -1,4 +1,4 @@
-//! Keelson's own version, and the cluster version.
+//! Metrics with Keelson's version and the cluster version.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};

@@ -1,4 +1,4 @@
-//! Writes by Kubernetes resource, from the store's accounting.
+//! Metrics of writes by Kubernetes resource, from the store's accounting.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};

@@ -1,6 +1,7 @@
-//! Name lookups: the system's, and what it has no call for.
+//! Name resolution through the system's resolver, and direct DNS queries for the lookups that it lacks.
 //!
-//! INVARIANT: no lookup delays the end of the process. tokio waits for its blocking tasks, so lookups have their own threads.
+//! INVARIANT: no lookup delays the end of the process. tokio waits for its blocking tasks, so lookups have
+//! their own threads.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};

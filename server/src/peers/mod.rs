@@ -1,8 +1,9 @@
-//! How other members are reached: by an HTTP/1.1 request on their peer port that turns the connection into a stream of
-//! raft's own. What passes there is the business of [`raft`]; below it is TLS, where the URL says so.
+//! Peer connections. An HTTP/1.1 request to the peer port, over TLS if the URL requires it, upgrades the
+//! connection to a byte stream. [`raft`] defines the protocol on that stream.
 //!
-//! Before its first start a member asks the others who they are: whether the cluster that it is to join is the one it was
-//! told of, and whether it has been there before. One that has, and comes without its data, is refused.
+//! Before its first start, a member fetches the member list from its peers. It checks that the cluster
+//! matches its configuration, and that it has not been bootstrapped before. A member that has, and returns
+//! without its data, is rejected.
 
 pub(crate) mod egress;
 

@@ -1,6 +1,6 @@
-//! Protobuf in and out, with the bytes counted as etcd counts them: messages, without frames and headers.
+//! The protobuf codec. It counts traffic as etcd does: message bytes, without framing and headers.
 //!
-//! A message that does not decode ends with the code and the beginning of the text that etcd's gRPC gives.
+//! A message that fails to decode gets the same status code and message prefix as in etcd.
 
 use std::marker::PhantomData;
 

@@ -1,10 +1,10 @@
-//! The one table of codes and texts.
+//! Maps errors to gRPC status codes and messages.
 //!
-//! Clients of etcd compare texts, so they are part of the API, letter by letter, with what looks like slips:
-//! `too many requests` comes as Unknown, and some texts carry no `etcdserver: ` before them.
+//! etcd's clients match on the messages, so those are part of the API, including apparent mistakes:
+//! `too many requests` has the code Unknown, and some messages lack the prefix `etcdserver: `.
 //!
-//! Everything that refuses a request passes here: what the store says ([`raft::Error`]) and what the server
-//! itself finds ([`Refusal`]). Limits that etcd does not have are in `limits`, with their texts.
+//! Both the store's errors ([`raft::Error`]) and the server's own ([`Refusal`]) are mapped here. Limits that
+//! etcd does not have are in `limits`, with their messages.
 
 use std::borrow::Cow;
 

@@ -1,8 +1,11 @@
-//! What clients and the server agree on. It has no handlers and no connections.
+//! The client protocol: messages, status codes and limits. It has no handlers and no connections.
 //!
-//! * [`pb`]: the protobuf messages and service traits; [`codec`]: their encoding; `traffic`: counts their bytes.
-//! * [`error`]: the one table of status codes and texts; `limits`: limits on requests that etcd does not have;
-//! * `version`: the versions of etcd's API; `members`: members as etcd's JSON; [`space`]: space usage as messages and JSON.
+//! * [`pb`]: the protobuf messages and service traits; [`codec`]: their encoding; `traffic`: counts their
+//!   bytes.
+//! * [`error`]: the one table of status codes and texts; `limits`: limits on requests that etcd does not
+//!   have;
+//! * `version`: the versions of etcd's API; `members`: members as etcd's JSON; [`space`]: space usage as
+//!   messages and JSON.
 
 pub mod codec;
 pub mod error;

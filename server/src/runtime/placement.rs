@@ -1,12 +1,13 @@
-//! Whether shards have threads of their own, or all share that of the home shard.
+//! Decides whether shards have threads of their own, or all share that of the home shard.
 //!
-//! A write on another shard wakes the home shard's thread, which wakes that shard's and those of all shards with watchers. Under load these
-//! wake-ups are shared by many requests. A quiet server pays them for each, with cold caches on every core. So shards are *packed* on one
-//! thread while it has time to spare, and *spread* as soon as it has not.
+//! A write on another shard wakes the home shard's thread, which wakes that shard's and those of all shards
+//! with watchers. Under load these wake-ups are shared by many requests. A quiet server pays them for each,
+//! with cold caches on every core. So shards are *packed* on one thread while it has time to spare, and
+//! *spread* as soon as it has not.
 //!
-//! Nothing ticks here: the load is looked at when a task asks where it is to run.
+//! There is no timer: the load is sampled when a task checks its placement.
 //!
-//! Does not know: how tasks get there, which is in `executor`.
+//! `executor` moves the tasks between threads.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A socket that follows its task from thread to thread.
+//! A socket that re-registers with the current tokio runtime when its task moves to another thread.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! The home shard: opens the store, accepts connections for all shards, and ends everything in order.
+//! The home shard: opens the store, accepts connections for all shards, and coordinates the shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,28 +1,31 @@
-//! The process: sockets, shards, threads, start and end.
+//! The server process: sockets, shards, threads, startup and shutdown.
 //!
 //! READING ORDER (each imports only those before it)
-//! 1. `startup`: what happens to the process and the data directory before the store opens.
+//! 1. `startup`: prepares the process and the data directory before the store opens.
 //! 2. `request`: one request, from its headers to the end of its response.
 //! 3. `connection`: listeners, sockets, HTTP/2, and a connection's share of its thread.
-//! 4. `member`: the store, its services and its background work. [`Member`] and [`live`] need no socket and no thread.
+//! 4. `member`: the store, its services and its background work. [`Member`] and [`live`] need no socket and
+//!    no thread.
 //! 5. `shard`: a share of the connections; `home`: the shard that opens the store and accepts for all.
-//! 6. [`Server`]: start and stop from outside; [`run`]: the whole life of the program.
+//! 6. [`Server`]: starts and stops an embedded server; [`run`]: runs one until it gets a signal.
 //!
-//! [`Settings`], [`ServeError`] and the data directory are defined below this module, because the offline tools use them too.
+//! [`Settings`], [`ServeError`] and the data directory are defined below this module, because the offline
+//! tools use them too.
 //!
 //! THREADS
-//! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home shard; while it has time
-//!   to spare, its thread runs the others too. The raft groups other than home run on the other shards.
-//! * `keelson-log`: writes and syncs what the log has gathered, one frame for all that waits.
-//! * `keelson-reads`: reads the log where it is no longer in memory, for members that catch up and for a start.
+//! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home
+//!   shard; while it has time to spare, its thread runs the others too. The raft groups other than home run
+//!   on the other shards.
+//! * `keelson-log`: writes and syncs the log, with group commit.
+//! * `keelson-reads`: reads log entries that are no longer in memory, at startup and for lagging followers.
 //! * `keelson-disk`: several; they read for lists and watches that miss the page cache.
 //! * `keelson-maintain`: flushes, merges, frees space, one bounded step at a time.
-//! * `keelson-scrub`: reads everything again now and then (`scrubber`).
-//! * `keelson-history`: reads all of it, for snapshots and hashes, and makes answers that take long.
+//! * `keelson-scrub`: periodically verifies all stored data (`scrubber`).
+//! * `keelson-history`: snapshots, hashes and other long reads.
 //! * `keelson-unpack`, up to three: decompress the next chunks of lists and snapshots.
-//! * `keelson-backup`: copies files for backups, behind all others.
-//! * `keelson-hash`: hashes passwords, behind all others. `keelson-traces`: sends traces, if they are wanted; `keelson-profile`: writes a
-//!   profile; `keelson-resolve`: looks up the names of peers before a join.
+//! * `keelson-backup`: copies files for backups, at low priority.
+//! * `keelson-hash`: hashes passwords, at low priority. `keelson-traces`: sends traces, if enabled;
+//!   `keelson-profile`: writes a profile; `keelson-resolve`: looks up the names of peers before a join.
 
 mod connection;
 mod directory_size;

@@ -1,4 +1,5 @@
-//! A share of the connections: as many shards as cores.
+//! Distributes accepted connections among the shards, and serves those of one shard. There is at most one
+//! shard per core.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

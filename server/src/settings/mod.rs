@@ -1,4 +1,5 @@
-//! What a server is started with: the configuration, less what concerns the program around it.
+//! The settings that a server starts with: the validated configuration, without the options of the
+//! surrounding process.
 
 use std::path::PathBuf;
 use std::sync::Arc;

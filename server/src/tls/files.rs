@@ -1,4 +1,4 @@
-//! The files that TLS is made from, as bytes.
+//! Reads certificate, key, CA and revocation files into memory, without parsing them.
 
 use std::path::Path;
 

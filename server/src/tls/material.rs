@@ -1,4 +1,5 @@
-//! What handshakes are made with, ready for use: parsed once, shared by all connections until a file changes.
+//! The parsed certificates, keys and trust roots for handshakes. All connections share them until a file
+//! changes.
 
 use std::sync::Arc;
 

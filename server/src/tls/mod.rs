@@ -1,18 +1,23 @@
-//! TLS of a port: its certificate, whom it trusts, and the handshake with whoever connects; for the port of members also
-//! with those that this one connects to.
+//! TLS for one port: its certificate, its trusted CAs and incoming handshakes. The peer port's also covers
+//! outgoing connections.
 //!
-//! READING ORDER: `settings`: what an operator chose; `protocol`: versions and cipher suites; `files`: the bytes it is made
-//! from; `own`: a certificate made at the start; `x509`: certificate verification; `key`: private keys; `pem` and `revocation`: the files, parsed;
-//! `names`: who a certificate is about; `verify`: whether the other side's is good; `origin`: whether it comes from where its
-//! certificate is for; `material`: all of it ready for handshakes; `words`: why one failed, as etcd says it; `client`: TLS for the
-//! subcommands. Here: [`Tls`], one for each kind of port.
+//! READING ORDER
+//! 1. `settings`: the configuration; `protocol`: versions and cipher suites.
+//! 2. `files`: reads the files; `own`: self-signed certificates; `key`, `pem`, `revocation`: parsers.
+//! 3. `x509`: chain verification; `names`: a certificate's CN and SANs; `verify`: accepts or rejects the
+//!    remote certificate; `origin`: checks a peer's address against its SANs.
+//! 4. `material`: the parsed state for handshakes; `words`: etcd's messages for failed ones; `client`: TLS
+//!    for the subcommands.
+//! 5. This file: [`Tls`], one for each kind of port.
 //!
-//! WHAT IT DOES NOT KNOW: sockets, HTTP, and what a name may do.
+//! It knows nothing of sockets, HTTP or authorization.
 //!
 //! INVARIANTS
-//! * Each key pair, CA file and revocation file is in use as it last was valid. A broken one does not delay the others.
-//! * Nobody is let in by what a replaced file said: there is no resumption of sessions, each handshake checks everything.
-//! * No key leaves this module, into a log least of all.
+//! * The last valid version of each key pair, CA file and revocation file stays in use. An invalid one does
+//!   not delay reloading the others.
+//! * A replaced file admits no new connection: session resumption is disabled, so each handshake is fully
+//!   verified.
+//! * Private keys never leave this module, and are never logged.
 
 mod client;
 mod files;

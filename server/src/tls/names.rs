@@ -1,4 +1,4 @@
-//! Who a certificate is about.
+//! The identity in a verified certificate: its common name, DNS names and IP addresses.
 
 use std::net::IpAddr;
 

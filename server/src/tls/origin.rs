@@ -1,5 +1,5 @@
-//! Whether a member comes from where its certificate is for, as etcd looks at it: by its addresses, and by what the names in it
-//! stand for. One that names no host may come from anywhere.
+//! Checks a peer's remote address against the SANs of its certificate, as etcd does: by IP address, and by
+//! forward and reverse DNS lookups. A certificate that names no host is accepted from any address.
 
 use std::io;
 use std::net::IpAddr;

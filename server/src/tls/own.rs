@@ -1,8 +1,9 @@
-//! A certificate that a member makes for itself, for `--auto-tls`: traffic is encrypted, and nobody is sure of whom they speak
-//! to, unless clients are given `cert.pem` to trust.
+//! The self-signed certificate of `--auto-tls`. It encrypts traffic, but authenticates the member only to
+//! clients that trust `cert.pem`.
 //!
-//! It is kept in the data directory, which does not exist yet when the certificate is needed for the first time: [`pair`] only
-//! reads, [`keep`] writes. One that has run out is replaced.
+//! It is stored in the data directory, which does not exist yet when the certificate is first needed. So
+//! [`pair`] loads or generates it without writing, and [`keep`] saves it later. An expired certificate is
+//! replaced.
 
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};

@@ -1,4 +1,4 @@
-//! What an operator chose for the TLS of a port.
+//! The TLS configuration of one port.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,8 @@
-//! Whether the certificate that the other side presents is accepted: verified by `x509`, not revoked, with a name that is allowed.
+//! Accepts or rejects the remote side's certificate: it must pass `x509`, not be revoked, and have an allowed
+//! name.
 //!
-//! A revocation list counts by serial numbers alone, as in etcd: whoever issued the list and the certificate, and whether the
-//! list is out of date. That refuses too much rather than too little.
+//! As in etcd, revocation is by serial number alone, regardless of the issuer and of whether the list has
+//! expired. That errs on the side of rejection.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Why a handshake failed, as Go says it: people and tools search logs for these words.
+//! Describes handshake failures with Go's error messages, since operators and tools search logs for those.
 
 use std::io;
 

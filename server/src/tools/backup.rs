@@ -1,14 +1,18 @@
-//! Backups of a member in a folder: `keelson backup`; and what is made from them: `keelson restore`.
+//! Backup and restore: the implementation of `keelson backup` and `keelson restore`.
 //!
-//! A backup is a checkpoint of a running member, copied file by file. Files that never change are kept once for all backups that have
-//! them, so that the next backup copies only what is new. Each backup has the whole history from the compaction on: what was there at any
-//! revision or time in between can be had again. A cluster with several replica sets gives one checkpoint of each, and they are one backup.
+//! A backup is a checkpoint of a running member, copied file by file. Immutable files are shared between
+//! backups, so each copies only new ones. A backup has the whole history since the last compaction, so any
+//! revision or time in it can be restored. With several replica sets, a backup consists of one checkpoint of
+//! each.
 //!
 //! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
-//! * `catalogue`: the folder and what is in it; `entry`: one backup there; `names`: which file names are valid there.
-//! * `save`: one more backup; `source`: a member's checkpoint; `sets`: one of each replica set; `meter`: progress and rate.
+//! * `catalogue`: the backups in a location; `entry`: one backup there; `names`: which file names are valid
+//!   there.
+//! * `save`: takes a backup; `source`: a member's checkpoint; `sets`: one of each replica set; `meter`:
+//!   progress and rate.
 //! * `sharing`: the files that need no copy; `copy`: the others; `checkpoints`: opening and verifying them.
-//! * `keys`, `encryption`: age; `remote`: validation on the member; `clean`: only retained data; `staging`, `spool`: temporary files.
+//! * `keys`, `encryption`: encryption with age; `remote`: validation on the member; `clean`: only retained
+//!   data; `staging`, `spool`: temporary files.
 //! * `offline`: a backup from data directories.
 //! * `restore`: a data directory from one; `times`: the revision of a time.
 //! * [`undo`]: selected keys of a running cluster; `put_back`, `compare`: its short forms for one prefix.

@@ -1,7 +1,7 @@
-//! What changed between two revisions of a store: `keelson diff`.
+//! `keelson diff`: lists the keys that differ between two revisions.
 //!
-//! Both revisions are read side by side in the order of keys, a page at a time and without values. So it takes no more memory for
-//! a store of any size, and as long as listing its keys twice.
+//! Both revisions are scanned together in key order, a page at a time and without values. So it takes
+//! constant memory, and as long as listing the keys twice.
 
 use bytes::Bytes;
 use engine::KeyRange;

@@ -1,7 +1,7 @@
-//! What changes in another store, as it happens, in the order of revisions and without a gap.
+//! Streams all changes of another cluster, in revision order and without gaps.
 //!
-//! A watch of all keys gives each revision whole, in one answer. When the connection breaks, another one goes on from the next
-//! revision; so nothing is lost and nothing comes twice.
+//! A watch of all keys delivers each revision in one response. After a disconnect, a new watch resumes at the
+//! next revision, so no change is lost or duplicated.
 
 use std::time::Duration;
 

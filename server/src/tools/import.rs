@@ -1,14 +1,15 @@
-//! A data directory made from what etcd has: `keelson import`.
+//! `keelson import`: creates a data directory from etcd's data.
 //!
-//! The source is what `etcdctl snapshot save` writes, from etcd or from Keelson, or the data directory of an etcd that was
-//! stopped. Keys come with their revisions, versions and history down to the compaction revision, leases with the time they had
-//! left, users and roles; the next change gets the next revision. So watches go on where they were, and nothing that clients remember
-//! becomes wrong. Members are those of the flags: each member of a new cluster imports the same source.
+//! The source is a file from `etcdctl snapshot save`, of etcd or Keelson, or the data directory of a stopped
+//! etcd. The import preserves keys with their revisions, versions and uncompacted history, leases with their
+//! remaining TTLs, users and roles. The next write gets the next revision, so watches can resume and clients'
+//! caches stay valid. Membership comes from the flags: each member of a new cluster imports the same source.
 //!
-//! READING ORDER: `source`: what there is; `compressed`: zip and gzip; `database`: its keys and the rest; `logged`, `membership`, `tail`: what a member's
-//! log has beside; `in_place`: the import by a server that is started on etcd's directory.
+//! READING ORDER: `source`: opens the source; `compressed`: zip and gzip; `database`: reads its buckets;
+//! `logged`, `membership`, `tail`: replay the WAL; `in_place`: the import by a server that is started on
+//! etcd's directory.
 //!
-//! INVARIANT: the source is never written to. What cannot be imported leaves nothing behind.
+//! INVARIANT: the source is never modified, and a failed import leaves nothing behind.
 
 mod compressed;
 mod database;

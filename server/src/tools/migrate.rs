@@ -1,15 +1,15 @@
-//! Moving in from an etcd that goes on serving: `keelson migrate`.
+//! `keelson migrate`: a live migration from a running etcd.
 //!
-//! 1. A copy of the source (`copy`) becomes a store, as with `keelson import`.
-//! 2. What changes there since is followed by a watch of all keys ([`crate::follow`]) and written with the same revisions, versions and create
-//!    revisions. Once nothing is missing the store is in step, and stays so.
-//! 3. The hand-over: nobody writes to the source any more, the last changes come in, then the leases; both stores hash their whole history,
-//!    and if that is the same, the data directory is a member's.
+//! 1. A snapshot of the source (`copy`) is imported, as by `keelson import`.
+//! 2. A watch of all keys ([`crate::follow`]) delivers the later changes. They are written with the same
+//!    revisions, versions and create revisions, so the store catches up and stays current.
+//! 3. Cutover: once writes to the source have stopped, the last changes and then the leases are copied. Both
+//!    stores hash their history. If the hashes match, the data directory is ready for a member.
 //!
-//! The source is only read, unless it is to refuse puts from the hand-over on.
+//! The source is only read, unless the user chooses to block its puts at cutover with a NOSPACE alarm.
 //!
-//! INVARIANT: until the hand-over has ended well the directory is marked and has no identity. No member starts on it, and the next migration into
-//! it starts over.
+//! INVARIANT: until the cutover has succeeded, the directory is marked as incomplete and has no member
+//! identity. No member starts on it, and the next migration into it starts over.
 
 mod copy;
 

@@ -1,13 +1,14 @@
-//! The way back to etcd, for a day of doubt: `keelson mirror`.
+//! `keelson mirror`: replicates a cluster to an etcd, so that a migration can be rolled back.
 //!
-//! The target begins as a copy of the source at some revision: an etcd on what `etcdctl snapshot save` wrote. From there on every
-//! revision of the source becomes one request to the target (`target`), which makes the same changes, and so has the same number there.
-//! Both stay equal, byte for byte of their history, and clients may go over to the target at any time.
+//! The target starts as an etcd that was restored from a snapshot of the source. Each later revision of the
+//! source becomes one request to the target (`target`), which makes the same changes and so gets the same
+//! revision. The histories stay identical, and clients can switch to the target at any time.
 //!
-//! INVARIANT: the target is at the revision before the one that is sent. If anybody else writes there, or an answer tells of another
-//! revision than the source's, the mirror ends: numbers that once differ never meet again.
+//! INVARIANT: when revision N is sent, the target is at N - 1. If another client writes to the target, or a
+//! response has an unexpected revision, the mirror stops: revisions that have diverged cannot be realigned.
 //!
-//! Leases keep their ids and are renewed at the target as long as the source has them (`leases`). Users and roles are those of the copy.
+//! Leases keep their IDs, and are renewed on the target while they exist on the source (`leases`). Users and
+//! roles remain those of the snapshot.
 
 mod leases;
 mod target;

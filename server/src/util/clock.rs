@@ -1,5 +1,5 @@
-//! The clock of what is outside the store: metrics, lines about slow requests, the seed of a process. The store's time is
-//! tokio's.
+//! The real clock, for metrics, the slow request log, timestamps and the process's random seed. The store's
+//! timers use tokio's clock instead.
 
 use std::time::{Duration, Instant, SystemTime};
 

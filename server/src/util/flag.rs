@@ -1,4 +1,4 @@
-//! A condition that many tasks wait for: the server stops, there is no leader.
+//! A boolean signal that many tasks can wait for, such as shutdown or the loss of the leader.
 
 use std::sync::Arc;
 

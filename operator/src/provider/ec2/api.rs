@@ -1,4 +1,5 @@
-//! The actions of EC2 and Auto Scaling that are used: a signed form is sent, XML comes back.
+//! A client for the EC2 and Auto Scaling actions that the provider uses: signed form requests with XML
+//! responses.
 
 use std::fmt;
 

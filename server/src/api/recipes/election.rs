@@ -1,4 +1,5 @@
-//! `v3electionpb.Election`: the first in a queue leads; its key holds what it proclaims.
+//! The `v3electionpb.Election` service. The candidate with the oldest key is the leader, and that key holds
+//! the proclaimed value.
 
 use std::sync::Arc;
 

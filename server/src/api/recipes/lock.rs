@@ -1,4 +1,4 @@
-//! `v3lockpb.Lock`: the first in a queue holds the lock.
+//! The `v3lockpb.Lock` service. The session with the oldest key under the lock's name holds the lock.
 
 use std::sync::Arc;
 

@@ -1,15 +1,17 @@
-//! `v3lockpb.Lock` and `v3electionpb.Election`: recipes on keys, leases and watches, which a client could follow by itself.
+//! The `v3lockpb.Lock` and `v3electionpb.Election` services, built on keys, leases and watches as a client
+//! could build them.
 //!
-//! Whoever wants what a name stands for puts a key `NAME/LEASE` on its lease. The oldest key has it: it holds the lock, or
-//! leads. The others wait until every key that is older is gone. A lease that runs out takes its key along, so whoever dies
-//! makes room.
+//! Each contender puts the key `NAME/LEASE`, attached to its lease. The owner of the oldest key holds the
+//! lock or is the leader. The others wait until all older keys are deleted. If a client dies, its lease
+//! expires and deletes its key.
 //!
-//! READING ORDER: `queue`: the keys under a name, and waiting for one's turn; `lock`, `election`: the services; `observe`:
-//! who leads, from now on.
+//! READING ORDER: `queue`: the contenders' keys, and waiting; `lock`, `election`: the services; `observe`:
+//! the stream of leaders.
 //!
-//! WHAT IT DOES NOT KNOW: who may do it. Each step is a call of the caller's, and is checked as such.
+//! There are no permission checks here: each step is a store request with the caller's identity, and is
+//! authorized as such.
 //!
-//! INVARIANT: who gives up waiting leaves no key behind, and no task but the one that deletes it.
+//! INVARIANT: a cancelled wait leaves no key behind, and no task except the one that deletes the key.
 
 mod election;
 mod lock;

@@ -1,6 +1,7 @@
-//! Who leads, from now on: each leader, and each value that one proclaims.
+//! `Election/Observe`: streams each leader of an election, and each value that it proclaims.
 //!
-//! Leaders that came and went while nobody looked are left out; what is told last is the newest there is.
+//! Leaders that came and went between two lookups are skipped, but the stream always ends up at the current
+//! one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

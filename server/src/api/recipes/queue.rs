@@ -1,6 +1,6 @@
-//! The keys of those who want the same, the oldest first, and waiting among them.
+//! The wait queue of a lock or an election: the keys under `NAME/`, ordered by create revision.
 //!
-//! Each waits for the key just before its own and for no other, so a key that goes wakes one.
+//! Each waiter watches only its predecessor's key, so a deletion wakes one waiter.
 
 use bytes::Bytes;
 use raft::request::{

@@ -1,4 +1,5 @@
-//! A snapshot being made. Most of the work is the sum.
+//! Generates the bbolt file of a snapshot as a stream of messages, followed by its checksum. Computing the
+//! checksum is most of the work.
 
 use std::collections::VecDeque;
 

@@ -1,11 +1,12 @@
-//! Maintenance's Snapshot: the keys of all replica sets and the member's state, as etcd's own database file.
+//! `Maintenance/Snapshot`: the keys of all replica sets and the member's state, in etcd's database format.
 //!
-//! Any etcd and its tools read it: `etcdctl snapshot save`, `etcdutl snapshot status` and `restore`. It is made while the
-//! member serves, from one moment: the lengths of all changes are read from the index first, so that each page has its
-//! place, and then the changes with their values, as fast as the client takes them ([`making`]). Of it memory has a few
-//! values and 30 bytes for each 4 KiB of the file, and the disk the index of a large store, sorted by revisions.
+//! etcd and its tools can read it: `etcdctl snapshot save`, `etcdutl snapshot status` and `restore`. It is
+//! built from a consistent view while the member serves. A first pass reads the length of every change from
+//! the index, to lay out the pages. A second reads the values at the client's pace ([`making`]). Memory holds
+//! a few values, and 30 bytes per 4 KiB of the file. For a large store, the index sorted by revision spills
+//! to disk.
 //!
-//! What a moment needs stays on the disk until the client has it all, or goes.
+//! The view's files are retained until the client has finished or disconnected.
 
 mod making;
 

@@ -1,7 +1,7 @@
-//! Signatures of tokens, by ring.
+//! Signs and verifies JWTs with ring.
 //!
-//! Keys are as ring takes them: public ones as they stand in certificates, below the name of their kind; private ones in
-//! PKCS#8, those for RSA also in PKCS#1; secrets as they are.
+//! Keys are in ring's formats: public keys as in a certificate, without the algorithm identifier; private
+//! keys in PKCS#8, or for RSA also PKCS#1; HMAC secrets as raw bytes.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};

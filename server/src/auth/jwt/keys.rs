@@ -1,5 +1,5 @@
-//! The key files of `--auth-token=jwt`, as etcd reads them: private keys in PKCS#8, PKCS#1 or SEC 1, public ones by themselves or
-//! in a certificate, all in PEM; a secret is a file as it is.
+//! The key files of `--auth-token=jwt`, as etcd reads them: private keys in PKCS#8, PKCS#1 or SEC 1, public
+//! ones by themselves or in a certificate, all in PEM; an HMAC secret is the file's raw content.
 
 use std::path::Path;
 

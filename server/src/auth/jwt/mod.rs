@@ -1,12 +1,13 @@
-//! JSON web tokens: signed by a member, or by whoever has the private key, and good without being known to the store.
+//! JWT authentication. A token is signed by a member or another holder of the private key, and is not
+//! recorded in the store.
 //!
-//! READING ORDER: `keys`: the files that an operator names; `crypto`: signatures, made by ring; `es512`: the one method that ring lacks. Here: [`Jwt`], which says who
-//! shows a token, and gives new ones.
+//! READING ORDER: `keys`: loads the key files; `crypto`: signatures with ring; `es512`: the one algorithm
+//! that ring lacks. Here: [`Jwt`], which verifies and issues tokens.
 //!
-//! A token names a user (`username`), the auth revision at which that was so (`revision`) and when it ends (`exp`), as etcd's do.
-//! Each can verify the other's. Whoever has only a public key gives none.
+//! The claims are etcd's: `username`, `revision` (the auth revision at login) and `exp`. So Keelson and etcd
+//! can verify each other's tokens. A member with only a public key issues none.
 //!
-//! INVARIANT: a token counts only if it is signed by the one method that was chosen.
+//! INVARIANT: a token is accepted only if it is signed with the configured algorithm.
 
 mod crypto;
 mod es512;

@@ -1,4 +1,4 @@
-//! What in a new policy is probably a mistake, and how close each quota is to its limits.
+//! Warns of likely mistakes in a new admission policy, and compares each quota's usage with its limits.
 
 use raft::policy::{Class, Method, Policy, Quota};
 use server::pb::keelsonpb::QuotaUsage;

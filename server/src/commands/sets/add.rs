@@ -1,4 +1,5 @@
-//! New members: how they are given, and the flags that they must start with. Only a member tells the cluster its name, once it runs.
+//! `keelson sets add`: parses the new members, and prints the flags that each must start with. The cluster
+//! learns a member's name only once that member runs.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! A report as tables for people. Users' text comes last in each row, so a narrow terminal cuts names and not figures.
+//! Formats the report of `keelson top` as tables. Keys and client names come last in each row, so a narrow
+//! terminal truncates them and not the figures.
 
 use raft::activity::{ClientName, ROWS_MAX, Rates, Report, SlowRequest, WatcherLag};
 

@@ -1,12 +1,13 @@
-//! What a connection writes in one turn goes out at its end, in one piece.
+//! Coalesces the socket writes of one *turn* (one poll of the connection's task).
 //!
-//! HTTP/2 cuts answers into frames of 16 KiB, and hyper writes and flushes each by itself: a list of a megabyte would be 64
-//! writes to the socket, and the events of ten watches twenty. Each costs the system many times what copying the bytes does. So
-//! they are gathered here, below hyper, and [`Gathered::turns`], which drives the connection, sends them.
+//! HTTP/2 splits responses into frames of 16 KiB, and hyper writes and flushes each separately: 64 system
+//! calls for a list of a megabyte, and twenty for the events of ten watches. Each costs far more than copying
+//! the bytes. So writes are buffered below hyper, and [`Gathered::turns`], which drives the connection,
+//! flushes them at the end of the turn.
 //!
 //! INVARIANTS
-//! * Bytes leave in the order in which they were written, and none waits once a turn is over unless the socket is full.
-//! * A connection for which nothing waits holds no memory here: the buffer is its shard's, and goes from one to the next.
+//! * Bytes are sent in order, and none stays buffered after a turn unless the socket is full.
+//! * A connection with nothing to send holds no buffer: the connections of a shard share one.
 
 use std::error::Error;
 use std::future::poll_fn;

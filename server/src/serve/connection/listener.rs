@@ -1,10 +1,10 @@
-//! Where the server listens.
+//! Binds TCP and Unix listeners, and accepts connections.
 //!
 //! As in etcd, `0.0.0.0` and `[::]` both mean every address of the machine, of IPv4 and of IPv6.
 //!
-//! SO_REUSEADDR is always set, so that a server that comes back gets its port although connections of the one
-//! before linger. A Unix socket's file of a server that is gone is removed before, and the own one at the end;
-//! whatever else is in its place stays, and binding fails.
+//! SO_REUSEADDR is always set, so that a restarted server can bind while old connections linger. A stale Unix
+//! socket file is removed before binding, and the server's own at shutdown. Any other file at that path is
+//! left alone, and binding fails.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

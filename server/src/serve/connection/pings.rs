@@ -1,17 +1,19 @@
-//! Clients that ping too often are sent away, by grpc-go's rule: GOAWAY with ENHANCE_YOUR_CALM and `too_many_pings`.
+//! Enforces grpc-go's keepalive policy: a client that pings too often gets GOAWAY with ENHANCE_YOUR_CALM and
+//! `too_many_pings`.
 //!
-//! hyper answers pings by itself and tells nobody, so the frames' headers are read here, between the socket and hyper. The
-//! third ping in a row that comes too early is one too many. Too early is within `--grpc-keepalive-min-time` of the one
-//! before, or within two hours if no stream is open; whatever the server has sent of an answer since excuses the next ping.
+//! hyper acknowledges pings without reporting them, so this layer parses the frame headers between the socket
+//! and hyper. The third early ping in a row closes the connection. A ping is early within
+//! `--grpc-keepalive-min-time` of the previous one, or within two hours if no stream is open, unless the
+//! server has sent part of a response in between.
 //!
-//! Clients that reset many streams are not sent away: some cancel hundreds of watches at once. What is read is counted against the
-//! connection's `intake`, which pauses reading.
+//! Clients that reset many streams are not disconnected: some cancel hundreds of watches at once. Instead,
+//! their frames count against the connection's `intake`, which pauses reading.
 //!
 //! INVARIANTS
-//! * Bytes pass unchanged, in both directions, until a client is sent away; then nothing follows the GOAWAY. Only a `probe` may
-//!   pass later than it came, between two other frames and never inside a header block.
-//! * The GOAWAY stands between two frames, after the answers to all pings.
-//! * HTTP/1 passes unread.
+//! * Bytes pass unchanged in both directions until the GOAWAY, and nothing follows it. Only a bandwidth
+//!   `probe` may be delayed. It is then inserted between two frames, never inside a header block.
+//! * The GOAWAY is sent at a frame boundary, after the acknowledgements of all pings.
+//! * HTTP/1 passes through unparsed.
 
 use std::collections::BTreeSet;
 use std::io;

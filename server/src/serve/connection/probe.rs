@@ -1,14 +1,17 @@
-//! grpc-go's probe of the bandwidth is answered once there was something to measure.
+//! Delays the acknowledgement of grpc-go's bandwidth probes (BDP pings) until enough data has been sent to
+//! measure.
 //!
-//! grpc-go, and so kube-apiserver, sends a ping whenever it receives data and has none under way, and counts the bytes until the answer: if
-//! they are two thirds of its window, it widens that (`internal/transport/bdp_estimator.go`). Answered at once, it pings for every small
-//! answer and event, and each ping wakes both sides once more. So a probe is kept from HTTP/2 until half of the smallest window was sent since
-//! the last one. Less would have changed nothing at the client; a long list is probed as ever.
+//! grpc-go, and so kube-apiserver, sends a ping whenever it receives data and has no ping in flight. If two
+//! thirds of its flow control window arrive before the acknowledgement, it grows the window
+//! (`internal/transport/bdp_estimator.go`). With immediate acknowledgements it pings for every small response
+//! and event, which wakes both sides again. So a probe is withheld from hyper until half of the smallest
+//! window has been sent since the last one. Less data would not change the window, and large responses are
+//! probed as usual.
 //!
-//! HTTP/2 requires an acknowledgement for every PING, so a probe is held for one second at most. Keepalives are other pings, which are never
-//! held.
+//! HTTP/2 requires an acknowledgement for every PING, so a probe is held for one second at most. Keepalives
+//! are other pings, which are never held.
 //!
-//! Does not know: where frames begin.
+//! The caller, `pings`, finds the frame boundaries.
 
 use std::pin::Pin;
 use std::task::Context;

@@ -1,4 +1,4 @@
-//! A connection that was accepted: its options, and who is at the other end.
+//! An accepted TCP or Unix socket: its options and its remote address.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
-//! Compaction that the member does by itself, on etcd's schedule.
+//! Auto-compaction, on etcd's schedule.
 //!
-//! Periodic: the revision is noted ten times a period (or an hour, if that is shorter); once a whole period is
-//! noted, the history before the oldest note goes, every period or hour. By revisions: every five minutes the
-//! history before the newest N goes.
+//! Periodic mode samples the revision ten times per interval, which is the retention period or an hour,
+//! whichever is shorter. Once the samples span the retention period, it compacts to the oldest of them once
+//! per interval. Revision mode compacts all but the newest N revisions every five minutes.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! The keepers that drive the storage's steps: one writes and syncs the log, one reads what of it is no longer in memory,
-//! several read for lists and watches, one does maintenance; another is in `scrubber`.
+//! The storage engine's background loops, called *keepers*. One writes and syncs the log, one reads log
+//! entries that are no longer in memory, several serve cold reads for lists and watches, and one does
+//! maintenance. Another is in `scrubber`.
 //!
-//! They are the same in the process and in a simulation; [`Host`] says what differs.
+//! The server and the simulator run the same loops. [`Host`] abstracts the differences.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

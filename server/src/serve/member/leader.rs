@@ -1,7 +1,7 @@
-//! Whether there is a leader, for the streams whose clients ask for one.
+//! Detects the loss of the leader, to end the streams whose clients require one.
 //!
-//! A stream is not cut for a moment without a leader, since beginning it anew costs more than waiting: only when
-//! there was none at three looks in a row, one election timeout apart, as in etcd.
+//! Reopening a stream costs more than waiting for an election. So, as in etcd, streams end only after three
+//! consecutive checks without a leader, one election timeout apart.
 
 use std::time::Duration;
 

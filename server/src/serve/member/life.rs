@@ -1,11 +1,12 @@
-//! The life of a member, wherever it runs: opened, serving, ended in order.
+//! A member's lifecycle: open, serve and shut down.
 //!
-//! The process gives it a directory, threads and sockets (`home`); a simulation gives it a world of its own.
+//! The server supplies the directory, threads and sockets (`home`). The simulator supplies simulated ones.
 //!
-//! ORDER OF THE END: no new client connection; streams end; another member leads, if this one did; what is under way is answered,
-//! for a few seconds at most; the store ends; the log is written out; its keepers end.
+//! SHUTDOWN ORDER: stop accepting clients; end streams; transfer leadership; finish requests in flight, for a
+//! few seconds at most; stop the store; flush the log; stop the storage's background loops.
 //!
-//! A member whose store must be rebuilt ends in the same order. Its owner drops all its tasks, and starts it again at once.
+//! A member whose store must be rebuilt shuts down in the same order. The caller then drops all its tasks,
+//! and restarts it at once.
 
 use std::sync::Arc;
 

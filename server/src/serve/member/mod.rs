@@ -1,12 +1,12 @@
-//! A member apart from threads, sockets and clocks: how its store is opened, and what serves its connections.
+//! A member, independent of threads, sockets and clocks: its store, its services and its background tasks.
 //!
-//! The process puts it on a directory, threads and sockets (`home`), a simulation on a world of its own.
+//! The server supplies the directory, threads and sockets (`home`). The simulator supplies simulated ones.
 //!
 //! READING ORDER
 //! 1. `open`: opens the store, or rebuilds it first. This file: builds its services.
 //! 2. `compactor`: auto-compaction; `leader`: tracks whether the cluster has a leader.
-//! 3. `keepers`: write the log and maintain the tables; `scrubber`: verifies stored data; `storage`: starts and stops them on a host;
-//!    `threads`: the host of a real process.
+//! 3. `keepers`: write the log and maintain the tables; `scrubber`: verifies stored data; `storage`: starts
+//!    and stops them on a host; `threads`: the host of a real process.
 //! 4. `life`: the member from opening to shutdown.
 
 mod compactor;

@@ -1,4 +1,5 @@
-//! The scrub: everything stored is read again now and then, slowly, so that rot is found before it is needed.
+//! The scrubber: periodically verifies all stored data at a limited rate, to detect corruption before the
+//! data is needed.
 
 use std::sync::Arc;
 use std::time::Duration;

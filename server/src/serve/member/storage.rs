@@ -1,7 +1,7 @@
-//! The storage under a member, from its opening to its end: the keepers that do its steps.
+//! Starts, monitors and stops the background loops (*keepers*) of a member's storage.
 //!
-//! Where the keepers run says the [`Host`]: the process gives each a thread; a simulation makes them tasks, and lets
-//! virtual time pass before each step, since its disk takes none.
+//! The [`Host`] decides where they run. The server gives each a thread. The simulator runs them as tasks, and
+//! advances virtual time before each step, since its disk has no latency.
 
 use std::pin::Pin;
 use std::sync::Arc;

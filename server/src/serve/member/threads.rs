@@ -1,4 +1,5 @@
-//! The [`Host`] of a real process: one thread for each keeper, with its scheduling priority.
+//! The [`Host`] of a real process: one thread for each background loop (*keeper*), with its scheduling
+//! priority.
 
 use raft::Spawner;
 use tokio::runtime::Builder;

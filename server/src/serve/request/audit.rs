@@ -1,7 +1,8 @@
-//! One line in the log for each call that administers: who, what, from where, and how it ended. It is there also if the call was
-//! refused, or given up. Of one that was refused because of who calls, nobody has read what it was about.
+//! The audit log: one line for each administrative call, with its user, subject, remote address and outcome.
+//! Rejected and cancelled calls are logged too. A call that is rejected for its caller's identity has no
+//! subject, since its body is not read.
 //!
-//! INVARIANT: of a request only what is named here is shown. That is no password and no hash of one.
+//! INVARIANT: only the request fields that this file selects are logged, never a password or its hash.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Requests and answers in the few words that a line about a slow one has, as etcd writes them: keys are shown, values only
-//! by their size, and no secret.
+//! Summarizes requests and responses for the slow request log, in etcd's format: with keys, only the sizes of
+//! values, and no secrets.
 
 use std::fmt::Write as _;
 

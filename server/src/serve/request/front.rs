@@ -1,8 +1,8 @@
-//! One request: which service or page it is for.
+//! Routes a request to a gRPC service or an HTTP handler.
 //!
-//! gRPC requests are told by their content type, since both kinds may come over HTTP/2, and go to their handler
-//! by their path, without a router in between. What tonic answers by itself is put in etcd's
-//! words on the way out; such answers have their status in the headers, so others cost one look.
+//! Both kinds may use HTTP/2, so gRPC is recognized by its content type. It is dispatched directly by path,
+//! without a router. Errors that tonic generates are rewritten to etcd's messages. They have their status in
+//! the headers, so other responses cost only one header lookup.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -1,10 +1,10 @@
-//! What is kept of a request's metadata.
+//! Trims a request's gRPC metadata, and selects the compression of the response.
 //!
-//! Clients may send hundreds of KiB of it: tokens, traces. What nobody here looks at is dropped before the call begins, so
-//! that a connection with many long calls does not hold it for all of them.
+//! Clients may send hundreds of KiB of metadata, such as tokens and traces. Unused fields are dropped before
+//! the call starts, so that many long-lived calls do not hold that memory.
 //!
-//! An answer is compressed if its request was, as grpc-go does it, not if the client could read it: some clients always
-//! say that they can, and compressing costs more than all the rest of a small call.
+//! As in grpc-go, a response is compressed only if its request was, regardless of `grpc-accept-encoding`.
+//! Some clients always send that header, and compression costs more than all the rest of a small call.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 

@@ -1,4 +1,4 @@
-//! Who may call a method at all. What depends on the keys in a request is decided by the store.
+//! The privilege that each gRPC method requires of its caller. Permissions on keys are checked by the store.
 
 use crate::metrics::grpc::Method;
 

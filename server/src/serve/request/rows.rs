@@ -1,7 +1,9 @@
-//! How many rows an answer to Range has, told while it passes: it may be as large as the store, and is never kept.
+//! Counts the keys of a Range response as it is sent. It may be as large as the store, so it is never
+//! buffered.
 //!
-//! Reads protobuf's tags and lengths alone, wherever frames cut them. INVARIANT: what is no plain `RangeResponse` is not
-//! counted at all.
+//! Only protobuf tags and lengths are parsed, across frame boundaries.
+//!
+//! INVARIANT: anything but an uncompressed `RangeResponse` yields no count.
 
 /// The rows of one message.
 #[derive(Debug)]

@@ -1,10 +1,11 @@
-//! Calls that took too long, told as etcd tells them: `apply request took too long` and `request stats`.
+//! Logs slow unary calls with etcd's messages, `apply request took too long` and `request stats`.
 //!
-//! A call is timed here, from when its request was there as a whole to when its answer is known, so waiting for the disk and
-//! for other requests counts, and the client's writing and reading do not. Of its request the first message is kept by reference while it is
-//! under way. That is all that a quick call costs: three looks at the clock and one small allocation.
+//! A call is timed from the complete arrival of its request until its response is ready. That includes
+//! waiting for the disk and for other requests, but not the client's sending and receiving. The request
+//! message is retained by reference meanwhile. A fast call costs only three clock reads and one small
+//! allocation.
 //!
-//! Does not know: streams, whose length says nothing.
+//! Streams are not timed, since a long duration is normal for them.
 
 use std::fmt::{self, Display};
 use std::net::{IpAddr, SocketAddr};

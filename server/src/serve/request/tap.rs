@@ -1,6 +1,7 @@
-//! Bodies that are looked at on their way: what a call asked for, what it was answered, how many messages passed.
+//! Body wrappers that observe a call: they capture the first message of its request and response, and count
+//! messages.
 //!
-//! Nothing is copied: frames are kept by reference, and only so much of them. Does not know: what is done with it.
+//! Nothing is copied: frames are retained by reference, up to a size limit. The callers interpret them.
 
 use std::pin::Pin;
 use std::sync::Arc;

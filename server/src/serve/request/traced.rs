@@ -1,6 +1,7 @@
-//! A call that is traced: a span from its coming to its end, and one of what it asked for within, with etcd's names and attributes.
+//! The spans of a traced call: one for the whole call and a child for its operation, with etcd's names and
+//! attributes.
 //!
-//! Does not know: who decides that it is traced, and where spans go ([`Traces`]).
+//! Sampling and export are in [`Traces`].
 
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -1,10 +1,12 @@
-//! What is left of a request's body when its answer is there, over HTTP/1, where the next request comes after it.
+//! Drains the unread part of a request body once the response is ready.
 //!
-//! It is read, so that the connection goes on. If it is long, or the client waits to be asked for it, the answer says that the
-//! connection closes. Go's server does the same, and etcd's gateway reads whatever comes.
+//! Over HTTP/1 that keeps the connection usable for the next request. If the rest is long, or the client is
+//! waiting for `100 Continue`, the response has `Connection: close` instead. Go's server does the same, and
+//! etcd's gateway reads the whole body.
 //!
-//! Over HTTP/2 it is read for as long as it keeps coming: curl cuts its upload short when it sees an error status, which makes the
-//! request malformed and resets the stream. What comes after the response is left to `linger`.
+//! Over HTTP/2 it is read for as long as it keeps coming: curl cuts its upload short when it sees an error
+//! status, which makes the request malformed and resets the stream. What comes after the response is left to
+//! `linger`.
 
 use std::convert::Infallible;
 use std::pin::Pin;

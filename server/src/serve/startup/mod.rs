@@ -1,4 +1,4 @@
-//! What happens to the process and the data directory before the store opens. It knows no client connections.
+//! Prepares the process and the data directory before the store opens. It knows no client connections.
 //!
 //! * `mlock`: keeps memory out of swap; `notify`: reports progress and readiness to the service manager.
 //! * `conversion`: converts a data directory of format 1.

@@ -1,4 +1,4 @@
-//! Telling the service manager (sd_notify): one datagram to the socket that `NOTIFY_SOCKET` names.
+//! Notifies systemd (sd_notify): one datagram to the socket that `NOTIFY_SOCKET` names.
 
 use std::ffi::OsStr;
 use std::io;

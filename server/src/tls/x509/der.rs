@@ -1,4 +1,4 @@
-//! DER, as far as x509-parser leaves it open: that parser tolerates encodings that Go rejects, and cannot write.
+//! Strict DER checks and a DER writer. x509-parser tolerates encodings that Go rejects, and cannot write.
 
 pub(super) const BOOLEAN: u8 = 0x01;
 pub(super) const INTEGER: u8 = 0x02;

@@ -1,9 +1,11 @@
-//! The folder with backups, and its catalogue.
+//! The catalogue of a backup location: lists, adds and prunes its backups.
 //!
-//! LAYOUT: `TIME.backup` is one backup: a line of JSON and its checksum. It names its files: `TIME-NAME` is its own, `CONTENT` is named by
-//! what is in it and may belong to several. A name that ends with `.part` is a file on its way.
+//! LAYOUT: `TIME.backup` is the entry of one backup, a line of JSON and its checksum. It lists the backup's
+//! files: `TIME-NAME` belongs to it alone, while `CONTENT` is named by its content and may be shared. A file
+//! that ends in `.part` is incomplete.
 //!
-//! INVARIANT: a `.backup` is written last and removed first. So whatever was interrupted, each one that is there is whole.
+//! INVARIANT: an entry is written last and deleted first, so every listed backup is complete, even after an
+//! interruption.
 
 mod continuity;
 mod encrypted;

@@ -1,4 +1,4 @@
-//! A new member's data directory as the store was at some moment.
+//! Restores a new member's data directory from backups, at a chosen revision or time.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Takes one more backup: opens a checkpoint of each replica set at once, has `copy` store and verify them, and adds the entry.
+//! Takes a backup: opens a checkpoint of each replica set at once, has `copy` store and verify them, and adds
+//! the catalogue entry.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;

@@ -1,7 +1,8 @@
-//! One checkpoint of each replica set.
+//! Opens one checkpoint of each replica set for a backup.
 //!
-//! Backups of the same member share their files, so each set's member is chosen in a fixed order: the endpoints as listed, then the
-//! advertised client URLs by member id. One that knows a leader is preferred, since it catches up before its checkpoint.
+//! Backups of the same member share their files, so each set's member is chosen in a fixed order: the
+//! endpoints as listed, then the advertised client URLs by member id. One that knows a leader is preferred,
+//! since it catches up before its checkpoint.
 
 use futures_util::future::{join_all, try_join_all};
 use raft::sets::SetId;

@@ -1,7 +1,9 @@
-//! Maps a time to a backup and a revision, although the clocks of the leader and of the backup host may have been set.
+//! Maps a time to a backup and a revision, even if the clock of the leader or of the backup host has been
+//! stepped.
 //!
-//! Each entry records both clocks and the lease time, which is never set. From those, this module selects the backups since whose
-//! predecessors a clock may have shown the time. Their logs decide: the time has a revision only if they all agree.
+//! Each catalogue entry records both clocks and the lease time, which is monotonic. A backup is a candidate
+//! if either clock may have shown the requested time between the previous backup and it. The time resolves to
+//! a revision only if the logs of all candidates agree.
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;

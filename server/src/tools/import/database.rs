@@ -1,4 +1,4 @@
-//! What stands in a database of etcd's, bucket by bucket.
+//! Decodes the buckets of etcd's bbolt database: keys, leases, users, roles, members, alarms and metadata.
 
 use std::collections::BTreeSet;
 

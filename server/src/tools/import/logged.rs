@@ -1,7 +1,7 @@
-//! What a request in etcd's log means.
+//! Decodes the requests in etcd's WAL (`InternalRaftRequest`) for replay.
 //!
-//! A request is one of the fields of a large message. One that is none of the known ones is refused: nobody can say what it
-//! would have done. Requests that only read or tell the members of each other change nothing that is imported.
+//! An unknown request type is an error, since its effect cannot be reproduced. Reads, and requests that only
+//! publish member attributes, do not affect the import.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

@@ -1,4 +1,4 @@
-//! etcd's members, as its database and the membership changes in its WAL leave them.
+//! Reconstructs etcd's member list from its database and the membership changes in its WAL.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Opening what is imported: a copy, or the folder of a member that was stopped.
+//! Opens and checks the source of an import: a snapshot file, or the data directory of a stopped etcd member.
 
 use std::fs::File as StdFile;
 use std::io;

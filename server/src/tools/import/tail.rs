@@ -1,9 +1,9 @@
-//! The end of a member's log, which its database does not have yet: which entries count, and what they do.
+//! Replays the entries of etcd's WAL that its database has not applied yet.
 //!
-//! WHICH ENTRIES COUNT: those that raft knows to be agreed on. Of those behind them nobody can say it from one member's files,
-//! since the others may have acknowledged them: then the import is refused. But where the member is the only voter, all that lies in
-//! its log counts: etcd would agree on it with itself when it starts. So it does in a log that the members choose for a switch in
-//! place, as in that of a new leader.
+//! Entries up to the commit index are replayed. A later entry makes the import fail: other members may have
+//! committed it, which one member's files cannot show. In two cases the whole log is replayed: if the member
+//! is the only voter, since etcd would commit it at startup; and if the members have chosen this log for
+//! `--import-etcd-data`, which makes it like a new leader's.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A copy of the source, as a file in the new data directory.
+//! Downloads a snapshot of the migration's source into the new data directory, and verifies its checksum.
 
 use std::io::IoSlice;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Leases of the target: those of the source under the same ids, alive as long as they are there.
+//! Mirrors the source's leases to the target under the same IDs, and renews them while they exist on the
+//! source.
 //!
-//! INVARIANT: none ends at the target by itself, since that would take a revision. One that has ended at the source is revoked here once
-//! the deletion of its keys has come over, as a change like any other.
+//! INVARIANT: no lease expires on the target, since that would consume a revision. A lease that has ended on
+//! the source is revoked once the deletion of its keys has been mirrored like any other change.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The store that gets every revision of another one, each by one request that makes just these changes.
+//! Applies each revision of the source to the mirror's target, as one request that makes exactly the same
+//! changes.
 
 use bytes::Bytes;
 use raft::ImportedChange;

@@ -1,11 +1,12 @@
-//! The records of one file, in order.
+//! Reads the records of one etcd WAL file, in order.
 //!
-//! LAYOUT (little-endian): | length of the record in 56 bits, then a byte: 0x80 and the length of the padding, or 0 |
-//! record | padding to 8 bytes |. Behind the last frame are zeros: files are allocated whole.
+//! LAYOUT of a frame (little-endian): the record's length in 56 bits; a byte that is 0x80 plus the length of
+//! the padding, or 0; the record; padding to 8 bytes. Files are preallocated, so zeros follow the last frame.
 //!
-//! A TORN END. Only the last file can have one: a record with a whole sector of zeros where its checksum says something else,
-//! which was never acknowledged. But if a record that follows on another stands behind it, something in the middle was lost, and
-//! that is damage. So is a frame that is longer than its file. (etcd takes both for the end.)
+//! A TORN WRITE is an invalid record with a whole sector of zeros, in the last file only. It was never
+//! acknowledged, and ends the log. But if two records with chained checksums follow it, data in the middle
+//! was lost, which is corruption. So is a frame that extends beyond its file. etcd treats both as the end of
+//! the log.
 
 use std::sync::Arc;
 

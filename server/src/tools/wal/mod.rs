@@ -1,12 +1,13 @@
-//! etcd's write-ahead log: what a member had agreed on, of which the end may be missing in its database.
+//! Reads etcd's write-ahead log, whose newest entries may be missing from etcd's database.
 //!
-//! It lies in files of 64 MiB that are named by number and by the first raft index in them. A file is a row of frames:
-//! see `frames`. Their order is that of writing, so an entry may be written again, and then what came after its first place is void.
+//! The log consists of 64 MiB files, named by sequence number and first raft index. Each is a sequence of
+//! frames in write order. An entry whose index was written before replaces that entry and all later ones.
 //!
-//! READING ORDER: `frames`: records of one file; `record`: what is in them; here: which entries count.
+//! READING ORDER: `frames`: the records of one file; `record`: their content; here: which entries are valid.
 //!
-//! Nothing is trusted: each record is held against the checksum over all records before it, and again when an entry is read.
-//! A torn end, which was never acknowledged, is left out; damage before it is an error with file and offset.
+//! The input is not trusted: each record is verified against the running checksum, and again when its entry
+//! is read. A torn tail was never acknowledged, and is ignored. Corruption before it is an error with file
+//! and offset.
 //!
 //! SOURCE: go.etcd.io/etcd/server/v3/storage/wal (encoder.go, decoder.go, wal.go), go.etcd.io/raft/v3/raftpb.
 

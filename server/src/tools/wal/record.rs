@@ -1,4 +1,4 @@
-//! What is in the log: records, and raft's entries and state in them.
+//! The protobuf messages of etcd's WAL: records, raft entries, hard state and membership changes.
 
 use prost::Message;
 

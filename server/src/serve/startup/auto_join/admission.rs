@@ -1,10 +1,13 @@
-//! The serving member: it adds an empty peer to the cluster, and first removes the member that the peer was before it lost its data.
+//! The cluster's side of `--auto-join`: a running member adds an empty peer to the cluster, and first removes
+//! the member that the peer was before it lost its data.
 //!
-//! The changes are made with this member's own authority, so they work with authentication on. That grants nothing new: a client that
-//! passes the peer port's TLS can act as a member already. The leader applies the same rules as to `etcdctl member`.
+//! The changes are made with this member's own authority, so they work with authentication on. That grants
+//! nothing new: a client that passes the peer port's TLS can act as a member already. The leader applies the
+//! same rules as to `etcdctl member`.
 //!
-//! INVARIANT: a member is removed only if, after it was read from the member list, an empty process responded at its peer URLs. A delayed
-//! request or a second process with the same flags therefore cannot remove a running member.
+//! INVARIANT: a member is removed only if, after it was read from the member list, an empty process responded
+//! at its peer URLs. A delayed request or a second process with the same flags therefore cannot remove a
+//! running member.
 
 use std::sync::Arc;
 

@@ -1,7 +1,9 @@
-//! What a starting member does, given one round of its peers' responses. No I/O.
+//! Decides whether a member with `--auto-join` founds a cluster, joins one or waits, given one round of its
+//! peers' responses. No I/O.
 //!
-//! Responses arrive at different times, and data can move from a peer that responds later to one that has already responded. So one round
-//! proves nothing. If two consecutive rounds find every peer empty, each with the same id, then all were empty between the rounds.
+//! Responses arrive at different times, and data can move from a peer that responds later to one that has
+//! already responded. So one round proves nothing. If two consecutive rounds find every peer empty, each with
+//! the same id, then all were empty between the rounds.
 
 use super::AutoJoin;
 use super::protocol::Status;

@@ -1,4 +1,5 @@
-//! The starting member: it reports its status, queries its peers until there is a decision, and later promotes itself.
+//! The joining side of `--auto-join`: a starting member reports its status, queries its peers until there is
+//! a decision, and later promotes itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

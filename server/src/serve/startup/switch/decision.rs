@@ -1,4 +1,5 @@
-//! What a member does next, given the statuses of the peers that have responded. Pure.
+//! Decides a member's next step in the vote on which etcd log to import, from the statuses of the peers that
+//! have responded. No I/O.
 
 use std::collections::BTreeSet;
 

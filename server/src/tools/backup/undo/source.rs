@@ -1,4 +1,5 @@
-//! Where the past is read from, and which revision a point is.
+//! The source of a key restore or a diff: a running cluster's history, or backups. Resolves a restore point,
+//! such as a time or the moment before a deletion, to a revision.
 
 use std::rc::Rc;
 
