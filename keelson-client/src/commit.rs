@@ -1,7 +1,8 @@
 //! Builds the `Txn` request of a commit. Does no I/O.
 //!
-//! A key is unchanged if its modification revision is; that of a missing key is 0. A range is unchanged if each key that it had is
-//! unchanged, and it has no key newer than the transaction's revision.
+//! The request checks for conflicts. A key is unchanged if it has the same modification revision, which is 0
+//! for a missing key. A range is unchanged if each key that it had is unchanged, and it has no key newer than
+//! the transaction's revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Turns endpoints and certificates into channels. Errors are texts for `ConnectError::Config`.
+//! Builds gRPC channels from endpoints and certificates. Errors are the messages of `ConnectError::Config`.
 
 use std::io;
 use std::sync::Arc;

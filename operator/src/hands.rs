@@ -1,4 +1,5 @@
-//! Executes a drain's actions through the API server. No other module modifies nodes or pods.
+//! Executes a drain's actions through the API server. Apart from the `annotate` provider, no other module
+//! modifies nodes or pods.
 //!
 //! Each write has a precondition: the node's resource version, or the pod's UID. So a late or duplicate write
 //! is harmless. A rejection is returned as an outcome, not as an error, since the drain's driver reads the

@@ -1,7 +1,8 @@
-//! Which machine is behind a Node, and since when.
+//! Detects when the machine behind a Node has been replaced.
 //!
-//! A Node can outlive its machine, and a new boot ID does not distinguish a new machine from a reboot. That matters for preemptible
-//! machines, whose lifetime a reboot does not restart. So the machine's IDs are recorded on the Node, and compared.
+//! A Node can outlive its machine, and a new boot ID does not distinguish a new machine from a reboot. That
+//! matters for preemptible machines, whose lifetime a reboot does not restart. So the machine's IDs are
+//! recorded on the Node, and compared.
 
 use jiff::Timestamp;
 

@@ -1,4 +1,4 @@
-//! The part of `keelsonpb.Groups` that concerns the reconciler: what it measures, what it plans, and its policy.
+//! The methods of `keelsonpb.Groups` for the range reconciler: range statistics, its plan and its policy.
 
 use raft::ranges::{PlannedAction, RangePolicy, RangeStats};
 use raft::{Error, Result};

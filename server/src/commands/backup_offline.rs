@@ -1,4 +1,4 @@
-//! The report of `keelson backup --from-data-dir`: what the backup lacks.
+//! Prints the report of `keelson backup --from-data-dir`, which names the data that the backup lacks.
 
 use raft::Recovered;
 use server::backup::OFFLINE_BUMP;

@@ -1,4 +1,4 @@
-//! Divides the cgroup's memory limit: about a third each for caches, for requests, and for all that has no budget.
+//! Divides the cgroup's memory limit: about a third each for caches, for requests, and for all other memory.
 
 use super::Config;
 use super::given::Given;

@@ -7,7 +7,7 @@
 //! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics` `/debug/vars`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if enabled |
 //! | metrics | `/health` `/livez[/check]` `/readyz[/check]` `/metrics` |
 //! | status | the status page; see `status` |
-//! | peer | `/version` `/members` `/raft/probing`; `/keelson/join` is in `serve/auto_join` |
+//! | peer | `/version` `/members` `/raft/probing`; `/keelson/join` is in `serve/startup/auto_join` |
 
 mod access;
 mod health;

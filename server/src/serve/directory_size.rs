@@ -1,4 +1,5 @@
-//! Measures the data directory for the metrics and the status page. A stalled disk must not block those, so it uses another thread.
+//! Measures the size of the data directory for the metrics and the status page. A stalled disk must not block
+//! those, so it uses another thread.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! A backup of only the retained data: the checkpoints are restored to a temporary store, whose files are saved instead.
+//! `keelson backup --clean`: a backup without remains of compacted values. The checkpoints are restored to a
+//! temporary store, whose files are saved instead.
 //!
-//! Its values are not compressed, so it has no dictionary: only the members know which prefixes must stay out of one.
+//! Its values are not compressed: that needs a dictionary, and only the members know which prefixes must be
+//! excluded from one.
 
 use std::io;
 use std::ops::RangeInclusive;

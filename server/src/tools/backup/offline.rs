@@ -1,6 +1,8 @@
-//! A backup from the data directories of stopped members. It is stored as a clean one, and marked so that a restore bumps the revision.
+//! A backup from the data directories of stopped members. It is stored as by `--clean`, and marked so that a
+//! restore bumps the revision.
 //!
-//! INVARIANT: the directories are opened read-only, under a shared lock that keeps members out. What the replay writes stays in memory.
+//! INVARIANT: the directories are opened read-only, under a shared lock that keeps members out. What the
+//! replay writes stays in memory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

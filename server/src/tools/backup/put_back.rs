@@ -1,4 +1,4 @@
-//! Restores one prefix from backups in a single call: short forms of [`Plan`].
+//! Convenience wrappers around [`Plan`] that restore one prefix from backups in a single call.
 
 use std::path::Path;
 

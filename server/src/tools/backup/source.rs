@@ -1,4 +1,4 @@
-//! A checkpoint of a running member, from the client's side.
+//! The backup client's handle to a checkpoint on a running member.
 
 use std::time::Duration;
 

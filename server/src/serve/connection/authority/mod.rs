@@ -1,9 +1,11 @@
-//! Replaces an `:authority` that is no URI authority, before h2 resets the stream for it.
+//! Replaces an `:authority` that is not a valid URI authority, before h2 resets the stream for it.
 //!
-//! gRPC's C core sends a socket's path or a list of addresses there, and etcd's Go client 3.5.0 `#initially=[...]`. etcd serves them.
+//! gRPC's C core sends a socket's path or a list of addresses there, and etcd's Go client 3.5.0
+//! `#initially=[...]`. etcd serves them.
 //!
-//! The first request decides. If its authority is valid, or it cannot be read, the connection passes unchanged and is not looked at
-//! again. Otherwise every header block is decoded and encoded again (`block`), since HPACK's table links each to those before it.
+//! The first request decides. If its authority is valid, or it cannot be read, the connection passes
+//! unchanged and is not looked at again. Otherwise every header block is decoded and encoded again (`block`),
+//! since HPACK's table links each to those before it.
 //!
 //! INVARIANTS
 //! * Only header blocks change, and they are not subject to flow control.
