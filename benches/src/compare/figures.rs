@@ -206,7 +206,9 @@ pub(crate) const STORM: &[Figure] = &[
     plotted("peak RSS MiB, largest member", Better::Less, |report| mib(report, "/member_peak_bytes")),
     figure("s to finish pending requests", Better::Less, |report| at(report, "/overrun_seconds")),
     figure("alarm raised (1 = yes)", Better::Neither, |report| at(report, "/alarm_raised")),
-    figure("s from delete to no alarm", Better::Less, |report| at(report, "/cleanup_seconds")),
+    figure("s from delete to no alarm", Better::Less, |report| {
+        at(report, "/cleanup_seconds").filter(|_| report["alarm_raised"].as_u64() == Some(1))
+    }),
     figure("small puts/s before", Better::More, |report| at(report, "/before/operations_per_second")),
     figure("small puts/s after", Better::More, |report| at(report, "/after/operations_per_second")),
     figure("small puts after / before", Better::More, |report| {
@@ -273,5 +275,14 @@ mod tests {
         assert_eq!(read(&[WRITTEN]), [4.0]);
         assert_eq!(read(&[GROWTH, RESIDENT]), [4.0, 3.0]);
         assert_eq!((CPU.read)(&serde_json::json!({"server": null})), None, "no server was watched");
+    }
+
+    #[test]
+    fn the_time_to_clear_an_alarm_is_reported_only_if_one_was_raised() {
+        let cleared = STORM.iter().find(|figure| figure.name == "s from delete to no alarm").expect("listed");
+        for (raised, expected) in [(1, Some(2.5)), (0, None)] {
+            let report = serde_json::json!({"alarm_raised": raised, "cleanup_seconds": 2.5});
+            assert_eq!((cleared.read)(&report), expected, "alarm_raised: {raised}");
+        }
     }
 }
