@@ -1,11 +1,12 @@
-//! Files that were given up, kept for as long as somebody may still read them.
+//! Epoch-based reclamation: keeps released files alive while a reader may still use them.
 //!
-//! Who reads pointers and then values takes a [`Hold`] before both. Whatever is given up while a hold lives stays
-//! until it is dropped, also what came into being after the hold was taken: a reader may have met it.
+//! A reader takes a [`Hold`] before it looks up pointers and reads their values. Every file that is released
+//! while the hold exists stays until the hold is dropped. That includes files created after the hold was
+//! taken, since the reader may have seen pointers into them.
 //!
-//! HOW: time is a row of epochs, each holding the next. What is given up goes into the newest one, which ends with that.
-//! A hold keeps the epoch it was taken in, and so all that follow. Two holds of the same epoch have met the same things:
-//! who drops the one may go on under the other with what he has read.
+//! Epochs form a linked list, in which each owns the next. A release puts its files into the newest epoch and
+//! starts a new one. A hold references the epoch in which it was taken, and thereby all later ones. Two holds
+//! of the same epoch protect the same files, so pointers that were read under one stay valid under the other.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,6 +1,6 @@
-//! A value by its pointer, wherever it lies: in a segment of the log or in a run.
+//! Resolves value pointers: reads a value from the log segment or the run that stores it.
 //!
-//! WHAT IT DOES NOT KNOW: keys, versions, who points to what.
+//! It knows nothing of keys or versions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! What is in a store, read as a start reads it.
+//! Lists the tables, runs, dictionaries and log segments of a closed store. It reads only the data that
+//! startup reads, and writes nothing.
 
 use std::sync::Arc;
 

@@ -1,15 +1,18 @@
-//! Looking at a store that nobody uses: is it whole, and what is in it. Nothing is changed.
+//! Offline, read-only verification and inspection of a closed store.
 //!
 //! READING ORDER
-//! 1. `sums`: the weights of all versions of all tables, key by key; the scrub uses it too.
-//! 2. `whole`: [`check`], which reads every byte that counts and tells all damage it finds, not the first alone.
-//! 3. `inventory`: [`inspect`], which reads what a start reads.
-//! 4. `files`: one file at a time, for backups.
+//! 1. `sums`: verifies the weights from which key counts are computed. The scrub uses it too.
+//! 2. `whole`: [`check`], which reads all live data and reports every corruption, not only the first.
+//! 3. `inventory`: [`inspect`], which lists a store's contents from the data that startup reads.
+//! 4. `files`: verifies one file at a time, for backups.
 //!
-//! WHAT IS CHECKED: `CURRENT` and the manifest; `LOG-END`; every frame of every live segment, and that none is
-//! missing; footers against frames; every block of every run of values; every block of every table against index and footer; that each key's
-//! weights sum to its existence at every revision that can be read; every value that a version points to; and
-//! that the log goes on where the tables end.
+//! THE CHECK COVERS
+//! * `CURRENT`, the manifest and `LOG-END`;
+//! * every frame of every live segment, that none is missing, and that the footers match the frames;
+//! * every block of every value run, and every table block against the table's index and footer;
+//! * that at every readable revision, a key's weights sum to 1 if it exists and to 0 otherwise;
+//! * every value that a version points to;
+//! * that the log continues from the last entry that was flushed to the tables.
 
 mod files;
 mod inventory;

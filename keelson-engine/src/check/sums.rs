@@ -1,5 +1,8 @@
-//! Weights, key by key: at every revision that can be read, the weights of a key's versions up to there sum to
-//! 1 if the key exists then and to 0 if not. Counts rest on it.
+//! Verifies the invariant that key counts rely on.
+//!
+//! A version has a weight: +1 if it creates its key, −1 if it deletes it, and otherwise 0. At every readable
+//! revision, the weights of a key's versions up to that revision must sum to 1 if the key exists, and to 0 if
+//! not.
 
 use super::Damage;
 use crate::error::Result;

@@ -1,4 +1,5 @@
-//! The whole check, one part after the other; what is bad in one does not keep the next from being read.
+//! The full offline check of a store: its log, runs, tables and versions. Corruption in one stage is
+//! reported, and the later stages still run.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! zstd's calls, on one context per thread and direction.
+//! Compresses and decompresses single values with zstd, using one context per thread and direction.
 //!
-//! A frame names its content size and its dictionary's own checksum, and zstd verifies both.
+//! A zstd frame records its content size and its dictionary's own checksum, and zstd verifies both.
 
 use std::cell::RefCell;
 use std::io::Cursor;

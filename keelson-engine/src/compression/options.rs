@@ -1,4 +1,4 @@
-//! What is compressed, and when dictionaries are trained.
+//! Compression settings: which values are compressed, and when dictionaries are trained.
 
 use bytes::Bytes;
 

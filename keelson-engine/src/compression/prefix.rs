@@ -1,4 +1,5 @@
-//! Which keys share a dictionary: those of one Kubernetes resource, or of one directory near the top.
+//! Maps a key to the prefix that selects its compression dictionary: its Kubernetes resource, or its first
+//! two path segments.
 
 /// Bytes of a key in which its prefix must end.
 pub(super) const PREFIX_BYTES_MAX: usize = 256;

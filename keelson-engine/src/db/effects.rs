@@ -1,10 +1,11 @@
-//! What a transaction is: in the log an entry of its effects, in the index a write for each key.
+//! Encodes a transaction of the embedded store as a log entry, and decodes an entry into one index write per
+//! key.
 //!
-//! Each transaction is one entry of group 0, and the entry's index is its revision. So the log needs no map from
-//! revisions to places, and what the tables lack after a start is what follows the revision that they reach to.
+//! Each transaction is one entry of group 0, and the entry's index is its revision. So no map from revisions
+//! to log positions is needed, and recovery replays exactly the entries after the last flushed revision.
 //!
-//! The compaction revision is what the log keeps as the group's vote: of those, too, the latest counts, whatever becomes of the
-//! segment that it was written to.
+//! The compaction revision is stored in the group's vote record, because the log retains the latest vote even
+//! after its segment is reclaimed.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! The stored state of an embedded store: a marker that tells it from a server's, and gives its format.
+//! The marker in the manifest that distinguishes an embedded store from a server's, and gives its format.
 //!
-//! INVARIANT The manifest has [`WITH_KEYSPACES`] before the log has a key of a named keyspace. Earlier releases would put that key into
-//! the default keyspace; they reject this marker.
+//! INVARIANT: the manifest has [`WITH_KEYSPACES`] before the log has a key of a named keyspace. Earlier
+//! releases would put that key into the default keyspace; they reject this marker.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,6 +1,8 @@
-//! Sets of keys, existing or not: what a transaction has read, and what a thread has reserved.
+//! Sets of keys and key ranges, used for a transaction's read set and a thread's reservations. The keys need
+//! not exist.
 //!
-//! Adjacent ranges are joined, so a scan of a million keys is one range, and it covers the keys that it did not find.
+//! Adjacent ranges are joined, so a scan of a million keys is one range, and it covers the keys that it did
+//! not find.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

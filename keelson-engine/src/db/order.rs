@@ -1,6 +1,6 @@
-//! The order of transactions: each gets the next revision and its place in the log under one lock.
+//! Orders commits: under one lock, each transaction gets the next revision and is appended to the log.
 //!
-//! INVARIANT The log's entries stand in the order of their revisions, without a gap, and so do those in flight.
+//! INVARIANT: both the log entries and the queue of commits in flight are in revision order, without gaps.
 
 use std::collections::VecDeque;
 

@@ -1,13 +1,16 @@
-//! Reservations: a queue of threads that each want some keys to themselves.
+//! Key reservations: a FIFO queue of threads that need exclusive write access to some keys, so that retried
+//! transactions and range deletions do not starve.
 //!
-//! A reservation is granted once no earlier one of another thread overlaps it. From then on, later threads cannot commit to its keys.
-//! A writer that is stopped joins the queue, so it waits only for those that are already in it.
+//! A reservation is granted once no earlier one of another thread overlaps it. From then on, later threads
+//! cannot commit to its keys. A blocked writer joins the queue, so it waits only for those that are already
+//! in it.
 //!
 //! Reservations only ensure progress. Every commit is still checked for conflicts.
 //!
 //! INVARIANTS, which rule out deadlocks
 //! * A thread's reservations are adjacent in the queue, and it waits only for those before them.
-//! * While its holder runs a user's code, a reservation has a deadline. After that, the first thread that waits for it revokes it.
+//! * While its holder runs a user's code, a reservation has a deadline. After that, the first thread that
+//!   waits for it revokes it.
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};

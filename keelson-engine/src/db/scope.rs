@@ -1,7 +1,7 @@
-//! Where the keys of a keyspace are in the index.
+//! Maps the keys of a keyspace to index keys.
 //!
-//! The default keyspace is [`Space::Kv`], with keys as they are. An embedded store has no leases, so all named keyspaces share the
-//! index's second space. A key there is `| name_len u8 | name | key |`.
+//! The default keyspace is [`Space::Kv`], with keys as they are. An embedded store has no leases, so all
+//! named keyspaces share the index's second space. A key there is `| name_len u8 | name | key |`.
 
 use std::borrow::Cow;
 use std::ops::{Index, IndexMut};

@@ -1,14 +1,15 @@
-//! From what a program wants to change to what readers see: evaluate, append, write, apply.
+//! The commit pipeline of the embedded store: evaluate, append, sync, apply.
 //!
-//! 1. [`Sequencer::submit`] looks up what the index knows of the keys, with no lock held, since that may read the disk. Then,
-//!    under the lock of the order, it adds what was changed since, and gives the transaction its revision and its place in the
-//!    log.
-//! 2. Whoever has the turn writes and syncs a frame with all that was appended, and gives it to the index.
-//! 3. Whoever waits for one of those transactions goes on.
+//! 1. [`Sequencer::submit`] looks the keys up in the index without a lock, since that may read the disk.
+//!    Under the `order` lock it then accounts for changes since the lookup, assigns the revision, and appends
+//!    the transaction to the log.
+//! 2. The current log writer (see `turn`) writes and syncs all appended records as one frame, and applies
+//!    them to the index.
+//! 3. The threads that wait for those transactions are woken.
 //!
 //! INVARIANTS
-//! * Readers see only what is durable.
-//! * The compaction revision, like all the rest, is what the log says: a restart finds it again.
+//! * Readers see only durable data.
+//! * The compaction revision is logged like any other change, so it survives a restart.
 //!
 //! LOCKS, in the order in which they nest: `reclaiming`, the turn, `order`, the reservations' or the log's.
 

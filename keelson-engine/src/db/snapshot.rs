@@ -1,4 +1,4 @@
-//! Reading at one revision.
+//! Snapshots: consistent, read-only views of the embedded store at one revision.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! When the library compacts by itself and gives disk space back.
+//! Automatic compaction and disk space reclamation in the embedded store.
 //!
-//! Space is reclaimed when the store is idle, when it is closed, and on request. An interrupted merge starts over, so closing completes
-//! at least one that is due. Otherwise a program that only runs briefly would never free anything.
+//! Space is reclaimed when the store is idle, when it is closed, and on request. An interrupted merge starts
+//! over, so closing completes at least one that is due. Otherwise a program that only runs briefly would
+//! never free anything.
 
 use super::effects::GROUP;
 use super::sequencer::{STEP_BYTES, Sequencer};

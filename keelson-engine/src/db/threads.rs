@@ -1,4 +1,5 @@
-//! The threads of a store: one writes the log, one does the upkeep. Nowhere else does this crate start any, or look at a clock.
+//! The embedded store's two background threads: the log writer and maintenance. No other module of this crate
+//! starts a thread or reads a clock.
 
 #![allow(clippy::disallowed_methods, reason = "these are the threads, and they run in real time")]
 

@@ -1,11 +1,12 @@
-//! Whose turn it is to write the log, and the waiting for it.
+//! Group commit: selects the thread that writes the log, and makes the others wait. The exclusive right to
+//! write is called the TURN.
 //!
-//! Whoever waits for a commit writes the log itself if nobody else does: one writer alone meets no other thread. What came in
-//! meanwhile is the next frame. The thread of the log takes the turn over then, if there is one, so that the disk need not wait
-//! until one of those who do wakes up; it keeps the turn until nothing is left. So many commits share one sync, and none of them
-//! is delayed for that.
+//! A committing thread writes the log itself if the turn is free, so a single writer needs no thread switch.
+//! Records that are appended meanwhile form the next frame. The background log thread, if there is one, then
+//! takes over, so that the disk is not idle while a waiter wakes up. It keeps the turn until no records are
+//! left. Concurrent commits thus share a sync, and none is delayed to form a batch.
 //!
-//! INVARIANT Only who has the turn writes the log, and gives the index what is in it.
+//! INVARIANT: only the thread that holds the turn writes the log and applies its records to the index.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

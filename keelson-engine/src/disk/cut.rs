@@ -1,4 +1,5 @@
-//! A disk for tests that keeps images of what a power cut would leave, drawn anew, before and after operations on it.
+//! A disk for crash tests. Before and after random operations, it captures the contents that a power failure
+//! could leave.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
-//! What a file name is. [`DirDisk`](super::DirDisk) builds every path from a name that passed [`check_name`], so a name from the
-//! network, a backup or a peer cannot address anything outside the directory.
+//! Validates file names. [`DirDisk`](super::DirDisk) builds every path from a name that passed
+//! [`check_name`], so a name from the network, a backup or a peer cannot address anything outside the
+//! directory.
 
 use std::io;
 

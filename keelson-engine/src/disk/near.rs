@@ -1,4 +1,4 @@
-//! Places in one file that lie so close together that one read fetches them all.
+//! Coalesces reads of nearby byte ranges in one file into a single read.
 
 use std::ops::Range;
 

@@ -1,7 +1,8 @@
-//! A directory made of files that must stay as they are: what is written goes to memory, and is gone with it.
+//! A copy-on-write overlay over read-only files. Writes go to memory, and are discarded when the overlay is
+//! dropped.
 //!
-//! So a store can be opened, which writes a little, where it is only to be read: from a backup, say. Memory grows with what is written,
-//! page by page, and not with what is there.
+//! Opening a store writes a little, so this is needed to open one that must not change, such as a backup.
+//! Memory grows with the number of pages written, not with the size of the files.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, IoSlice};

@@ -1,4 +1,5 @@
-//! Gives another directory files that no longer change: by hard link, or, on a file system without them, by keeping them open.
+//! Shares immutable files with a checkpoint directory: by hard link, or by keeping them open if the file
+//! system has no hard links.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};

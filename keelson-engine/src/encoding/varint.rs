@@ -1,4 +1,4 @@
-//! Writes LEB128 numbers, and maps signed ones to them. `fields` reads them.
+//! Writes LEB128 varints, with zigzag encoding for signed numbers. `fields` reads them.
 
 use bytes::BufMut;
 

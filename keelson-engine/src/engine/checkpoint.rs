@@ -1,9 +1,10 @@
-//! A store of its own that is this one as it is now, made by giving files a second name.
+//! Checkpoints: independent point-in-time copies of a store, made with hard links.
 //!
-//! Tables and runs never change, and full segments do not either. So both stores have the same files until one of them gives its
-//! name up. What each writes itself is its own: the manifest, the log's end, all that comes later.
+//! Tables, runs and full segments are immutable, so both stores share such a file until one of them unlinks
+//! it. Each store has its own manifest, its own end of the log, and its own later files.
 //!
-//! Without hard links, the shared files are kept from removal and reuse, and are read or copied while background work goes on.
+//! Without hard links, the shared files are protected from removal and reuse, and are read or copied while
+//! background work goes on.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Sizes that fit the file system: what a store takes beside its data is at most a quarter of it.
+//! Scales the segment, memtable and reserve sizes down on a small file system, so that the store's overhead
+//! takes at most a quarter of it.
 
 use super::Options;
 

@@ -1,7 +1,9 @@
-//! What an engine gives back while little is written. It has no clock: its owner calls [`Engine::tick`] every second.
+//! Frees disk space while the engine is nearly idle. The engine has no clock: its owner calls
+//! [`Engine::tick`] every second.
 //!
-//! Every idle engine removes its surplus segment files. The library also *shrinks*: it drops all preallocated files, scales the reserve
-//! to its data, and reclaims dead space that would not be worth the work under load.
+//! Every idle engine removes its surplus segment files. The embedded store also *shrinks*: it drops all
+//! preallocated files, scales the reserve to its data, and reclaims dead space that would not be worth the
+//! work under load.
 
 use std::sync::atomic::Ordering;
 

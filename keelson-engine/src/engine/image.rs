@@ -1,7 +1,9 @@
-//! What there is at the compaction revision, kept for whoever copies it, however often it is compacted meanwhile.
+//! The engine's part of a raft snapshot, called an IMAGE: the keys at the compaction revision, kept readable
+//! across later compactions while they are copied.
 //!
-//! An image keeps the tables and memtables of its moment, all files of values that are given up later, and the log from where the
-//! history began. That is space which comes back only when it is dropped; it does not count as the store's size.
+//! An image pins the tables and memtables at its creation, every value file that is released later, and the
+//! log from the start of the watch history at that time. This space is freed only when the image is dropped,
+//! and does not count toward the database size.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

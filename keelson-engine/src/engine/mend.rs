@@ -1,7 +1,8 @@
-//! Mending: values that are damaged are written again in their place.
+//! In-place repair: finds corrupt values, and overwrites them with intact copies.
 //!
-//! Whoever has the same history has the same values, if in other files. A pointer says what its value hashes to, so what is
-//! brought either is what was there or is refused, and nothing that is whole is touched.
+//! Any store with the same history has the same values, though possibly in other files. A value pointer
+//! contains the value's checksum, so a replacement that differs from the original is rejected. Intact data is
+//! never changed.
 
 use bytes::Bytes;
 

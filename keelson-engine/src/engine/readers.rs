@@ -1,10 +1,12 @@
-//! Long-lived readers of one revision, which keep only the files that they need. A [`crate::Pin`] keeps every later file too.
+//! Long-lived readers of one revision, which pin only the files that they need. A [`crate::Pin`] keeps every
+//! later file too.
 //!
-//! Before maintenance releases a segment or run, it hands a reference to each reader whose view points into it. A view also has versions
-//! that are invisible at the reader's revision. So if a reader keeps much, maintenance scans its keys once, and takes the rest back.
+//! Before maintenance releases a segment or run, it hands a reference to each reader whose view points into
+//! it. A view also has versions that are invisible at the reader's revision. So if a reader pins much space,
+//! maintenance scans its keys once, and releases the files that it cannot reach.
 //!
-//! INVARIANT: a view is taken and registered under one lock. A reader that maintenance does not find therefore has a view at least as
-//! new as the one in which the files were unreferenced.
+//! INVARIANT: a view is taken and registered under one lock. A reader that maintenance does not find
+//! therefore has a view at least as new as the one in which the files were unreferenced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -1,4 +1,5 @@
-//! The intact parts of a store that may not open: its state as of a flush, its keys and values, and its log entries. Nothing is written.
+//! Reads the intact parts of a store that may be too corrupt to open: its state as of a flush, its keys and
+//! values, and its log entries. Nothing is written.
 
 use std::ops::Range;
 use std::sync::Arc;

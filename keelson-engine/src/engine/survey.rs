@@ -1,12 +1,13 @@
-//! The index of users' keys at one moment, block by block: for finding out what takes the space without reading all of it.
+//! A block-level snapshot of the index of user keys, for estimating space usage from a sample.
 //!
-//! The block indexes are in memory, and say what each block adds up to, dead versions included. The caller chooses blocks by that and
-//! reads them. Each version in them is then looked up in the newer sources, to tell whether it is live, history, or hidden by compaction.
-//! The memtables have no totals of bytes, and are read completely.
+//! The block indexes are in memory, and hold each block's totals, dead versions included. The caller chooses
+//! blocks by those totals and reads them. Each version in them is then looked up in the newer tables and
+//! memtables, to tell whether it is live, history, or hidden by compaction. The memtables have no totals of
+//! bytes, and are read completely.
 //!
-//! WHAT IT DOES NOT KNOW: how blocks are chosen, and what keys mean. It reads no value.
+//! Choosing blocks and interpreting keys are left to the caller. No value is read.
 //!
-//! INVARIANT: the memtables and all blocks together give each version that compaction has left exactly once.
+//! INVARIANT: the memtables and all blocks together yield each uncompacted version exactly once.
 
 use std::sync::Arc;
 

@@ -1,17 +1,18 @@
 //! Transfers: keys that move between stores which share one sequence of revisions.
 //!
-//! A transfer takes no revision. It happens while the revision is M, and its versions sort after all changes of M, from
-//! [`Revision::FIRST_TRANSFER_SUB`] on. The source *releases* the keys: it gives [`Engine::apply`] tombstones at such a position. The
-//! target *adopts* their live versions, which go on reporting the revision that wrote them, their *origin*. History does not move.
+//! A transfer takes no revision. It happens while the revision is M, and its versions sort after all changes
+//! of M, from [`Revision::FIRST_TRANSFER_SUB`] on. The source *releases* the keys: it gives [`Engine::apply`]
+//! tombstones at such a position. The target *adopts* their live versions, which go on reporting the revision
+//! that wrote them, their *origin*. History does not move.
 //!
-//! | who | sees the transfers at M |
+//! | operation | sees the transfers at M |
 //! | --- | --- |
 //! | get, scan, count | from M on |
 //! | compaction, image, digest | above M: they may be applied after one at M |
 //! | history | never; its pages have an adopted version once compaction has passed it |
 //!
-//! WHAT IT DOES NOT KNOW: the other store, and whether a read at M ran during a transfer at M. Such a read may see a part of it; the
-//! owner discards the result.
+//! This module does not know the other store, or whether a read at M ran during a transfer at M. Such a read
+//! may see a part of it; the engine's owner discards the result.
 
 use super::Engine;
 use crate::error::Result;

@@ -1,4 +1,5 @@
-//! The log's part of an erasure. A reused file has old records behind its new ones, so none is reused meanwhile.
+//! The log's part in erasing compacted values from the disk. A reused segment file still has old records
+//! after its new ones, so reuse is suspended during an erasure.
 
 use super::Log;
 

@@ -1,4 +1,5 @@
-//! Reads the intact records of a corrupt segment. Each head has its own checksum, so reading resumes after a gap.
+//! Reads the intact records of a corrupt segment. Each record header has its own checksum, so reading resumes
+//! after a gap.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;

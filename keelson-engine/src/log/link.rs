@@ -1,7 +1,8 @@
-//! A second log that begins as this one is now, without copying it: full segments get a second name, the newest one is copied.
+//! Clones the log for a checkpoint: full segments are hard-linked, and only the newest one is copied.
 //!
-//! INVARIANT: only a repair writes to a hard-linked file, and it restores the original bytes. So a file gets its footer and is trimmed
-//! before it is linked, and the pool never reuses it. A segment that cannot be linked is held instead, which also keeps it from the pool.
+//! INVARIANT: only a repair writes to a hard-linked file, and it restores the original bytes. So a file gets
+//! its footer and is trimmed before it is linked, and the pool never reuses it. A segment that cannot be
+//! linked is pinned instead, which also prevents its reuse.
 
 use super::Log;
 use super::checkpoint::LogCheckpoint;

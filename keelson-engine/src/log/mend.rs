@@ -1,7 +1,7 @@
 //! Rewrites corrupt bytes of durable frames in place.
 //!
-//! A body is written only if it matches the checksum in its record's head or in its pointer, so any peer may supply it. Corrupt heads and
-//! frame headers cannot be checked that way, and stay as they are.
+//! A body is written only if it matches the checksum in its record's header or in its pointer, so any peer
+//! may supply it. Corrupt record and frame headers cannot be checked that way, and stay as they are.
 
 use super::format::{Decoded, FRAME_HEADER, FrameHeader, HEADER_PAGE, RECORD_HEAD, SEAL_AT, SegmentHeader};
 use super::read::Records;

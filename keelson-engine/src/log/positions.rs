@@ -1,6 +1,7 @@
 //! Each group's vote, last entry and newest terms, and their copy in `LOG-END`: the SUMMARY.
 //!
-//! A start never reads the summary. It tells a member with a corrupt log what the unreadable frames may have promised (`scavenge`).
+//! Normal recovery does not use the summary. If the log is corrupt, it shows which votes and acknowledged
+//! entries the unreadable frames may have contained (see `scavenge`).
 //!
 //! LAYOUT (little-endian), at offset 512 of `LOG-END`
 //! ```text

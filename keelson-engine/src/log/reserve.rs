@@ -1,11 +1,11 @@
-//! Space set aside for a full disk: a file of zeros that is given up when nothing else is left.
+//! The file `RESERVE`: preallocated space that is released when the disk is full.
 //!
-//! Space is freed by writing: a compaction is an entry, a merge is a table. So a part of the disk is taken in advance,
-//! and handed to the log, to merges and to the manifest once the disk has no more. It is taken again when there is
-//! room.
+//! Freeing space requires writes: a compaction appends a log entry, and a merge writes a table. So a
+//! zero-filled file holds some space in advance, for the log, merges and the manifest to use on a full disk.
+//! It is allocated again once there is room.
 //!
-//! Whoever else fills the disk can take what is given up, too. So merges get the most of it and no more, and the log, without
-//! which nothing can be freed, gets the rest piece by piece.
+//! Another process may take the released space, so it is not released all at once. Merges get the larger
+//! part. The rest is released in small steps, and only to the log, without which nothing can be freed.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

@@ -1,10 +1,14 @@
-//! Reads a log that may not open: every intact entry, and what is certain about each group's vote and last entry. Nothing is written.
+//! Reads a log that may be too corrupt to open. It recovers every intact entry, and each group's vote and
+//! last entry where they are certain. Nothing is written.
 //!
-//! A GAP is a record whose head is lost. It may have been any group's vote, entry or truncation. A reclaimed segment counts as one too.
+//! A GAP is a record whose header is lost. It may have been any group's vote, entry or truncation. A
+//! reclaimed segment counts as one too.
 //!
 //! INVARIANTS
-//! * A vote or a last entry is reported as known only if no gap follows it, or if the summary in `LOG-END` covers every gap.
-//! * An entry before a gap may have been truncated. So entries are served only by term and index, which identify them everywhere.
+//! * A vote or a last entry is reported as known only if no gap follows it, or if the summary in `LOG-END`
+//!   covers every gap.
+//! * An entry before a gap may have been truncated. So entries are served only by term and index, which
+//!   identify them everywhere.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,5 @@
-//! Gives back what an idle log has preallocated. Until `prepare_after_bytes` more are appended, it then behaves like a new log: its
-//! newest file grows in steps, and it keeps only the small reserve.
+//! Frees the preallocated space of an idle log. Until `prepare_after_bytes` more are appended, it then
+//! behaves like a new log: its newest file grows in steps, and it keeps only the small reserve.
 
 use super::Log;
 use super::commit::GROWTH;

@@ -1,8 +1,8 @@
-//! Looking at every frame of every segment, for checks offline and for the scrub; nothing is changed.
+//! Verifies every frame of every segment, for the offline check and the scrub. It writes nothing.
 //!
-//! Opening reads as little as it can: footers of sealed segments, frames of the newest. Here every frame is
-//! read, and behind a bad one the next good one is looked for, so that all damage is told and not only the
-//! first. Whether a start would succeed is told by the same judgement that a start makes.
+//! Opening a log reads only the footers of sealed segments and the frames of the newest one. Verification
+//! reads all frames, and resumes at the next valid frame after a corrupt one, so that it reports every
+//! corruption. It uses recovery's own logic to decide whether the log would open.
 
 use super::checkpoint::{CheckpointSegment, LogCheckpoint};
 use super::footer;

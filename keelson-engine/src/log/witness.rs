@@ -1,30 +1,31 @@
-//! What is known of the log's end, kept beside it: the file `LOG-END`.
+//! The file `LOG-END`, which lets recovery detect that the end of the log was lost.
 //!
-//! Frames cannot tell that what followed them is gone: a log whose newest file was taken away, or cut short,
-//! reads like one that never was longer. So a small file says how far the log certainly reached, and in which
-//! files. It holds facts that stay true: a start that reads an older record learns less, never anything wrong.
+//! A log whose newest file was deleted or truncated looks like a valid, shorter log. So this small file
+//! records how far the log is known to be durable, and in which files. Every record stays true: recovery
+//! learns less from an older one, but nothing wrong.
 //!
-//! WHEN IT IS WRITTEN
-//! * *Promise*, synced: a file is named before it becomes a segment. Files that were written ahead are named
-//!   ahead, in the background; only when none is ready, as for the first segment of a store, the committer
-//!   waits for it.
-//! * *Note*, not synced: how far the log came, at each step of the background work. It outlives the process;
-//!   a power cut may take it.
-//! * *End*, synced: at a clean stop and at each opening.
+//! WRITES
+//! * *Promise*, synced: lists a file before it becomes a segment. Preallocated files are listed in the
+//!   background. A commit waits for this write only if no such file is ready, as for a store's first segment.
+//! * *Note*, not synced: records the log's progress at each maintenance step. It survives a process crash,
+//!   but may be lost in a power failure.
+//! * *End*, synced: written at a clean shutdown, and each time the log is opened.
 //!
-//! WHEN IT IS READ: at each opening, and the last record again before each of the above. An older record in its place
-//! means that a copy of the directory has overwritten the open store.
+//! READS. The file is read when the log is opened, and the last record is read again before each write. An
+//! older record in its place means that a copy of the directory has overwritten the open store.
 //!
-//! LAYOUT (little-endian): two places, at 0 and 4096, for one record each
+//! LAYOUT (little-endian): two records, at offsets 0 and 4096
 //! ```text
 //! | "KEOL" | format u32 | generation u64 | durable_seq u64 | uid u32 | slot u32 | len u64 | count u32 |
 //! | slot u32, 0 u32, len u64: count times | crc u32 |
 //! ```
-//! The whole record with the highest generation counts. Between them lies the summary (`positions`).
+//! The intact record with the highest generation is used. The summary (see `positions`) is stored between the
+//! two.
 //!
 //! INVARIANTS
-//! * The record that was synced last is not overwritten by the next one: one of the two is always whole.
-//! * A length is told only if this process, or one whose record it read, has written and synced so much.
+//! * The record that was synced last is not overwritten by the next one: one of the two is always intact.
+//! * A length is recorded only if this process, or one whose record it read, has written and synced that many
+//!   bytes.
 //! * A file is not removed or truncated while a record that may be read again names it.
 
 use super::Log;

@@ -1,8 +1,9 @@
-//! Values that leave their file while the versions that point to them are merged.
+//! Value garbage collection: during a table merge, copies live values out of the files that are being
+//! reclaimed.
 //!
-//! A merge gives each version that stays to the [`Mover`]. If its value lies in a file that is to be emptied, the
-//! version waits, with those that follow, until enough bytes have come together: then the values are read in the order
-//! in which they lie, written to a run in the order of their keys, and the versions point there.
+//! The merge passes each surviving version to the [`Mover`]. If its value is in such a file, that version and
+//! the following ones are buffered until a batch is full. The values are then read in file order and written
+//! to a run in key order, and the versions' pointers are updated.
 //!
 //! A corrupt value stays where it is, and so does its file. Any other read error fails the merge.
 

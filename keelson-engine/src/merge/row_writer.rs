@@ -1,4 +1,5 @@
-//! Writing a row of tables: sorted versions in; a table ends when it is long enough, between two keys.
+//! Writes sorted versions to a sequence of non-overlapping tables (a ROW). Once a table reaches its target
+//! size, it ends at the next key boundary.
 
 use super::Output;
 use crate::disk::Disk;

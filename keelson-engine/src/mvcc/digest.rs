@@ -1,11 +1,13 @@
-//! A sum over the history, to compare stores by: equal on every node with the same history and the same compaction revision,
-//! whatever tables and files it lies in.
+//! A hash of the history, for comparing replicas. Stores with the same history and compaction revision have
+//! the same hash, whatever their file layout.
 //!
-//! CRC-32 over every version of users' keys that compaction leaves, key by key: key, revisions, version, lease, and the checksum of
-//! the value, which the index has. So no value is read, and nothing is sorted or kept: the index is walked once, bit by bit.
+//! It is a CRC-32 over every uncompacted version of the user keys, in key order: the key, revisions, version,
+//! lease and the value's checksum. The index has all of these, so one incremental scan suffices, without
+//! reading values, sorting or buffering.
 //!
-//! Transfers count, but for those at the last revision, of which more may come. An adopted version that compaction has passed counts as
-//! the change at its origin: that is what a store has that was copied from an image.
+//! Transfers of keys between stores (see `engine::transfer`) are included, except those at the last revision,
+//! where more may follow. Once compaction has passed an adopted version, it is hashed as a change at its
+//! original revision, because a store that was built from a raft snapshot has it in that form.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! The keys of a range that exist at a revision.
+//! Scans the keys of a range that exist at a revision.
 //!
-//! A scan walks over short rows of tombstones. In a long one, such as the consumed part of a queue, it finds the next live key by
-//! bisection with counts, and seeks there. At most a block or leaf of each source then remains to be walked.
+//! The scan steps over short stretches of tombstones. In a long one, such as the consumed part of a queue, it
+//! finds the next live key by a binary search on key counts, and seeks there. At most one block per table, or
+//! one leaf per memtable, then remains to be scanned.
 
 use bytes::Bytes;
 

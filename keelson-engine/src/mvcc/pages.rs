@@ -1,13 +1,16 @@
-//! Every version of users' keys up to a revision, oldest first: what a hash or a copy of the history is made of.
-//! (Among leases' keys a revision does not name one version: one change detaches a key and attaches it.)
+//! Reads all versions of the user keys up to a revision, oldest first, for hashing or copying the history.
+//! The lease index is excluded: revisions are not unique there, since one change can both detach and attach a
+//! key.
 //!
-//! The index is sorted by key, so all of it is walked once, and what it has is sorted: in memory if it fits, else in a
-//! file ([`super::sort`]). All this is done in steps, so that nobody waits for it.
+//! The index is in key order, so it is scanned once and sorted by revision: in memory if it fits, and
+//! otherwise in a file ([`super::sort`]). The work is done in bounded steps, so that it does not block other
+//! tasks.
 //!
-//! Transfers are no changes, and are left out. But once compaction has passed a transfer, the store that released the key has dropped
-//! it: then the adopted version is given, at its origin. So the histories of all stores together have each change once.
+//! Transfers of keys between stores are not changes, and are omitted. But once compaction has passed a
+//! transfer, the source store has dropped the key, so the target returns the adopted version at its original
+//! revision. Each change therefore appears in exactly one store's history.
 //!
-//! INVARIANT: all versions are of one view and one compaction revision, whatever merges do meanwhile.
+//! INVARIANT: all versions come from one view and one compaction revision, whatever merges do meanwhile.
 
 use std::sync::Arc;
 

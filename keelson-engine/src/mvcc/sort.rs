@@ -1,10 +1,10 @@
-//! Versions sorted by their revisions, however many there are: what does not fit into memory goes to a file.
+//! An external merge sort of versions by revision.
 //!
-//! Records are gathered until they fill their share of memory, sorted and written as a run; at the end all runs are read side
-//! by side. The file loses its name as soon as it is there, so it goes with its last reader, or with the process. What memory
-//! keeps of a run is where its blocks lie, and their checksums.
+//! Records are buffered up to a memory limit, sorted, and spilled to a temporary file as a sorted run. At the
+//! end all runs are merged. The file is unlinked right after its creation, so it disappears with its last
+//! reader or with the process. Only the positions and checksums of a run's blocks stay in memory.
 //!
-//! WHAT IT DOES NOT KNOW: where the versions come from, and who wants them.
+//! It does not depend on the source or the consumer of the versions.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

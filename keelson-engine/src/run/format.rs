@@ -1,4 +1,4 @@
-//! The bytes of a run.
+//! The file format of a value run.
 //!
 //! LAYOUT (little-endian; every crc is CRC-32 IEEE)
 //! ```text
@@ -7,9 +7,9 @@
 //! | n_blocks u32 | block: len u32, crc u32 ... |                          footer
 //! | offset u64 | len u32 | crc u32 | magic |                              trailer: where the footer is
 //! ```
-//! Blocks cut the values' bytes into parts of [`BLOCK_BYTES`] or a little more, each ending with a value: what reads
-//! everything checks them. A value is read by its pointer and checked by the crc there. The manifest holds the run's
-//! length and the CRC of its trailer: so every byte is covered.
+//! The values are divided into blocks of [`BLOCK_BYTES`] or a little more, which end at value boundaries.
+//! Full scans verify the blocks' checksums. A read of one value verifies the checksum in its pointer. The
+//! manifest holds the run's length and the CRC of its trailer, so every byte is covered.
 
 use bytes::BufMut;
 

@@ -1,13 +1,13 @@
 //! Value runs: files of values that outlived the log segments they were written in.
 //!
-//! A segment ends up with a few values that are still pointed to among many that are not. A merge copies those to a
-//! run, in the order of their keys, and points there; then the segment is free. Whoever moves values, and which, is
-//! not known here, nor what a key is: a value is bytes at an offset.
+//! Over time, most values in a segment become garbage. A merge copies the live ones to a run in key order and
+//! updates their pointers, which frees the segment. This module knows neither keys nor which values to move:
+//! a value is a byte range in a file.
 //!
-//! READING ORDER: `format`, the bytes; `writer`; `reader`; [`Runs`], those of a store.
+//! READING ORDER: `format`, the file layout; `writer`; `reader`; [`Runs`], a store's open runs.
 //!
-//! INVARIANT: a run is complete and synced before the manifest names it, and never changes: what is damaged is written again as it
-//! was.
+//! INVARIANT: a run is complete and synced before the manifest names it, and is then immutable. A repair only
+//! restores the original bytes.
 
 mod format;
 mod reader;

@@ -1,4 +1,4 @@
-//! A run as readers see it: its values by offset; and, for checks, all of it.
+//! Reads a value run: single values by offset, or all blocks for verification.
 
 use std::io::IoSlice;
 use std::sync::Arc;

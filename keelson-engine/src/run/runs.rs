@@ -1,4 +1,4 @@
-//! The runs of a store.
+//! A store's open value runs, by ID. A released run stays readable while a reader holds it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! Writing a run: values in, one complete and synced file out.
+//! Writes values to a new run file, and syncs it once it is complete.
 
 use std::io::IoSlice;
 use std::sync::Arc;

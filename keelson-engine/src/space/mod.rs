@@ -1,10 +1,11 @@
-//! Space: how much of each file of values is still pointed to, and which files are to be emptied.
+//! The garbage collection policy for value files: counts the live bytes of each, and chooses the files to
+//! reclaim.
 //!
-//! Log segments and runs hold values; merges drop the versions that pointed to most of them. What is left in a file
-//! keeps all of it on the disk, so the files with the least in them are emptied: their values move to new runs as the
-//! tables that point there are written anew.
+//! Log segments and runs hold values, most of which become garbage as merges drop the versions that point to
+//! them. One live value keeps a whole file on disk. So mostly dead files are emptied: their live values move
+//! to new runs as the tables that point to them are rewritten.
 //!
-//! WHAT IT DOES NOT KNOW: who asks, what a key is, how values move. It counts and chooses.
+//! This module only counts and chooses. It knows neither keys nor how values are moved.
 
 mod estimate;
 mod tables;

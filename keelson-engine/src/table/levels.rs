@@ -1,13 +1,13 @@
-//! Which table stands where: level 0 as flushed, below it rows of tables that share no key.
+//! The levels of the LSM tree, and the tables in each.
 //!
-//! A flush adds a table to level 0, where tables overlap. A merge takes tables down: into the next row that is in use,
-//! between its neighbours. So for each key at most one table a row has versions, and a read looks into at most
-//! [`LEVELS`] - 1 of them beside level 0.
+//! A flush adds a table to level 0, where tables may overlap. A merge moves tables down into the next level
+//! that is in use. Each level below 0 is a ROW of non-overlapping tables, so at most one of them has a given
+//! key, and a lookup reads at most [`LEVELS`] - 1 tables outside level 0.
 //!
 //! INVARIANTS
-//! * From the newest to the oldest: level 0 in its order, then level 1, level 2 ...: of each key, every version in
-//!   the one has a higher revision than every version in the next.
-//! * Within a row below level 0 the tables ascend and share no key, whichever space.
+//! * Tables are ordered from newest to oldest: those of level 0, then level 1, level 2 and so on. Every
+//!   version of a key in one has a higher revision than all its versions in the next.
+//! * Within a level below 0, the tables are sorted and share no key, in any key space.
 
 use std::sync::Arc;
 

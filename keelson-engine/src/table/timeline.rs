@@ -1,11 +1,13 @@
-//! The timeline of a table: its weights in the order of their revisions, for counts at an older revision.
+//! The timeline of a table: its weights (+1 per creation, −1 per deletion) in revision order, for key counts
+//! at an older revision.
 //!
-//! The block index has the running total of the weights up to each block, but only as of the table's newest revision. The timeline has
-//! those totals for every revision. It is cut into *slices*: each begins with the totals as they were before it, and goes on with the
-//! changes that follow. So the weight of any row of blocks at any revision costs one read, and a pass over one slice at most.
+//! The block index has the running total of the weights up to each block, but only as of the table's newest
+//! revision. The timeline has those totals for every revision. It is cut into *slices*: each begins with the
+//! totals as they were before it, and goes on with the changes that follow. So the weight of any sequence of
+//! adjacent blocks at any revision costs one read, and a pass over one slice at most.
 //!
-//! Only creations and deletions above the table's compaction revision are changes, at some five bytes each. A table without any has no
-//! timeline.
+//! Only creations and deletions above the table's compaction revision are changes, at some five bytes each. A
+//! table without any has no timeline.
 //!
 //! LAYOUT of a slice (`varint` is LEB128, `zigzag` a varint of the zig-zag form)
 //! ```text
@@ -14,7 +16,8 @@
 //! code: 1 is a weight of +1, 2 one of -1
 //! ```
 //!
-//! INVARIANT: revisions never descend from one change to the next, over all slices; one revision may go on in the next slice.
+//! INVARIANT: revisions never descend from one change to the next, over all slices; one revision may go on in
+//! the next slice.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Reading a table from end to end, block by block, for checks offline and for the scrub.
+//! Verifies a whole table block by block, for the offline check and the scrub.
 
 use std::sync::Arc;
 

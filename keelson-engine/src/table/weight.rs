@@ -1,7 +1,9 @@
-//! What a table adds to a count: the sum of the weights of its versions in a range, up to a revision.
+//! A table's contribution to a key count: the sum of the weights (+1 per creation, −1 per deletion) of its
+//! versions in a range, up to a revision.
 //!
-//! A range covers a row of whole blocks, and a part of one at either end. The row's weight is a difference of two running totals: those of
-//! the block index, or at an older revision those of the `timeline`. So the cost is three reads at most, whatever the range has.
+//! A range covers a sequence of whole blocks, and a part of one at either end. The weight of the whole blocks
+//! is a difference of two running totals: those of the block index, or at an older revision those of the
+//! `timeline`. So the cost is three reads at most, however large the range is.
 
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
-//! Reading a real file past Linux's page cache.
+//! Reads that bypass Linux's page cache.
 //!
-//! A scrub that reads through the cache learns what the cache holds, not what the medium does, and pushes out
-//! what others need. So the file is opened with `O_DIRECT` and read in whole blocks. Where a file system does
-//! not know that, the cached pages of what is about to be read are dropped first (`posix_fadvise`).
+//! A scrub that read through the cache would verify cached pages instead of the disk, and evict useful ones.
+//! So the file is opened with `O_DIRECT` and read in aligned blocks. If the file system does not support
+//! that, the cached pages of each range are dropped before it is read (`posix_fadvise`).
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 

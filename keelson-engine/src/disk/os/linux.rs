@@ -1,4 +1,4 @@
-//! The calls that only Linux has.
+//! File operations that use Linux-only system calls.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::AsRawFd as _;

@@ -1,4 +1,4 @@
-//! What is frozen becomes a table of level 0.
+//! Flushes the frozen memtables to a level 0 table.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

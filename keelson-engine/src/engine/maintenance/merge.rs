@@ -1,4 +1,5 @@
-//! Tables are merged, and files of values emptied on the way.
+//! Schedules and runs table merges (LSM compactions). A merge also moves live values out of the segments and
+//! runs that were chosen for reclamation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

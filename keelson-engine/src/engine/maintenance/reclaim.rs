@@ -1,9 +1,13 @@
-//! Files of values that nothing needs are handed back.
+//! Releases the log segments and value runs that are no longer needed.
 //!
-//! WHEN A SEGMENT IS NOT NEEDED: it is sealed; no value of a table or a memtable lies in it; and nothing needs it as log:
-//! of each group in it every entry is at or below the flushed boundary (a start does not read it) and the purge mark
-//! (nobody lags behind it), and below the history floor (no watch begins there), now and at the moment of each
-//! [`super::super::Image`]. A group that has ended counts as flushed and purged. A run is needed for its values alone, or for its dictionary.
+//! A segment is released once it is sealed, no table or memtable points to a value in it, and every entry in
+//! it, of every group, is:
+//! * at or below the flushed index, so recovery does not replay it;
+//! * at or below the purge mark, so no follower needs it;
+//! * below the history floor, so no watch can start there. This applies to the current floor, and to that of
+//!   each live [`super::super::Image`].
+//!
+//! A retired group counts as flushed and purged. A run is needed only for its values or its dictionary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

@@ -1,9 +1,11 @@
-//! The keys of a memtable in order: branches of leaves, leaves of up to 128 keys with their versions.
+//! The memtable's ordered tree. Branches contain leaves, and a leaf contains up to 128 keys with their
+//! versions.
 //!
 //! INVARIANTS
 //! * Keys ascend over all leaves; no leaf and no branch is empty.
 //! * The versions of a key ascend by revision.
-//! * The totals of a leaf are those of its slots, and those of a branch those of its leaves.
+//! * A leaf's weight totals (see `totals`) are the sums over its keys, and a branch's are the sums over its
+//!   leaves.
 
 use bytes::Bytes;
 use smallvec::SmallVec;

@@ -1,9 +1,10 @@
-//! Things with a key side by side, made for being searched.
+//! A node of the memtable's tree: a sorted array of items, with a cache-friendly search by key.
 //!
-//! Keys lie all over the memory, and most looks at one miss the cache. So a node keeps, side by side, eight bytes of
-//! each key, those after what all its keys begin with: a search reads these and, as a rule, one key.
+//! Keys are scattered over the heap, so reading one usually misses the CPU cache. A node therefore stores, in
+//! one array, the eight bytes of each key that follow the node's common prefix. A search reads this array,
+//! and usually only one full key.
 //!
-//! INVARIANT: keys ascend; there is at least one.
+//! INVARIANT: a node is not empty, and its keys ascend.
 
 use bytes::Bytes;
 

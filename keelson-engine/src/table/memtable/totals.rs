@@ -1,7 +1,9 @@
-//! What a part of a memtable weighed at each revision.
+//! The running total of the weights in a part of a memtable, by revision, for key counts at past revisions. A
+//! creation weighs +1, and a deletion −1.
 //!
-//! Weights come in the order of their revisions as a rule, so their running totals are a list that grows at its end. A store that is
-//! copied comes in the order of its keys instead: then the past is forgotten, and whoever asks for it adds up the smaller parts.
+//! Writes normally arrive in revision order, so the totals are an append-only list. A bulk load writes in key
+//! order instead. The totals at earlier revisions are then unknown, and the caller must sum the smaller
+//! parts.
 
 /// Running totals of weights.
 #[derive(Debug, Default)]
