@@ -1,4 +1,5 @@
-//! Who is behind each open connection. A request carries only its connection's number, which is looked up if it is sampled.
+//! Maps each open connection to a description of its client. A request carries only its connection's number,
+//! which is looked up if it is sampled.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

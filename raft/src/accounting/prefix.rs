@@ -1,4 +1,4 @@
-//! The prefix that a key is shown under, and its Kubernetes resource.
+//! Maps a key to the prefix that groups it in activity reports, and to its Kubernetes resource.
 
 use crate::types::Resource;
 use crate::types::activity::Query;

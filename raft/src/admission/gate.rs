@@ -1,5 +1,5 @@
-//! The entrance of a member: gives each request its class, and applies the memory budget, the rate limits and the queue for its
-//! kind. It counts every rejection.
+//! The entry point of admission control: classifies each request, and applies the memory budget, the rate
+//! limits and the queue for its kind. It counts every rejection.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What admission needs to know of a request: its method, its keys, and its cost.
+//! The properties of a request that admission control uses: its method, keys and cost.
 
 use std::slice;
 

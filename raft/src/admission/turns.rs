@@ -1,17 +1,22 @@
-//! Shares a shard's time for long reads: lists, watches that catch up, snapshots.
+//! Schedules the long reads on a shard: lists, watches that catch up, and snapshots. A TURN is the permission
+//! to run one step of such a read.
 //!
-//! They run in steps. In each ROUND the steps get one slice of time; then every other task and socket of the shard runs. However many long
-//! reads there are, a short request therefore waits about one slice at each hop. Steps that do not fit into the round wait in the fair
-//! queue, at the cost of their reader's last step, and are charged what they really took afterwards.
+//! In each ROUND the steps get one slice of time; then every other task and socket of the shard runs. However
+//! many long reads there are, a short request therefore waits about one slice at each hop. Steps that do not
+//! fit into the round wait in the fair queue, at the cost of their reader's last step, and are charged their
+//! actual time afterwards.
 //!
-//! Under [`Pressure`], a slice per round is too much where rounds are short, and too little where they are long. The steps then get a SHARE
-//! of the time that passes, by their class's weight against that of writes: they leave the rest, also to other threads, and still finish.
-//! The share of long reads shrinks further as the writes get later.
+//! Under [`Pressure`], a slice per round is too much where rounds are short, and too little where they are
+//! long. The steps then get a SHARE of the elapsed time, by their class's weight against that of writes: they
+//! leave the rest, also to other threads, and still finish. The share of long reads shrinks further as the
+//! writes get later.
 //!
-//! WATCHES must outrun the writes, so they have a lane of their own, which always gets its share. Split evenly among many streams, that would
-//! let none of them gain. So half of it goes to the FAVORITE: the waiting stream that has the least left to read.
+//! WATCHES must outrun the writes, so they have their own queue, which always gets its share. Split evenly
+//! among many streams, that would let none of them catch up. So half of it goes to the FAVORITE: the waiting
+//! stream that has the least left to read.
 //!
-//! A turn is never handed back, so a reader that is not polled (its client has stopped reading) blocks no other.
+//! A turn need not be released, so a reader that is not polled (its client has stopped reading) blocks no
+//! other.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

@@ -1,11 +1,14 @@
-//! Bounds the bytes of writes that a member has in flight. Further writes wait in the fair queue, which is bounded too.
+//! The write window: bounds the bytes of writes that a member has in flight. Further writes wait in the fair
+//! queue, which is bounded too.
 //!
-//! A write is admitted while the window is not full, whatever its own size: so the window is exceeded by one write at most, and a large
-//! write does not starve. The first class also has a window of its own, so that a heartbeat need not wait for a commit of others.
+//! A write is admitted while the window is not full, whatever its own size: so the window is exceeded by one
+//! write at most, and a large write does not starve. Class `system` also has a window of its own, so that a
+//! client's heartbeat need not wait for other writes to commit.
 //!
-//! A queued write waits for as long as the member commits others: its client's deadline ends the wait, by dropping the permit.
+//! A queued write waits for as long as the member commits others: its client's deadline ends the wait, by
+//! dropping the permit.
 //!
-//! INVARIANT: while writes wait, at least one is in flight, whose end admits the next.
+//! INVARIANT: while writes wait, at least one is in flight, whose completion admits the next.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,13 +1,15 @@
 //! Sizes the write window by the latency of the writes in it.
 //!
-//! A heartbeat is committed behind the writes in flight, so its latency is theirs. While writes queue, the window therefore shrinks until
-//! they take [`TARGET`], or twice the base latency if that is more: a slow network needs a large window, and shrinking it would gain nothing.
+//! An urgent write, such as a client's heartbeat, is committed behind the writes in flight, so its latency is
+//! theirs. While writes queue, the window therefore shrinks until they take [`TARGET`], or twice the base
+//! latency if that is more: a slow network needs a large window, and shrinking it would gain nothing.
 //!
-//! LACK OF CPU. A smaller window makes smaller batches, which cost more per write, so the queue would only grow. Small writes that are slow
-//! for this reason restore the configured size instead.
+//! LACK OF CPU. A smaller window makes smaller batches, which cost more per write, so the queue would only
+//! grow. Small writes that are slow for this reason restore the configured size instead.
 //!
-//! SLOW COMMITS. A member writes one window per commit, so on a slow disk or network a burst would wait for the window rather than for the
-//! hardware. There the window doubles with each commit, also beyond its configured size, for as long as that adds little latency.
+//! SLOW COMMITS. A member writes one window per commit, so on a slow disk or network a burst would wait for
+//! the window rather than for the hardware. There the window doubles with each commit, also beyond its
+//! configured size, for as long as that adds little latency.
 
 use std::time::Duration;
 

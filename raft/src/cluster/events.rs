@@ -1,8 +1,9 @@
 //! The recent events of the cluster, as this member observes them.
 //!
-//! No other part reports an event. Once a tick, the state that operators care about is written down as a set of facts, and each fact
-//! that has appeared, changed or gone is an event. So a state that lasts less than a tick may be missed, and a member that catches up
-//! dates events by when it applies them.
+//! Events are derived by polling, so other modules need not report them. On each tick, the state that
+//! operators care about is recorded as a set of facts, and each fact that has appeared, changed or gone is an
+//! event. So a state that lasts less than a tick may be missed, and a member that catches up dates events by
+//! when it applies them.
 //!
 //! The newest [`EVENTS_MAX`] are kept, in memory only.
 

@@ -1,13 +1,16 @@
-//! Detects that the cluster goes on without this member, whose clients are then better served by another.
+//! Detects that this member has fallen behind a working majority, so that its clients should use another
+//! member.
 //!
-//! It measures the effect, so it covers every cause: a stalled or slow disk, an unconfirmed log, entries that do not arrive, a long catch-up.
-//! The member asks the other voters how far they have applied the home log. The MARK is the highest index that a majority of each of its
-//! groups has applied, not counting itself. A member is LEFT BEHIND if it takes too long to reach a mark, or has withdrawn (see `disk_guard`).
+//! It measures the effect, so it covers every cause: a stalled or slow disk, an unconfirmed log, entries that
+//! do not arrive, a long catch-up. The member asks the other voters how far they have applied the home log.
+//! The MARK is the highest index that a majority of each of its groups has applied, not counting itself. A
+//! member is LEFT BEHIND if it takes too long to reach a mark, or has withdrawn (see `disk_guard`).
 //!
-//! Without such a majority there is no mark. So a sole, required or last member is never left behind; nor is one that is cut off from its
-//! peers, since it cannot tell that from being the last.
+//! Without such a majority there is no mark. So a sole, required or last member is never left behind; nor is
+//! one that is cut off from its peers, since it cannot tell that from being the last.
 //!
-//! Outside the first replica set only the home group counts: its voters serve every key that can be served, whatever this member's set lacks.
+//! Outside the first replica set only the home group counts: its voters serve every key that can be served,
+//! whatever this member's set lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

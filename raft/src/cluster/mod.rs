@@ -1,15 +1,17 @@
-//! This member as a part of its cluster: routing, and the background tasks that keep the cluster in order.
+//! Request routing, and the background tasks that manage the cluster.
 //!
-//! * `activity`: gathers what clients are doing from all members. `events`: recent elections, alarms and other changes.
-//!   `set_events`: those of replica sets and moves.
-//! * `peers`: what the transport needs to know of other members. `router`: takes a request to the leader that evaluates it.
-//!   `peer_service`: serves the connections of other members.
+//! * `activity`: gathers client request statistics from all members. `events`: recent elections, alarms and
+//!   other changes. `set_events`: those of replica sets and moves.
+//! * `peers`: peer addresses and identities, for the transport. `router`: takes a request to the leader that
+//!   evaluates it. `peer_service`: serves the connections of other members.
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full disks.
 //! * `leaders`: places the leaders of all groups.
-//! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
+//! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the
+//!   range policy.
 //! * `retirement`: stops a retired group.
-//! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that the cluster goes on without it.
+//! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that it has
+//!   fallen behind the majority.
 //! * `outages`: finds the replica sets that do not respond.
 //!
 //! It knows nothing of the API: the store checks requests before they get here.

@@ -1,9 +1,12 @@
-//! Finds the groups that do not respond, in a cluster with several replica sets. `remote::outages` defines the terms.
+//! Finds the groups that do not respond, in a cluster with several replica sets. `remote::outages` defines
+//! the terms.
 //!
-//! A group is probed only on suspicion, and then until it responds: a request that needs it is slow, most of its set is disconnected, or
-//! this member's replica knows no leader. So a healthy cluster sends no probes. Every member does this, so a new home leader knows at once.
+//! A group is probed only on suspicion, and then until it responds: a request that needs it is slow, most of
+//! its set is disconnected, or this member's replica knows no leader. So a healthy cluster sends no probes.
+//! Every member does this, so a new home leader knows at once.
 //!
-//! Silence is counted in checks at which the home group has a leader: without cuts, a healthy group takes no requests either.
+//! A missing response counts only while the home group has a leader. Without one no revisions are assigned,
+//! so even a healthy group takes no requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the transport needs to know of other members: their addresses, their stores, and whether they may connect.
+//! Provides the transport with each peer's addresses and store ID, and with whether it may connect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,12 @@
-//! This member's part in the retirement of a group: it stops the group, and then lets the engine free its log.
+//! This member's part in the retirement of a group: it stops the group, and then lets the engine free its
+//! log.
 //!
-//! A group is retired only once every member has acknowledged its log. A member that has lost some of it since then waits at a cut, and
-//! the group has no leader any more that could tell it so. It therefore asks its peers, and replaces its store if the group has ended.
+//! A group is retired only once every member has acknowledged its log. A member that has lost entries since
+//! then blocks on a cut that refers to them, and the group no longer has a leader that could detect the loss.
+//! It therefore asks its peers, and replaces its store if the group has ended.
 //!
-//! INVARIANT: the log and the vote of a retired group are kept until the flushed state has the retirement. Until then a restart opens the
-//! group again.
+//! INVARIANT: the log and the vote of a retired group are kept until the flushed state has the retirement.
+//! Until then a restart opens the group again.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The events of replica sets and of moves between them: the differences between two placements, a tick apart.
+//! Derives cluster events about replica sets and moves between them, by comparing the placement of keys at
+//! consecutive ticks.
 
 use bytes::Bytes;
 

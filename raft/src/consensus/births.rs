@@ -1,8 +1,9 @@
-//! Groups that are born while the home group's log is applied. Its machine opens one when it applies the entry that says so, and goes on
-//! once it is open: no later entry finds a group missing.
+//! Opens new raft groups as the home log is applied. When the home state machine applies an entry that
+//! creates a group, it waits until the group is open, so no later entry finds it missing.
 //!
-//! During the replay at a start a group is only prepared; its raft starts when the replay is over. Later a task of its own starts them,
-//! since raft is not to be started from within raft.
+//! During the replay at startup a group is only prepared, and its raft instance starts after the replay.
+//! Later groups are started by a separate task, since one raft instance must not be started from within
+//! another.
 
 use std::io;
 use std::sync::Arc;

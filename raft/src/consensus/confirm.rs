@@ -1,9 +1,11 @@
-//! One quorum round for all that wait: whether what this member has applied is the newest there is.
+//! Batches the read index requests of linearizable reads: all waiting reads share one round.
 //!
-//! Who wants to read gets its confirmation from the next round that begins after it asked. The round asks the leader,
-//! which asks a quorum whether it still leads, and ends when this member has applied what the leader had then. If asker and leader
-//! are a quorum, as of three members, the question is the answer: it says that the asker has voted for nobody else. Without a
-//! leader rounds are repeated; how long to wait is the asker's affair.
+//! A read is confirmed by the next round that starts after it arrived. The round requests a read index from
+//! the leader, which confirms its leadership with a quorum. It ends once this member has applied that index.
+//! If the requester and the leader form a quorum, as with three members, the request itself is the
+//! confirmation: it shows that the requester has voted for no newer leader.
+//!
+//! Without a leader, rounds are retried. The caller is responsible for the timeout.
 
 use std::sync::Arc;
 use std::time::Duration;

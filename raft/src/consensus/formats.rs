@@ -1,9 +1,11 @@
-//! Our own types for everything of openraft's that is sent or stored, so that a new release of openraft cannot change a byte.
+//! The wire and storage representations of openraft's types. They are defined here so that an openraft
+//! upgrade cannot change a format.
 //!
-//! Peer messages encode them with postcard, where the order of fields and variants is the format. Votes in the log, membership
-//! entries and the stored state encode them as JSON, where the names are. `crate::golden` pins both.
+//! Peer messages encode them with postcard, where the order of fields and variants is the format. Votes in
+//! the log, membership entries and the stored state encode them as JSON, where the names are. `crate::golden`
+//! pins both.
 //!
-//! INVARIANT: a decoded term or index is at most [`NUMBER_MAX`], so counting on from it cannot overflow.
+//! INVARIANT: a decoded term or index is at most [`NUMBER_MAX`], so incrementing it cannot overflow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,11 +1,13 @@
-//! How far a majority of the voters has applied the logs of all groups.
+//! Determines how far a majority of the voters has applied the logs of all groups.
 //!
-//! Raft tells that an entry is on a majority, but that majority differs by group, and may include a member that is about to replace its
-//! store. A member that has applied a position has the entries of ALL groups up to it, durably. So what a majority has applied survives
-//! the store of any member that lags behind it.
+//! Raft guarantees that a committed entry is on a majority, but that majority differs by group, and may
+//! include a member that is about to replace its store. A member that has applied a position has the entries
+//! of ALL groups up to it, durably. So entries that a majority has applied survive if a lagging member
+//! discards its store.
 //!
-//! With several replica sets, the voters are those of this member's set. The home log is needed by all sets, so its floor also waits for a
-//! majority of every other set that has a group: otherwise that set would have no member to copy from.
+//! With several replica sets, the voters are those of this member's set. The home log is needed by all sets,
+//! so purging it also waits for a majority of every other set that has a group: otherwise that set would have
+//! no member to copy from.
 //!
 //! The voters are polled on demand, and only while a member lags too far. Only for cluster version 3.
 

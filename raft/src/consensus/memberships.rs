@@ -1,7 +1,9 @@
-//! Raft's membership of each group, as applied. A removed member stays in it until the others have agreed to go on without it.
+//! Raft's membership of each group, as applied. A removed member stays in it until a configuration without it
+//! is committed.
 //!
 //! INVARIANT: it changes only while the home state is ahead of the engine's index, so
-//! [`crate::replica::AppliedState::read_consistent`] sees the memberships that belong to the state. It is locked after the state.
+//! [`crate::replica::AppliedState::read_consistent`] sees the memberships that belong to the state. It is
+//! locked after the state.
 
 use std::collections::BTreeMap;
 

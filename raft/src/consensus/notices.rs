@@ -1,6 +1,8 @@
-//! When the leader sends a commit notice: an append request without entries, whose only news is the commit index.
+//! Decides when the leader sends a commit notice: an append request without entries, which only carries the
+//! commit index.
 //!
-//! The next append or heartbeat carries that index too, so a notice matters only to what waits on the follower:
+//! The next append or heartbeat carries that index too, so a notice matters only to requests and watchers
+//! that wait on the follower:
 //!
 //! | follower | its notice |
 //! | --- | --- |
@@ -9,7 +11,8 @@
 //! | is idle, and the last two appends were less than [`DELAY_MAX`] apart | waits for the next append, at most until [`DELAY_MAX`] after the last |
 //! | is idle, and writes are rarer | is sent at once: no append is likely to replace it |
 //!
-//! A follower says in each response whether it is idle. Safety does not depend on any of this: to raft, a notice is only late or lost.
+//! A follower says in each response whether it is idle. Safety does not depend on any of this: to raft, a
+//! notice is only late or lost.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -1,4 +1,5 @@
-//! Votes and entries of a log that no raft instance has open.
+//! Interprets the votes, entry kinds and voter configurations in a log without a running raft instance, as
+//! during a rebuild. It also encodes vote records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,12 @@
-//! What openraft takes for snapshots: the engine's flushes.
+//! Presents the engine's flushes to openraft as snapshots.
 //!
-//! The engine holds exactly what was applied up to a flush, so a snapshot is that position, and carries no data. Logs up to it
-//! may be purged. What a member gets that joins goes another way (see `transfer::install`).
+//! The tables hold exactly the entries that were applied up to a flush. So a snapshot is only that log
+//! position, carries no data, and allows the log to be purged up to it. A joining member receives its data
+//! separately (see `transfer::install`).
 //!
-//! The snapshot that is SENT is the last purged entry, not the last flush: a follower that lacks it discards its store. The leader keeps
-//! the log after a store that is being installed, but goes on flushing.
+//! The snapshot that is sent to a follower names the last purged entry, not the last flush, because a
+//! follower that lacks that entry discards its store. During an install the leader retains the log that the
+//! new store needs, but keeps flushing.
 
 use std::io;
 use std::sync::Arc;

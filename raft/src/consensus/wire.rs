@@ -1,7 +1,8 @@
-//! openraft's messages as they travel to another member.
+//! The wire format of raft messages.
 //!
-//! Each begins with the number of its group, a little-endian u32. Votes and the like are postcard. A request to append is a head
-//! and then the bodies of its entries, byte for byte as they lie in the log, so an entry is encoded once in its life:
+//! Each message begins with its group ID, a little-endian u32. Votes and other small messages use postcard.
+//! An append request is a header followed by the entry bodies exactly as the log stores them, so an entry is
+//! encoded only once:
 //! ```text
 //! | group u32 | head len u32 | head | body | body | ...
 //! ```

@@ -1,7 +1,7 @@
-//! The limit on a response that is built in memory as a whole.
+//! Limits the size of a response that is built entirely in memory.
 //!
-//! The quota counts compressed bytes, so it does not bound a response. Rows are charged with their original lengths, which the index has,
-//! before their values are read.
+//! The quota counts compressed bytes, so it does not bound a response. Rows are charged with their original
+//! lengths, which the index has, before their values are read.
 
 use super::view::{Row, View};
 use crate::types::request::KeyValue;

@@ -1,4 +1,4 @@
-//! The keys that a lease holds.
+//! Lists the keys that are attached to a lease.
 
 use bytes::Bytes;
 use engine::{Direction, Engine, Space};

@@ -1,7 +1,9 @@
-//! A view of rows that were fetched from their holders, for a cluster with several replica sets.
+//! A read view over key-value pairs that were fetched from the replica sets that store them, for evaluating
+//! requests that span sets.
 //!
-//! A read of something that is missing records a [`Need`], and goes on as if nothing were there, so that one run finds many needs.
-//! The result of such a run is discarded. The needs are fetched, and the code runs again, until it lacks nothing.
+//! A read of data that is not fetched yet records a [`Need`] and returns nothing, so that one evaluation
+//! discovers many needs. Its result is discarded, the missing data is fetched, and the evaluation is repeated
+//! until nothing is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! Whether a caller may do all that its request asks for: etcd's checks, in its order.
+//! Authorizes a request, with etcd's permission checks in etcd's order.
 //!
-//! Of a transaction everything counts, nested ones and the branch that will not run too: which one runs would tell
-//! something of keys that the caller may not read. Who puts a key on a lease must be allowed to write all that the lease
-//! holds: whoever ends the lease deletes it.
+//! All operations of a transaction are checked, including nested ones and the branch that will not run:
+//! otherwise the result could reveal information about keys that the caller may not read. Attaching a key to
+//! a lease requires write permission for all keys of that lease, since revoking it deletes them all.
 
 use bytes::Bytes;
 use engine::{Direction, Engine, Space};

@@ -1,4 +1,5 @@
-//! Which keys a request reads or writes, whatever it will come to.
+//! Collects the keys and leases that a write request may access, in both branches of a transaction. They
+//! determine which raft group evaluates it.
 
 use bytes::Bytes;
 use engine::KeyRange;

@@ -1,8 +1,9 @@
-//! The queue of an evaluator.
+//! The request queue of an evaluator.
 //!
-//! While its batches cannot commit, an evaluator takes no requests, and clients that time out leave theirs behind, values included. Those
-//! are dropped periodically, so the queue is bounded by the clients that still wait. Renewals stay, up to a limit: they count from their
-//! arrival.
+//! While its batches cannot commit, an evaluator takes no requests, and clients that time out leave theirs
+//! behind, values included. Those are dropped periodically, so the queue is bounded by the clients that still
+//! wait. Lease renewals are kept, up to a limit, because one that has reached the leader must take effect
+//! even if its client gives up.
 
 use std::collections::VecDeque;
 use std::time::Duration;

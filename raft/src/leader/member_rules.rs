@@ -1,7 +1,8 @@
-//! Which changes of members are refused: etcd's rules, judged by the leader.
+//! Validates membership changes on the leader, by etcd's rules.
 //!
-//! The strict ones count who has started, and who has been connected without a break for a while, so that nobody loses the
-//! majority by a slip. They can be turned off; that somebody must be left who votes cannot.
+//! The strict reconfiguration checks count the members that have started, and those that have been connected
+//! continuously for a while, so that an operator's mistake cannot cost the quorum. They can be disabled. The
+//! rule that at least one voter must remain cannot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

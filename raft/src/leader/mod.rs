@@ -1,12 +1,14 @@
-//! What a leader does with requests: it evaluates them in sequence, and proposes their effects in batches.
+//! The leader's write path. An EVALUATOR task executes requests in sequence, and proposes their effects to
+//! raft in batches.
 //!
-//! * `inbox`: an evaluator's queue. `terms`: the loop over the terms in which this member leads. `admission`: alarms, quota and
-//!   back-pressure. `quotas`: hard limits by prefix. `pipeline`: how many batches are in flight. Both evaluators use these five.
+//! * `inbox`: an evaluator's queue. `terms`: the loop over the terms in which this member leads. `admission`:
+//!   alarms, quota and back-pressure. `quotas`: hard limits by prefix. `pipeline`: how many batches are in
+//!   flight. Both evaluators use these five.
 //! * `home`: the home group's evaluator. `member_rules`: which changes of members it rejects.
 //! * `group`: the evaluator of any other group.
 //! * `messages`: one-way commands between the two kinds of evaluator.
 //!
-//! It does not know how a client's request found its way here.
+//! Routing a request to the leader is left to `cluster::router`.
 
 mod admission;
 mod group;

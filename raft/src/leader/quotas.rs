@@ -1,8 +1,8 @@
 //! Enforces the hard limits of quotas by prefix.
 //!
-//! A write is rejected only if it makes a prefix grow beyond a limit, so deletions, and updates that do not grow, always work. The size
-//! that counts is the applied one, plus the other sets' shares, plus this evaluator's changes that these lack. It does not see what other
-//! groups have in flight.
+//! A write is rejected only if it makes a prefix grow beyond a limit, so deletions, and updates that do not
+//! grow, always work. The checked size is the applied usage, plus the usage that other replica sets report,
+//! plus this evaluator's changes that neither includes yet. Writes in flight in other groups are not counted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,8 +1,9 @@
-//! The life of an evaluator: it rejects requests until its member leads, starts with a fence, evaluates until it loses leadership or a
-//! proposal, fails what is in flight, and starts over.
+//! The lifecycle of an evaluator. It rejects requests until its member is the leader, proposes a fence (the
+//! batch that starts a new sequence), and evaluates requests. When it loses leadership or a proposal fails,
+//! it fails the requests in flight and starts over.
 //!
-//! A failed proposal voids every batch that was evaluated on top of it. The next fence makes that final, and evaluation restarts from the
-//! applied state.
+//! A failed proposal voids every batch that was evaluated on top of it. The next fence makes that final, and
+//! evaluation restarts from the applied state.
 
 use std::pin::Pin;
 use std::sync::Arc;

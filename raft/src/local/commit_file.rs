@@ -1,8 +1,9 @@
 //! The file `COMMITTED`: an entry of the home group's log that is known to be committed.
 //!
-//! Each batch names what its leader had applied, so the log itself proves all but its last entries committed. This file covers those.
-//! Maintenance overwrites it without a sync; a clean stop syncs it. Its content stays true for ever, so an old, torn or missing file
-//! only leaves more of the log unconfirmed (see `availability`). The only voter of a cluster needs none.
+//! Each batch records its leader's applied index, so the log itself proves all but its last entries
+//! committed. This file covers those. Maintenance overwrites it without a sync; a clean stop syncs it. Its
+//! content stays true for ever, so an old, torn or missing file only leaves more of the log unconfirmed (see
+//! `availability`). The only voter of a cluster needs none.
 //!
 //! LAYOUT (little-endian)
 //! ```text

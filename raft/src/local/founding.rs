@@ -1,8 +1,11 @@
-//! The replica sets that a cluster is founded with. Every founder derives them from the same flags, before there is a log.
+//! The initial replica sets of a new cluster. Every initial member (founder) derives them from the same
+//! flags, before there is a log.
 //!
-//! The members form sets in the order listed. The groups other than home go to the sets in turn, and the intervals to those groups.
+//! The members form sets in the order listed. The groups other than home are assigned to the sets
+//! round-robin, and the key ranges likewise to those groups.
 //!
-//! The layout is mixed into the upper half of the cluster id, so founders that disagree on it reject each other, and can tell why:
+//! The layout is mixed into the upper half of the cluster id, so founders that disagree on it reject each
+//! other, and can tell why:
 //! ```text
 //! | replication factor u8 | checksum of the order and the boundaries u24 | unchanged u32 |
 //! ```

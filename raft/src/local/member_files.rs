@@ -1,4 +1,5 @@
-//! The small files that a start needs beside the engine's: checking them, and rewriting them from memory.
+//! Verifies a member's metadata files, such as `IDENTITY` and `PEERS`, and repairs those two by rewriting
+//! them from memory.
 
 use std::sync::Arc;
 

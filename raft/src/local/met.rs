@@ -1,8 +1,9 @@
-//! The stores of other members, as this one first met them: the file `PEERS`.
+//! The file `PEERS`: the store ID that each peer had on first contact.
 //!
-//! A member that lost its data is told from the one that it was by the number of its store. The log tells those numbers, but a
-//! member that was started again knows of its log only what somebody has told it to be committed. Were it to let a wiped member in
-//! until then, the two could be a majority without what the others have. So whoever is let in is written down first.
+//! A member that has lost its data is recognized by its new store ID. The log also records these IDs, but a
+//! restarted member sees only the entries that it knows to be committed. If it accepted a wiped peer before
+//! it saw the rest, the two could form a majority that lacks committed entries. So a peer's store ID is
+//! persisted before its connection is accepted.
 //!
 //! LAYOUT (see `sealed_json`): `{"MEMBER ID":STORE ID,...}`, in decimal.
 

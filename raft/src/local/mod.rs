@@ -1,8 +1,10 @@
-//! What a member knows without the log: its configuration, and the small files beside the engine's.
+//! A member's local, unreplicated state: its configuration, and the metadata files that it keeps beside the
+//! engine's.
 //!
 //! * `config`: the settings of the store. `identity`: the member's and the cluster's ids.
 //! * `founding`: the replica sets of a new cluster.
-//! * `versions`: the format versions of this member, its cluster and its peers. `met`: the store ids of peers.
+//! * `versions`: the format versions of this member, its cluster and its peers. `met`: the store ids of
+//!   peers.
 //! * `commit_file`: the last known commit position.
 //! * [`sealed_json`]: the format of most of these files. `files`: the names of all files of a store.
 

@@ -1,4 +1,5 @@
-//! The versions that one member knows: its own, the cluster's, and those that its peers have announced.
+//! The format versions that one member knows: its own, the cluster's, and those that its peers have
+//! announced.
 
 use std::collections::BTreeMap;
 

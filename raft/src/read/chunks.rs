@@ -1,4 +1,6 @@
-//! The first release's interface to [`super::RangePieces`]: chunks of rows, whose number grows or shrinks towards the request limit.
+//! The deprecated interface to [`super::RangePieces`], kept for compatibility with the first release. It
+//! returns a range in chunks, and adapts the number of rows so that a chunk's size approaches the request
+//! size limit.
 
 #![allow(deprecated, reason = "the module defines the deprecated types")]
 

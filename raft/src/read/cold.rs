@@ -1,10 +1,11 @@
-//! Loads the next rows of a list that has missed the page cache, on the disk readers' threads.
+//! Read-ahead for a range read (list) that has missed the page cache. It runs on the disk reader threads.
 //!
-//! Values lie in the order of their writes, so a list in key order would take one request to the disk for each. A load looks thousands of
-//! keys ahead, and reads their values in file order. It keeps them in memory: the page cache may be too small for the gaps between them.
+//! Values are stored in write order, so a list in key order would take one request to the disk for each. A
+//! load looks thousands of keys ahead, and reads their values in file order. It keeps them in memory: the
+//! page cache may be too small for the gaps between them.
 //!
-//! An extent is far longer than a value, so values that are cached are read by themselves. A try that misses costs a request to the disk,
-//! so a load stops trying once misses are frequent.
+//! A coalesced read (extent) is far longer than a value, so each value is first tried in the page cache. A
+//! miss costs a disk request, so a load stops trying once misses are frequent.
 //!
 //! INVARIANT: a load is a task of its own, so it releases its files even if the list is never polled again.
 

@@ -1,4 +1,4 @@
-//! Where a read of a range stands.
+//! The cursor of a range read: the keys that remain to be scanned, at one revision and in one direction.
 
 use std::sync::Arc;
 

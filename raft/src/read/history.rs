@@ -1,7 +1,8 @@
-//! The history, oldest change first: what a hash or a copy of it is made of.
+//! Streams all uncompacted changes in revision order, for hashes and snapshots.
 //!
-//! The index is sorted by revisions first; then values are read, some at a time. The log segments of the moment when it was opened
-//! stay until it is dropped. In a cluster with several replica sets, each set does so with its part ([`super::sets`]).
+//! The index entries are first sorted by revision, and the values are then read in batches. A reader pins the
+//! log segments that existed when it was opened, until it is dropped. With several replica sets, each set
+//! reads its own part in this way ([`super::sets`]).
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! The versions of one key, with the time of each.
 //!
-//! The index has the versions, but no times. Those are in the headers of the home log's batches, which is walked from the last history
-//! point before a revision, counting revisions as applying did. The log is kept only from the compaction revision on, or from where the
-//! member got a snapshot, so an older version has no time.
+//! The index has the versions, but no times. Those are in the headers of the home log's batches, which is
+//! scanned from the nearest earlier point of the sparse revision index, counting revisions as the state
+//! machine does. The log is kept only from the compaction revision on, or from where the member got a
+//! snapshot, so an older version has no time.
 
 use engine::batch::{Decoder, Item, Malformed};
 use engine::{Engine, KeyRange};

@@ -1,17 +1,18 @@
-//! Ranges read bit by bit, so that neither the answer nor its keys are ever in memory as a whole.
+//! Incremental reads of ranges and history, which never hold a whole response or all its keys in memory.
 //!
-//! * `cursor`: where a read of a range stands: the keys left, at one revision, in one direction.
-//! * `pieces`: a range as pieces of about so many bytes, whose total is known before the first is sent.
+//! * `cursor`: the remaining keys of a range read, at one revision, in one direction.
+//! * `pieces`: a range in chunks of a target size, whose total length is known before the first is sent.
 //! * `cold`: loads the next rows of a range that missed the page cache.
 //! * `chunks`: the first release's interface to `pieces`; deprecated.
 //! * `stored`: rows whose values are still compressed.
-//! * `history`: all changes that compaction has left, oldest first, for a hash or a copy of them.
+//! * `history`: all uncompacted changes, oldest first, for hashes and snapshots.
 //! * `sets`: the same over several replica sets.
-//! * `space`: keys and bytes by prefix, from a sample of the index. `key_history`: the versions of one key, with their times.
-//! * `whole`: everything that a member has at one moment, for a copy that others can read.
+//! * `space`: keys and bytes by prefix, from a sample of the index. `key_history`: the versions of one key,
+//!   with their times.
+//! * `whole`: a consistent view of the history and all other state, for a snapshot.
 //!
-//! INVARIANT: of a range nothing is pinned between two steps. Each step looks at the compaction revision, and a read whose
-//! revision was compacted meanwhile ends with [`crate::Error::Compacted`].
+//! INVARIANT: a range read pins no files between steps. Each step checks the compaction revision, and a read
+//! whose revision was compacted meanwhile ends with [`crate::Error::Compacted`].
 
 mod chunks;
 mod cold;

@@ -1,8 +1,9 @@
-//! A range as pieces of about so many bytes.
+//! Reads a range in chunks (pieces) of a target size.
 //!
-//! A client of a unary call is told the length of the whole answer first. It is known without the answer: the
-//! index has the length of every key and value. So [`RangePieces::measure`] walks the index, and then the pieces
-//! are read, each when there is room to send it. Of a short range the index is read once for both.
+//! A unary gRPC response starts with its total length. That can be computed without reading values, because
+//! the index has the length of every key and value. So [`RangePieces::measure`] scans the index first, and
+//! each chunk is then read when the connection has room for it. For a short range, one index scan serves both
+//! purposes.
 
 use std::sync::Arc;
 use std::vec;

@@ -1,4 +1,5 @@
-//! Everything in the cluster at one moment of a member: what a copy of it is made of.
+//! A consistent view of all cluster data as one member has applied it, for a snapshot: the key history,
+//! leases, alarms, members, users and roles.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Reaches another set: any member for a read, and a group's leader for a command.
+//! Sends requests to another replica set: a read to any of its members, and a command to the group's leader.
 //!
-//! A member keeps calling the one that responded last. At first that is the one with its own rank, which spreads the gateways over a set.
-//! Members without a connection are skipped while another has one.
+//! A member keeps calling the peer that responded last. It starts with the peer whose position in that set
+//! matches its own, which spreads the load. Members without a connection are skipped while another has one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Reads any keys at a revision that this member has applied, from their holders.
+//! Reads keys from the replica sets that store them (their holders), at a revision that this member has
+//! applied.
 //!
-//! Every function fails with [`Error::Compacted`], [`Error::SetUnavailable`], or [`Error::Storage`] from this member's own index.
-//! [`Error::Timeout`] means that this member lags behind a holder.
+//! Every function fails with [`Error::Compacted`], [`Error::SetUnavailable`], or [`Error::Storage`] from this
+//! member's own index. [`Error::Timeout`] means that this member lags behind a holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

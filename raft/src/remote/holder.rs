@@ -1,6 +1,8 @@
-//! Serves a [`Query`] from this member's index.
+//! Serves a [`Query`], a read of this replica set's keys, from the local index.
 //!
-//! ORDER: it waits for the revision and the epoch, reads, and only then checks for later moves. The state has a move before the index does.
+//! It waits until this member has applied the query's revision and epoch (the number of moves between sets),
+//! reads, and only then checks whether a later move affects the result. A move appears in the replicated
+//! state before it changes the index, so this check cannot miss one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How far each member has applied the log, and how full its disk is. Members are asked directly, so this needs no leader.
+//! Collects each member's applied index and disk usage. Members are asked directly, so this needs no leader.
 
 use std::time::Duration;
 

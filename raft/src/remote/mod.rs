@@ -1,10 +1,12 @@
-//! Requests to other replica sets (docs/internals/sets.md). It knows where keys are, and nothing of what a client asked.
+//! Requests to other replica sets (docs/internals/sets.md). The set that stores a key is its HOLDER. This
+//! layer locates holders, and knows nothing of client requests.
 //!
 //! * `calls`: reaching some member of a set, or the leader of one of its groups.
 //! * `query`: the reads that a holder serves. `holder`: how it serves them.
 //! * `gather`: reads of any keys, put together from their holders.
 //! * `outages`: the groups and sets that do not respond.
-//! * `member_state`: one member's progress and disk usage. `room`: how much more all members of a set can store.
+//! * `member_state`: one member's progress and disk usage. `room`: how much more all members of a set can
+//!   store.
 //! * `shares`: the other sets' usage of quotas by prefix.
 //!
 //! This member's own set is a holder like any other, but is called directly.

@@ -1,10 +1,11 @@
-//! What this member knows of groups and sets that do not respond. `cluster::outages` probes them, and publishes the results here.
+//! This member's view of unresponsive raft groups and replica sets. `cluster::outages` probes them, and
+//! publishes the results here.
 //!
 //! | term | meaning | consequence |
 //! | --- | --- | --- |
 //! | a group is SILENT | a probe has had no response for an election timeout, as in an election | requests wait, and hold nothing that others need |
 //! | a set is UNAVAILABLE | one of its groups has not responded for [`Remote::patience`] | operators are notified |
-//! | a set is LOST | it is unavailable, or has a silent group and no connected majority | reads that others wait for are given up |
+//! | a set is LOST | it is unavailable, or has a silent group and no connected majority | reads that others wait for are aborted |
 //!
 //! These are hints: consistency never depends on them.
 

@@ -1,4 +1,5 @@
-//! The reads that a holder serves. The order of fields and variants is their encoding. Since format version 3.
+//! The peer messages for reading keys from the replica set that stores them. The order of fields and variants
+//! defines the wire format. Requires format version 3.
 
 use bytes::Bytes;
 use engine::KeyRange;

@@ -1,6 +1,8 @@
-//! How much more a replica set can store. Every member gets all of its data, so every member is asked.
+//! Computes the free capacity of a replica set. Every member stores all of the set's data, so all members are
+//! queried.
 //!
-//! The largest database counts against the smallest capacity: a member that lags or is down will have to store what the others have.
+//! The largest database counts against the smallest capacity: a member that lags or is down will have to
+//! store what the others have.
 
 use futures_util::future::join_all;
 use tokio::time::timeout;

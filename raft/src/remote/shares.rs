@@ -1,7 +1,9 @@
-//! Fetches the other sets' shares of the quotas by prefix into this member's [`crate::replica::Usage`].
+//! Fetches the other replica sets' usage (share) of each prefix quota into this member's
+//! [`crate::replica::Usage`].
 //!
-//! Every member fetches all shares once per election timeout. A leader also fetches those that limit its writes, whenever it has applied an
-//! entry. Each set has a loop of its own, and no write waits for one, so an unavailable set delays nothing. Its last share goes on counting.
+//! Every member fetches all shares once per election timeout. A leader also fetches those that limit its
+//! writes, whenever it has applied an entry. Each set has a loop of its own, and no write waits for one, so
+//! an unavailable set delays nothing. Its last reported usage stays in effect.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! The state as all shards of a member read it.
+//! The authentication state (users, roles and permissions), published to all shards of a member.
 //!
-//! INVARIANT: it is never older than the keys that can be read. So who looks at keys first and asks here then, is not shown
-//! what it may see no longer.
+//! INVARIANT: it is never older than the readable keys. So a request that reads keys first and checks
+//! permissions afterwards never returns data under a permission that was already revoked.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

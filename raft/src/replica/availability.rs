@@ -1,10 +1,11 @@
-//! Whether this member may serve clients: two conditions keep it from that although it runs.
+//! Tracks the two conditions that prevent a running member from serving clients.
 //!
-//! AN UNCONFIRMED TAIL. After a restart the log may end with entries that are not known to be committed. The member may have served
-//! them before, and they may revoke access. Until a leader has settled them it serves nothing (see `consensus::replay`).
+//! AN UNCONFIRMED TAIL. After a restart the log may end with entries that are not known to be committed. The
+//! member may have served them before, and they may revoke access. Until a leader has committed or replaced
+//! them, it serves nothing (see `consensus::replay`).
 //!
-//! A FULL DISK. While a majority has free space, a member without any stops replicating, and so cannot serve requests that need the
-//! newest state (see `disk_guard`).
+//! A FULL DISK. While a majority has free space, a member without any stops replicating, and so cannot serve
+//! requests that need the newest state (see `disk_guard`).
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

@@ -1,7 +1,8 @@
-//! Which set has the events of a key: for revision R, its holder at R − 1.
+//! Finds the replica set that has a key's watch events. For revision R, that is the set that stored the key
+//! at R − 1.
 //!
-//! The replicated state forgets a move once a compaction has passed it. A watcher that keeps up may still be just below it then, so this
-//! copy remembers the newest of those moves too.
+//! The replicated state forgets a move once a compaction has passed it. A watcher that keeps up may still be
+//! just below it then, so this copy remembers the newest of those moves too.
 
 use std::collections::BTreeSet;
 

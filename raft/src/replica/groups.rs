@@ -1,4 +1,5 @@
-//! The progress of the groups other than home: how far each log is committed, has revisions, and is flushed.
+//! The progress of each raft group other than home: how far its log is committed, assigned revisions, and
+//! flushed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Log entries and index images that are kept for members while they install a store.
+//! Retains log entries and raft snapshots (images) for peers that are rebuilding their stores. A hold expires
+//! if the peer stops sending requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

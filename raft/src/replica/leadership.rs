@@ -1,4 +1,5 @@
-//! What the home evaluator publishes while this member leads.
+//! Leader state that the home evaluator publishes to other tasks: the lease clock, and whether this member is
+//! the sole voter, whose reads need no quorum check.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,23 +1,25 @@
-//! The values that the tasks of a running member share, each with one purpose. A task is given only those that it uses.
+//! The values that the tasks of a running member share, each with one purpose. A task is given only those
+//! that it uses.
 //!
-//! The tasks of the raft groups write them, and all shards read them. No lock is held over an await or a disk read.
+//! The tasks of the raft groups write them, and all shards read them. No lock is held over an await or a disk
+//! read.
 //!
 //! | module | holds | written by |
 //! | --- | --- | --- |
 //! | `applied`, `auth` | the replicated state, as applied | the state machine |
 //! | `tail` | recent changes, for watches | the state machine |
-//! | `usage` | live bytes and keys under each quota | the state machine, the count |
+//! | `usage` | live bytes and keys under each quota | the state machine, the initial scan |
 //! | `compression` | the compressor, with the current dictionaries | the state machine, the evaluators |
 //! | `load` | a sample of the keys written | the state machine |
 //! | `groups`, `registry` | the progress of groups other than home | their state machines |
 //! | `proposals` | batches in flight, with their responses | the home evaluator |
 //! | `quota` | the size that counts against the quota | the engine |
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
-//! | `shards` | the way to each shard | the store |
+//! | `shards` | the channel to each shard | the store |
 //! | `disk_reads` | the queue of reads that missed the page cache | long reads |
 //! | `flushes` | the progress of the engine's maintenance | the store |
 //! | `sync_times` | how long the log's syncs take | the log thread |
-//! | `holds` | what members that install a store still need | their requests |
+//! | `holds` | log entries and raft snapshots retained for peers | their requests |
 //! | `corruption` | files to be repaired | readers, repair |
 //! | `availability`, `lifecycle` | whether the member serves; whether it stops | several |
 //!

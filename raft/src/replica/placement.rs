@@ -1,7 +1,8 @@
 //! The placement of keys among replica sets, as this member has applied it.
 //!
-//! A cluster that is not divided reads its own index alone. Such a read compares [`AppliedState::division`] before and after: a second set
-//! is published before any key can leave the index.
+//! With a single replica set, a read uses only the local index. It compares [`AppliedState::division`] before
+//! and after, to detect that a set was added meanwhile. That suffices because a second set is published
+//! before any key can leave the index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! What a member has for each other raft group than home. Groups come and go while the cluster runs.
+//! A concurrent map with one value for each raft group other than home. Groups are added and removed at run
+//! time.
 //!
-//! A look costs a lock that nobody holds for longer than another look; whether there is anything at all, which every write asks, costs none.
+//! A lookup takes a lock that is only ever held briefly. The check for an empty map, which every write makes,
+//! is lock-free.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! What the home leader knows of the logs that it cuts, beyond its own copies: how far the groups of other sets have committed, and where
-//! the locks are.
+//! The home leader's record of other groups' logs, from which it builds cuts: the commit positions that
+//! groups of other replica sets report, and the raft indexes of committed locks.
 //!
-//! INVARIANT: when a commit position is known, so is every lock up to there that no applied cut has passed.
+//! INVARIANT: when a commit position is known, so is every lock up to that position that no applied cut
+//! covers.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,14 @@
 //! The live bytes and keys under each quota of the policy, as applied.
 //!
-//! Nothing of it is stored. A member counts a prefix by reading the index in steps, at a start and when a quota is added; a CURSOR says
-//! how far it has come. The state machine adds the changes of keys before the cursor, which costs a lookup for each update or deletion
-//! under a quota. Keys from the cursor on are left to the count.
+//! Usage is not persisted. A member counts a prefix by reading the index in steps, at a start and when a
+//! quota is added; a CURSOR says how far it has come. The state machine adds the changes of keys before the
+//! cursor, which costs a lookup for each update or deletion under a quota. Keys from the cursor on are left
+//! to the count.
 //!
-//! Each other replica set that owns a part of a prefix has a SHARE of its quota, which is as that set last reported it.
+//! Each other replica set that owns a part of a prefix contributes a SHARE: the usage that it last reported.
 //!
-//! INVARIANT: a quota's size is exactly that of this set's keys before the cursor, in the engine's newest revision.
+//! INVARIANT: a quota's size is exactly that of this set's keys before the cursor, in the engine's newest
+//! revision.
 
 use std::collections::BTreeMap;
 use std::ops::{Add, Sub};

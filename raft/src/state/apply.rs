@@ -1,10 +1,11 @@
 //! Applies one entry of the home log to the [`HomeState`].
 //!
-//! [`HomeState::apply`] is a pure function of the state and the entry: it uses no clock, no randomness and no read of the index. Every
-//! replica that applies the same log has the same state.
+//! [`HomeState::apply`] is a pure function of the state and the entry: it uses no clock, no randomness and no
+//! read of the index. Every replica that applies the same log has the same state.
 //!
-//! A LARGE DELETION arrives in parts, each in a batch of its own, with other batches between them. Parts are invisible until their end
-//! makes them one transaction at one revision. A new fence voids parts that have no end.
+//! A LARGE DELETION arrives in parts, each in a batch of its own, with other batches between them. Parts are
+//! invisible until a final batch makes them one transaction at one revision. A new fence voids the parts of
+//! an unfinished deletion.
 
 use bytes::Bytes;
 use engine::Revision;

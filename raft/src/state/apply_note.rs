@@ -1,4 +1,5 @@
-//! The effect of each note on the [`HomeState`].
+//! Applies notes to the [`HomeState`]. A note is a logged change of state other than keys, such as a lease or
+//! a user.
 
 use engine::KeyRange;
 

@@ -1,13 +1,16 @@
 //! Which compression dictionaries new entries may use. The engine keeps their content.
 //!
-//! A dictionary is CURRENT from its note on. Every member has it by the time it applies an entry that uses it: a group's leader learns of it
-//! from the home log, so the cut of that entry comes later.
+//! A dictionary is CURRENT once the note that adds it is applied. Every member has it by the time it applies
+//! an entry that uses it: a group's leader learns of it from the home log, so the cut of that entry comes
+//! later.
 //!
-//! Another note makes it SUPERSEDED. The home leader stops using it at that note, but the leader of another group may lag by any time. So
-//! each batch of a group says how far its leader had applied the home log before compressing ([`engine::batch::Header::s0_seen`]). Once
-//! every group of this set has a numbered batch from after the note, the dictionary is RETIRED, and the engine may drop it.
+//! Another note makes it SUPERSEDED. The home leader stops using it at that note, but the leader of another
+//! group may lag by any time. So each batch of a group says how far its leader had applied the home log
+//! before compressing ([`engine::batch::Header::s0_seen`]). Once every group of this set has a batch that was
+//! built after the note and has its revisions, the dictionary is RETIRED, and the engine may drop it.
 //!
-//! A group's later batches are safe too. A new leader evaluates nothing until it has applied the cut of its fence, which follows that batch.
+//! A group's later batches are safe too. A new leader evaluates nothing until it has applied the cut of its
+//! fence, which follows that batch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

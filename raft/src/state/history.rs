@@ -1,4 +1,4 @@
-//! The sparse index from revisions to the log, by which a watch starts in the past.
+//! A sparse index from revisions to log positions, for watches that start at a past revision.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Which batches of a log are valid.
+//! The fence rule, which decides whether a committed batch is valid.
 //!
-//! Raft may reject one proposal and still commit later ones that were evaluated on top of it. So every batch carries a fence and a
-//! sequence number. A batch that does not directly follow the last valid one is void on every replica: it changes nothing and takes no
-//! revision.
+//! Raft may reject one proposal and still commit later ones that were evaluated on top of it. So every batch
+//! carries the ID of its leader's first batch (the FENCE) and a sequence number. A batch that does not
+//! directly follow the last valid one is void on every replica: it changes nothing and takes no revision.
 
 use engine::batch::Header;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! The end of a group: it is DRAINING while its ranges move away, RETIRED after its last cut, and DROPPED once no watch can reach that cut.
+//! The stages of removing a raft group. It is DRAINING while its ranges move away, RETIRED after its last
+//! cut, and DROPPED once no watch can reach that cut.
 //!
 //! The first two stages start with a note. The last follows from the history, so it needs none.
 //!

@@ -1,4 +1,5 @@
-//! Who loads the cluster: what the server reports of its connections and requests, and the report that is made of it.
+//! The API for client activity: the server registers its connections and requests here, and gets the
+//! cluster-wide load report.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Who asks the store, and what it says of users and roles.
+//! etcd's Auth service: users, roles and logins. It also binds a store handle to a caller, whose permissions
+//! are then checked.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! The shards that run the groups other than home, as places where forwarded requests wait for their responses.
+//! Finds the shard that runs a raft group other than home. On first use it registers that shard for response
+//! delivery, since forwarded requests wait there.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! The raft groups of the cluster, and who owns which keys.
+//! The API for listing and managing raft groups, and the key ranges that they own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A store's life after opening: joining its cluster, serving peers, and stopping or failing.
+//! A store's lifecycle after opening: joining its cluster, serving peers, and stopping or failing.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Builds the parts of a store from the bottom floor up, and has `tasks` start its tasks.
+//! Opens a store: builds its components from the lowest layer up, and starts its background tasks through
+//! `tasks`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The admission policy, and what this member has admitted under it.
+//! The API for the admission policy, and for this member's admission statistics.
 
 use std::sync::Arc;
 

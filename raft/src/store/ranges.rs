@@ -1,4 +1,5 @@
-//! The range policy, the size and load of ranges, and what the reconciler plans and has done.
+//! The API for automatic range management: the range policy, the size and load of ranges, and the
+//! reconciler's planned and completed actions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Whether the member may serve, and what it saves for its next start.
+//! Checks whether this member can serve clients after a restart, with a full disk, or while it lags. It also
+//! saves the commit position for the next startup.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

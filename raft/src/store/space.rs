@@ -1,4 +1,5 @@
-//! What takes the space: usage by prefix, and the versions of a key. Both read the index of one member of each replica set, like a serializable read.
+//! The API for analysing space: usage by prefix, and the versions of a key. Both read the index of one member
+//! of each replica set, like a serializable read.
 
 use bytes::Bytes;
 

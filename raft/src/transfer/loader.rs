@@ -1,8 +1,8 @@
-//! Bulk loading of an engine that no store runs on: for an import, and for a member that installs a store.
+//! Bulk loads an engine that is not serving yet, for an import or the install of a raft snapshot.
 //!
-//! Versions at or below the compaction revision are written to the index directly. Their values go into log entries that are not
-//! batches; the caller purges or truncates those, and like all dead log they are moved to a run eventually. The loader calls the
-//! engine's steps itself, so every method may block on the disk.
+//! Versions at or below the compaction revision are written to the index directly. Their values go into log
+//! entries that are not batches; the caller purges or truncates those, and space reclamation eventually moves
+//! the values to a run. The loader calls the engine's steps itself, so every method may block on the disk.
 
 use bytes::{Bytes, BytesMut};
 use engine::compression::Compression;

@@ -1,10 +1,10 @@
-//! Stores that are built or repaired from another one. It serves no client request.
+//! Builds or repairs a store from another store's data. This layer serves no client requests.
 //!
 //! * `loader`: bulk loading of an engine, for all that follow.
-//! * `import`: a store made from another store's history. `archive`: a backup, read for a restore. [`format1`]: the conversion of the
-//!   first release's data directories.
-//! * `install`: a member's store, rebuilt from its peers. `repair`: corrupt files, rewritten in place. `digest`: the hash by
-//!   which members are compared.
+//! * `import`: a store made from another store's history. `archive`: a backup, read for a restore.
+//!   [`format1`]: the conversion of the first release's data directories.
+//! * `install`: a member's store, rebuilt from its peers. `repair`: corrupt files, rewritten in place.
+//!   `digest`: the hash by which members are compared.
 //! * `salvage`: a new store from the intact parts of a corrupt one.
 
 mod archive;

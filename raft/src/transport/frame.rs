@@ -1,11 +1,11 @@
-//! Frames: how requests and answers lie in the stream of a connection.
+//! The framing of requests and responses on a peer connection.
 //!
 //! LAYOUT (little-endian)
 //! ```text
 //! | len u32 | crc u32 | id u64 | kind u8 | body |
 //! ```
-//! `len` is that of the body, `crc` the CRC-32 of id, kind and body. An answer has the id of its request.
-//! A request with the id [`ONE_WAY`] gets none.
+//! `len` is the length of the body, `crc` the CRC-32 of id, kind and body. A response has the id of its
+//! request. A request with the id [`ONE_WAY`] gets none.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

@@ -1,21 +1,24 @@
-//! The first words on a connection: who both sides are. Nothing else is sent before both agree.
+//! The handshake (hello) of a peer connection, which identifies both sides. Nothing else is sent until both
+//! have accepted.
 //!
-//! A member is known by its id and by the id of its store, drawn when the store was made. One that lost its data has
-//! another store: it may have voted for, and acknowledged, what it no longer knows, so under its old id it is refused
-//! by whoever knew the old store, whichever side dials. The log tells the stores of all members; until it does, the first
-//! store that a member comes with is remembered as its own.
+//! A member is identified by its member ID and by a random store ID, generated when its store was created. A
+//! member that lost its data has a new store ID, and may have forgotten votes and acknowledged entries. So
+//! every peer that knew the old store rejects it under the old member ID, whichever side dials. The log
+//! records all store IDs. Until it does, the first one that a member presents is remembered.
 //!
-//! One that was removed is told so, once the others go on without it; it may not have heard of it otherwise. One that is not
-//! known is let in, if it names the cluster: it may have been added while this member was away, and bring the news.
+//! A removed member is notified once its removal is committed, since it may not learn of it otherwise. An
+//! unknown member with the right cluster ID is accepted: it may have been added while this member was down,
+//! and may deliver the entry that says so.
 //!
-//! Who dials also says where it is reached. Whoever was away may know of no address, or of an old one, and could never ask the other
-//! one for its vote: no leader, no news.
+//! The dialling side also sends its peer URLs. A member that was down may have no address for it, or a stale
+//! one. It could then never request that peer's vote, and without a leader it would never learn the address.
 //!
-//! VERSIONS. A hello and its response end with an [`Announcement`]. Release 1068678 ignores bytes behind what it knows, and demands
-//! exactly [`FORMAT`], which therefore stays as it is. Each side rejects the other if their ranges of versions do not overlap.
+//! VERSIONS. A hello and its response end with an [`Announcement`]. Release 1068678 ignores trailing bytes,
+//! and requires exactly [`FORMAT`], which therefore stays as it is. Each side rejects the other if their
+//! ranges of versions do not overlap.
 //!
-//! GROUPS. The hello of a connection for a group other than home has that group's id behind the announcement. It only selects a shard, so a
-//! member that ignores it serves the connection all the same.
+//! GROUPS. The hello of a connection for a group other than home has that group's id after the announcement.
+//! It only selects a shard, so a member that ignores it serves the connection all the same.
 
 use std::fmt;
 use std::io;

@@ -1,15 +1,17 @@
-//! The dialling side of a connection: requests go out, answers come back.
+//! The client side of a peer connection, which sends requests and receives their responses.
 //!
-//! One task keeps the connection: it dials, says hello, and dials again when the connection ends, with growing pauses.
-//! Requests made meanwhile are refused, except while the first words are exchanged.
+//! One task owns the connection: it dials, performs the handshake, and reconnects with backoff. Requests are
+//! rejected while it is disconnected, except during the handshake.
 //!
-//! SLOW NETWORKS. Requests wait for an attempt to connect no longer than the allowed silence. One attempt at a time goes on beyond that,
-//! until its own deadline, while new ones are made beside it: it may be slow, or its packets may have been lost in a partition that has
-//! ended since. The round trip of the hellos extends the silence that the connection is allowed.
+//! SLOW NETWORKS. Requests wait for a connection attempt no longer than the inactivity timeout (the allowed
+//! silence). One attempt at a time continues beyond that, until its own deadline, in parallel with new ones:
+//! it may be slow, or its packets may have been lost in a partition that has since ended. The handshake's
+//! round-trip time extends the connection's inactivity timeout.
 //!
-//! A connection without requests notices nothing of a member that lost its power, and would lose the first one made later. So the
-//! control connection sends a PROBE while it is idle, and the others end when it does. One that is older than the control connection may
-//! lead to an earlier process of the member, so it sends one probe too.
+//! An idle connection does not notice that its peer has lost power, and would lose the next request. So the
+//! control connection sends a keepalive PROBE while it is idle, and the other connections close when it does.
+//! A connection that is older than the control connection may lead to an earlier process of the peer, so it
+//! also sends one probe.
 
 use std::collections::BTreeMap;
 use std::io;

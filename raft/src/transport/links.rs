@@ -1,4 +1,4 @@
-//! The links to all other members, made when they are first needed.
+//! The outgoing connections (links) to all other members, each created on first use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

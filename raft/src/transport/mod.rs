@@ -1,26 +1,28 @@
-//! Bytes between two members.
+//! The peer transport: request-response messaging between members.
 //!
-//! A member dials every other one and asks over that connection ([`Link`]); whoever accepts it answers over the same
-//! one ([`Admitted::serve`]). So a pair has connections both ways, and an answer belongs to the connection on which its request
-//! went out: when that ends, what waits on it ends too, and nothing of an older connection is taken for news.
+//! Each member dials every other one and sends requests on that connection ([`Link`]). The accepting side
+//! responds on the same connection ([`Admitted::serve`]), so two members have connections in both directions.
+//! When a connection closes, its pending requests fail, so a stale response is never taken for a new one.
 //!
-//! LANES. What is small and urgent has a connection of its own ([`Lane::Control`]), so it never waits behind what is
-//! large ([`Lane::Data`]). So have forwarded requests ([`Lane::Requests`]): some wait until another group's log has an entry, which
-//! must not stand behind them.
+//! LANES. Small, urgent messages have their own connection ([`Lane::Control`]), so they never wait behind
+//! large ones ([`Lane::Data`]). So do forwarded requests ([`Lane::Requests`]): some wait for an entry of
+//! another group's log, which must not be queued behind them.
 //!
-//! GROUPS. Each raft group other than home has its own connections for entries and for forwarded requests. The hello names the group, so
-//! both members run the connection on that group's shard, and nothing crosses threads between a socket and raft or the evaluator. All
-//! groups share the connection for control. Any request is valid on any connection.
+//! GROUPS. Each raft group other than home has its own connections for entries and for forwarded requests.
+//! The handshake names the group, so both members run the connection on that group's shard, and nothing
+//! crosses threads between a socket and raft or the evaluator. All groups share the control connection. Any
+//! request is valid on any connection.
 //!
-//! BACK-PRESSURE. A member that does not read stops its dialler's writing, and [`Link::send`] refuses once
-//! [`link::QUEUED_BYTES_MAX`] wait. Whoever accepts reads no further request while [`port::UNDER_WAY_MAX`], or
-//! [`port::UNDER_WAY_BYTES_MAX`], are under way or answers are not taken.
+//! BACK-PRESSURE. A peer that does not read blocks the sender's writes, and [`Link::send`] rejects requests
+//! once [`link::QUEUED_BYTES_MAX`] are queued. The accepting side stops reading while [`port::UNDER_WAY_MAX`]
+//! requests or [`port::UNDER_WAY_BYTES_MAX`] are in progress, or while its responses are not being read.
 //!
-//! LIVENESS. While requests wait, the other side is heard at least every quarter of the silence allowed; after that
-//! the connection is given up and dialled anew. An idle control connection sends a request of its own after each such silence.
+//! LIVENESS. While requests are pending, the accepting side sends a response or keepalive about every quarter
+//! of the inactivity timeout (the allowed silence). If the timeout expires, the connection is closed and
+//! dialled again. An idle control connection sends a probe once per timeout.
 //!
-//! WHAT IT DOES NOT KNOW: raft, keys, sockets. A message is a lane, a kind and bytes; a connection is whatever reads
-//! and writes.
+//! This layer knows nothing of raft, keys or sockets. A message is a lane, a kind and bytes, and a connection
+//! is any byte stream.
 
 mod frame;
 #[cfg(any(test, feature = "fuzzing"))]

@@ -1,4 +1,4 @@
-//! The accepting side of a connection: requests come in, answers go out as they are made.
+//! The server side of a peer connection: it reads requests, and sends each response as soon as it is ready.
 
 use std::io;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,10 @@
-//! Gathers the wake-ups between the requests of one shard and links that run on other threads.
+//! Batches the wake-ups between the requests of one shard and peer connections (links) that run on other
+//! threads.
 //!
-//! Waking a task of another thread costs a system call. A request that called a link directly would pay one to wake the link, and the link
-//! one to wake the request. A relay is a task of the requests' shard, which runs after all that are ready there. It hands their calls to the
-//! links in one burst, and it is the only task that another thread wakes for a burst of responses.
+//! Waking a task of another thread costs a system call. A request that called a link directly would pay one
+//! to wake the link, and the link one to wake the request. A relay is a task of the requests' shard, which
+//! runs after all tasks that are ready there. It hands their calls to the links in one burst, and it is the
+//! only task that another thread wakes for a burst of responses.
 //!
 //! The queue holds a few jobs for each request in progress, and the router bounds those.
 

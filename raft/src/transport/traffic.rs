@@ -1,4 +1,4 @@
-//! What passes between this member and each other one, counted for whoever watches over the cluster.
+//! Per-peer traffic metrics: bytes, messages, failed requests and round-trip times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

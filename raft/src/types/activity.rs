@@ -1,8 +1,10 @@
-//! What clients are doing to the cluster: the query and the report of [`crate::Store::activity`], and what the server says of a request.
+//! Types for client activity reports: the query and the result of [`crate::Store::activity`], and the
+//! server's description of a request.
 //!
 //! The JSON form of a [`Report`] is what members send each other, and what `keelson top --json` prints.
 //!
-//! INVARIANT: every string of a report is printable ASCII. Other bytes are written as `\xNN`, and a backslash is doubled.
+//! INVARIANT: every string of a report is printable ASCII. Other bytes are written as `\xNN`, and a backslash
+//! is doubled.
 
 use std::fmt::Write as _;
 

@@ -1,11 +1,11 @@
-//! Memory for what clients have asked for and are slow to read.
+//! The memory budget for responses that clients have not read yet.
 //!
-//! Answers of any length are made piece by piece, each when the connection takes the one before. So a client that does not
-//! read costs one piece and what the connection buffers. Here all such pieces are counted; while they are more than is
-//! allowed, pieces are small. Nobody waits for memory that another client holds: those who read would starve behind
-//! those who do not.
+//! A response of any length is produced in chunks (pieces), each once the connection has accepted the
+//! previous one. So a client that stops reading costs one chunk plus the connection's buffers. The budget
+//! counts all outstanding chunks, and makes new ones small while it is exceeded. It never blocks, since
+//! stalled clients would then starve those that read.
 //!
-//! Does not know: what the pieces are of.
+//! It counts bytes only, and knows nothing of the chunks' content.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,5 @@
-//! How another member is reached: given by whoever owns sockets, certificates or a simulated network.
+//! The function that opens connections to peers. The store's owner supplies it, and so controls sockets, TLS
+//! or a simulated network.
 
 use std::fmt;
 use std::io;

@@ -1,14 +1,16 @@
-//! The bottom floor: the values that all other floors exchange. It imports nothing from them.
+//! The lowest layer: the types that all other layers exchange. It imports nothing from them.
 //!
-//! * [`request`], [`auth`], `error`: what callers send and receive.
-//! * `command`, `reply`: what an evaluator is sent, and how it responds. `lock`: a group's part in a transaction over several groups.
+//! * [`request`], [`auth`], `error`: the API's requests, responses and errors.
+//! * `command`, `reply`: an evaluator's requests and its response channel. `lock`: a group's part in a
+//!   transaction over several groups.
 //! * [`policy`], `policy_check`: classes, rate limits and quotas.
-//! * [`ranges`], `range_rules`: when ranges split, merge and move by themselves.
+//! * [`ranges`], `range_rules`: the policy for automatic splits, merges and moves.
 //! * [`sets`]: replica sets.
 //! * `version`: format versions. `codec`, `interval`: the encoding of peer messages.
-//! * [`space`], `kubernetes`: what takes the space, and how Kubernetes names it.
-//! * [`activity`]: who loads the cluster, and recent events.
-//! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store. `counters`: metrics.
+//! * [`space`], `kubernetes`: space usage reports, and Kubernetes' key layout.
+//! * [`activity`]: client load reports, and recent events.
+//! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store.
+//!   `counters`: metrics.
 
 pub mod activity;
 pub mod auth;

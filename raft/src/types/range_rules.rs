@@ -1,4 +1,5 @@
-//! What the rules of a [`RangePolicy`] say about a key, and the check that they do not contradict each other.
+//! Looks up the rules of a [`RangePolicy`] that apply to a key, and validates that the rules do not
+//! contradict each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,9 @@
-//! The range policy, which says when ranges split, merge and move by themselves; and what a member reports of ranges and of the plan.
+//! The range policy, which controls automatic splits, merges and moves, and the types that report ranges and
+//! planned actions.
 //!
-//! The policy is one replicated setting. Its JSON form is what operators write and what the log holds. Every field is optional; one that
-//! is left out has its default, which suits Kubernetes. It has no effect on a cluster with one group.
+//! The policy is one replicated setting. Its JSON form is what operators write and what the log holds. Every
+//! field is optional; one that is left out has its default, which suits Kubernetes. It has no effect on a
+//! cluster with one group.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The way back from an evaluator to the task that waits for its response.
+//! The one-shot channel on which an evaluator sends a response to the waiting request.
 
 use tokio::sync::oneshot;
 

@@ -1,7 +1,7 @@
-//! What takes the space: queries and results of [`Store::space_usage`](crate::Store::space_usage) and
+//! Space usage: the queries and results of [`Store::space_usage`](crate::Store::space_usage) and
 //! [`Store::key_history`](crate::Store::key_history).
 //!
-//! Results for disjoint sets of keys can be merged. Errors are then added, which overstates them.
+//! Results for disjoint sets of keys can be merged. Sampling errors are then added, which overstates them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Where the tasks of the groups other than home run: on shards that the owner of the store provides. It knows no threads.
+//! Spawns the tasks of the raft groups other than home, on shards that the store's owner provides. It manages
+//! no threads itself.
 
 use std::fmt;
 use std::pin::Pin;

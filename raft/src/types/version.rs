@@ -1,17 +1,20 @@
 //! Format versions: what may be written and sent while members run different releases.
 //!
-//! A FORMAT VERSION names a set of notes, peer messages and file formats. The CLUSTER VERSION is the one in use. It is replicated
-//! state, starts at 2, never falls, and is raised once every member allows a higher one (`cluster::version`). Members exchange their ranges of
-//! versions in the hello, and reject a peer whose range does not overlap theirs (`local::versions`).
+//! A FORMAT VERSION names a set of notes, peer messages and file formats. The CLUSTER VERSION is the one in
+//! use. It is replicated state, starts at 2, never falls, and is raised once every member allows a higher one
+//! (`cluster::version`). Members exchange their ranges of versions in the hello, and reject a peer whose
+//! range does not overlap theirs (`local::versions`).
 //!
-//! TO ADD A FORMAT: add a constant to [`FormatVersion`], make it [`FormatVersion::NEWEST`], and write or send the new bytes only if
-//! `Versions::allows(THAT)`; above this crate, [`crate::Store::allows`]. Readers need no check: a member that has not applied the
-//! raise yet may already receive the new bytes. `crate::golden` demands their golden lines.
+//! TO ADD A FORMAT: add a constant to [`FormatVersion`], make it [`FormatVersion::NEWEST`], and write or send
+//! the new bytes only if `Versions::allows(THAT)`; above this crate, [`crate::Store::allows`]. Readers need
+//! no check: a member that has not applied the raise yet may already receive the new bytes. `crate::golden`
+//! requires golden test data for them.
 //!
 //! INVARIANTS
-//! * Before the entry that raises the cluster version is proposed, the directory of every member is marked with the new version. A
-//!   member that joins later marks its directory before it copies anything.
-//! * A binary opens no directory that is marked above its maximum. So no member is ever given an entry that it cannot decode.
+//! * Before the entry that raises the cluster version is proposed, the directory of every member is marked
+//!   with the new version. A member that joins later marks its directory before it copies anything.
+//! * A binary opens no directory that is marked above its maximum. So no member is ever given an entry that
+//!   it cannot decode.
 
 use std::fmt;
 

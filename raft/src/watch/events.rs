@@ -1,7 +1,8 @@
-//! The changes that an answer tells.
+//! The events in a watch response.
 //!
-//! Most changes are told to many watchers alike. Then an answer names them by their places in a batch that all shards
-//! share, and the API's encoding of each is kept there: nothing is counted, copied or encoded once more for a watcher.
+//! Most events go to many watchers unchanged. A response then refers to them by their positions in a batch
+//! that all shards share, which also caches each event's wire encoding. So no event is reference-counted,
+//! copied or encoded again for each watcher.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,12 +1,14 @@
-//! Which live watchers want a key: an index of keys and of intervals.
+//! An index that finds the live (caught-up) watchers of a key.
 //!
-//! Watchers of one key are found by that key. Intervals stand in a treap by start and end, where each node knows
-//! the greatest end below it, so that finding the k intervals that hold a key among n costs O(log n + k), however
-//! they overlap. Priorities come from a fixed sequence: the same calls make the same tree.
+//! Single-key watchers are looked up by key. Range watchers are in an interval tree: a treap ordered by start
+//! and end, in which each node stores the greatest end in its subtree. Finding the k of n intervals that
+//! contain a key costs O(log n + k), however they overlap. Priorities come from a fixed sequence, so the tree
+//! is deterministic.
 //!
 //! INVARIANTS
-//! * No node has fewer than one watcher.
-//! * `reach` of a node is the greatest end of its subtree; a node's priority is at least that of its children.
+//! * Every node has at least one watcher.
+//! * `reach` of a node is the greatest end of its subtree; a node's priority is at least that of its
+//!   children.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,8 @@
 //! Finds the watchers of this member that are furthest behind.
 //!
-//! Nothing is counted while events flow: the streams are read when somebody asks. A hub is locked for one step of [`STEP_WATCHERS`]
-//! watchers at a time, so its shard hardly waits. Events that a connection has taken count as sent.
+//! Nothing is counted while events flow: the streams are inspected on request. A shard's watch hub is locked
+//! for one step of [`STEP_WATCHERS`] watchers at a time, so its shard hardly waits. Events that a connection
+//! has taken count as sent.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! A stream's lagging watchers, by id and by cursor.
+//! The watchers of a stream that are still catching up, indexed by watch ID and by the next revision that
+//! each needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

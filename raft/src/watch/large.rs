@@ -1,8 +1,9 @@
-//! The changes of a large deletion, as watches see them.
+//! Streams the watch events of a large deletion, which are never all in memory.
 //!
-//! They are never in memory as a whole. What is queued for a watcher is where the parts lie in the log; they are read from
-//! there piece by piece, when the client has room. If the log lets go of them before, the watcher ends as one that was
-//! compacted. With several replica sets they come from the holders of the keys instead, as does any other revision of that size.
+//! A watcher's queue holds only the log positions of the deletion's parts. The events are read from the log
+//! in chunks, as the client accepts them. If the log is reclaimed first, the watcher is cancelled as
+//! compacted. With several replica sets the events are fetched from the sets that store the keys instead, as
+//! for any other revision of that size.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

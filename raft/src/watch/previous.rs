@@ -1,7 +1,7 @@
-//! The previous pairs of recent changes, shared by all watchers of a member.
+//! A cache of the previous key-value pairs of recent changes, shared by all watchers of a member.
 //!
-//! Every API server watches with `prev_kv`, and a previous pair takes an index lookup, a read and a decompression. The pair before a
-//! revision never changes, so nothing is invalidated.
+//! Every API server watches with `prev_kv`, and a previous pair takes an index lookup, a read and a
+//! decompression. The pair before a revision never changes, so nothing is invalidated.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,14 @@
-//! One stream's watchers, and what waits for its reader.
+//! The state of one watch stream: its watchers, and the queue of events that its client has not read yet.
 //!
-//! Whatever a reader does, a stream costs little: what is queued for live watchers is shared with all streams, and let go of
-//! once nobody else needs it; what was read from the log for one that lags is a copy of the next answer or so.
+//! A stream uses little memory, however slow its client is. Events for live watchers are shared with all
+//! streams, and released once they leave the member's buffer of recent changes. For a lagging watcher, only
+//! about one response is copied from the log at a time.
 //!
 //! INVARIANTS
-//! * What is queued for a watcher, and what the log has from its cursor on, is all that it is still to be told, without a
-//!   gap and without anything twice.
-//! * The header of a progress notification or of a complete event response never passes an event that the watcher has yet to receive.
+//! * A watcher's queued events, followed by the log from its cursor on, are exactly the events that it has
+//!   yet to receive, without gaps or duplicates.
+//! * The header of a progress notification or of a complete event response never passes an event that the
+//!   watcher has yet to receive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! How many watches a stream, and all streams of a client connection together, may have.
+//! Limits the number of watches per stream and per client connection.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! What the watches of a member read from.
+//! The data sources that all watches of a member share, such as the engine, the applied state and the recent
+//! changes. It also looks up the previous key-value pair of a change.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! How well a member could lead, as it reports to its peers. `fitness` assesses that.
+//! The peer message in which a member reports how suitable it is as a leader. `fitness` computes the content.
 //!
-//! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only the former. Every [`Handicap`] is therefore
-//! part of its one penalty: all members rank candidates alike, and never pass a group back and forth.
+//! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only the former.
+//! Every [`Handicap`] is therefore part of the former's single penalty value: all members rank candidates
+//! alike, and never pass a group back and forth.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

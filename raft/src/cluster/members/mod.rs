@@ -1,25 +1,28 @@
-//! Who is in the cluster, and how raft follows.
+//! Reconciles raft's configuration with the cluster's member list.
 //!
-//! TWO LISTS. The home state has the members: who is to be in the cluster. Raft has its own membership, which says whose
-//! majority decides. The first changes when somebody asks for it (`leader::member_rules`); the second follows, driven by whoever leads,
-//! one small step after the other (`step`). What to do next depends on the two lists alone, so it does not matter where a
-//! leader died: the next one goes on.
+//! The replicated member list is the desired membership, and changes on a client's request
+//! (`leader::member_rules`). Raft's configuration defines the actual quorum. The leader moves it toward the
+//! list one step at a time (`step`). The next step depends only on those two, so a new leader resumes
+//! wherever the last one stopped.
 //!
-//! A new voter gets the log first, as a learner, and its vote once it has it. Until then the others decide without it, and
-//! a member that never comes stops nobody.
+//! A new voter starts as a learner, and is promoted once it has caught up. Until then it does not count
+//! toward the quorum, so a member that never starts blocks nothing.
 //!
-//! EVERY GROUP has a membership of its own, and a leader that sees to it. They go their ways, but for one thing: a member that goes
-//! votes in the home group until it votes nowhere else, and gets the logs of all groups until it has left the home group. So it
-//! can lead the home group, if need be, up to its end.
+//! GROUPS. Each group has its own configuration, which its leader reconciles independently, with one
+//! exception. A removed member stays a voter of the home group until it votes in no other group, and receives
+//! the logs of all groups until it has left the home group. It can therefore lead the home group up to the
+//! end, if necessary.
 //!
-//! REPLICA SETS. A group other than home has the members of its set. The home group has all members, but only those of the first set vote.
+//! REPLICA SETS. A group other than home has the members of its set. The home group has all members, but only
+//! those of the first set vote.
 //!
-//! LEAVING. A member that was removed takes part until the others have agreed to go on without it. Then nobody listens to it
-//! any more; when it dials again it is told why, and ends. So it must be connected to somebody: every member is, to all.
+//! REMOVAL. A removed member takes part until a configuration without it is committed. Its peers then reject
+//! it. It learns the reason when it reconnects, and shuts down. That requires a connection, so every member
+//! stays connected to all others.
 //!
 //! INVARIANTS
 //! * Raft's membership changes by one voter at a time, and only once the change before it is committed.
-//! * It never has a voter that is not, or was not, a member.
+//! * Every voter is a current or former member.
 
 mod step;
 mod votes;

@@ -1,4 +1,5 @@
-//! The next step from raft's membership to the one that is wanted. Pure: what a leader died over, the next one finds.
+//! Computes the next raft configuration change toward the desired member list. It is a pure function, so a
+//! new leader resumes an interrupted change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! Which removed members still vote in groups other than home. The home leader keeps them in the cluster until they do not: a group may
-//! need their vote to agree on their leaving.
+//! Tracks which removed members are still voters in groups other than home. The home leader keeps them in the
+//! cluster meanwhile, because a group may need their vote to commit their removal.
 //!
-//! It knows the groups of its own set, and polls the members of another set while one of those leaves.
+//! The groups of this member's replica set are checked locally. Another set is polled while one of its
+//! members is being removed.
 
 use std::collections::BTreeSet;
 

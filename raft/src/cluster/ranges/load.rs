@@ -1,4 +1,4 @@
-//! The samples of the last load window, and the load that they give a range.
+//! Estimates the write load of a range from the samples of the last load window.
 //!
 //! Samples are kept by key, not by range, so a range has its load at once after a split, merge or move.
 

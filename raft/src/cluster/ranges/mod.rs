@@ -1,14 +1,17 @@
-//! Ranges that split, merge and move by themselves, under the range policy.
+//! Splits, merges and moves key ranges automatically, according to the range policy.
 //!
-//! Every member of a cluster with several groups measures the ranges and plans, ten times in a load window. Only the home leader acts.
-//! So any member can show the plan, and a new leader already knows how long each condition has held and each range has rested.
+//! Every member of a cluster with several groups measures the ranges and plans, ten times in a load window.
+//! Only the home leader acts. So any member can show the plan, and a new leader already knows how long each
+//! condition has held and each range has been unchanged.
 //!
-//! * `size`: the live bytes of a range. `load`: its writes. `survey`: both for all ranges, with the times since they changed.
-//! * `plan`: a pure function from the survey to actions. `reconciler`: takes them, one at a time.
-//! * `summary`: what a replica set tells the others. Each set measures and plans for its own groups; the home leader also plans the
-//!   moves between sets. `fit`: whether a range fits on every member of a set.
+//! * `size`: the live bytes of a range. `load`: its writes. `survey`: both for all ranges, with the times
+//!   since they changed.
+//! * `plan`: a pure function from the survey to actions. `reconciler`: executes them, one at a time.
+//! * `summary`: the measurements that replica sets exchange. Each set measures and plans for its own groups;
+//!   the home leader also plans the moves between sets. `fit`: whether a range fits on every member of a set.
 //!
-//! The reconciler keeps nothing that a crash could lose: each action is one home entry, and the next plan starts from the log's result.
+//! The reconciler keeps nothing that a crash could lose: each action is one home entry, and the next plan
+//! starts from the log's result.
 
 mod fit;
 mod load;

@@ -1,10 +1,12 @@
-//! The live bytes of a range, and where in it they lie. It reads the index, never a value, and a bounded part of it.
-//! A compressed value counts as it is stored, since placement compares these sizes with quotas.
+//! Estimates the live bytes of a range, and their distribution over its keys. It reads a bounded part of the
+//! index, and no values. A compressed value counts as it is stored, since placement compares these sizes with
+//! quotas.
 //!
-//! The index's running totals give the number of live keys between any two keys. Its totals of bytes include dead versions, so lengths
-//! are taken from the entries instead. A range with few keys is added up exactly. A larger one is divided into CELLS, the heaviest
-//! first, at the first byte in which its keys differ; that separates keys of different kinds. A cell then counts as its number of keys
-//! times the mean size of those at its two ends.
+//! The index's running totals give the number of live keys between any two keys. Its totals of bytes include
+//! dead versions, so lengths are taken from the entries instead. A range with few keys is added up exactly. A
+//! larger one is divided into CELLS, the heaviest first, at the first byte in which its keys differ; that
+//! separates keys of different kinds. A cell then counts as its number of keys times the mean size of those
+//! at its two ends.
 
 use bytes::Bytes;
 use engine::{Direction, Engine, KeyRange, Space, Value};

@@ -1,4 +1,5 @@
-//! What one replica set tells the others of its ranges and groups. Only its own members can measure them.
+//! The measurements of its ranges and groups that a replica set sends to the other sets, which cannot measure
+//! them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,11 @@
-//! What one member knows of the ranges over time: their sizes and load, when they last changed, and since when each condition holds.
+//! Tracks the ranges over time, as input for the planner: their sizes and load, when they last changed, and
+//! since when each condition holds.
 //!
-//! None of it is stored. A member that starts takes every boundary, owner and leader as new, so it waits a whole rest period before it
-//! changes one.
+//! None of it is persisted. A member that starts takes every boundary, owner and leader as new, so it waits a
+//! whole cooldown (rest period) before it changes one.
 //!
-//! Keys are counted in every report. Bytes are measured for a few ranges in turn, and for those that are new, have changed much or are
-//! to be split; in between they follow the number of keys.
+//! Keys are counted in every report. Bytes are measured for a few ranges in turn, and for those that are new,
+//! have changed much or are to be split; in between they are extrapolated from the number of keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The checks that a gateway makes before it routes a command, in a cluster with several replica sets.
+//! Checks a command before it is routed, in a cluster with several replica sets: the caller's permissions for
+//! a lease's keys in all sets, and the availability of the groups that the command needs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,9 @@
-//! Keeps requests that wait for a silent group out of the write window, which the requests for all other groups need.
+//! Keeps requests that wait for an unresponsive group out of the write window, which the requests for all
+//! other groups need.
 //!
-//! Such a request trades its permit for a place in a [`Room`]. If that is full, it keeps the permit, since the group may only be electing a
-//! leader. Once the set is unavailable, a new request that finds no place is rejected.
+//! Such a request exchanges its write window permit for a slot in a bounded waiting area ([`Room`]). If that
+//! is full, it keeps the permit, since the group may only be electing a leader. Once the set is unavailable,
+//! a new request that finds no slot is rejected.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
-//! Leadership transfers, and the end of one that fails.
+//! Leadership transfers, and recovery from a failed one.
 //!
-//! Once a transfer starts, openraft's leader accepts no proposal and sends no heartbeat for the rest of its term. If no other member can win an
-//! election, that term never ends. So the leader steps down after a while, and can be elected again.
+//! Once a transfer starts, openraft's leader accepts no proposal and sends no heartbeat for the rest of its
+//! term. If no other member can win an election, that term never ends. So the leader steps down after a
+//! while, and can be elected again.
 
 use std::sync::Arc;
 

@@ -1,14 +1,15 @@
-//! How much of a group's log is kept.
+//! Log retention: decides how far a group's raft log may be purged.
 //!
-//! The leader computes the LOG FLOOR, up to which no member needs the log, and replicates it. Each member purges what is both below the
-//! floor and in its own tables.
+//! The leader computes the LOG FLOOR, up to which no member needs the log, and replicates it. Each member
+//! purges the entries that are both below the floor and flushed to its own tables.
 //!
-//! A member that is unavailable for too long is ABANDONED: the floor passes it, and it must replace its store when it returns
-//! (`transfer::install`). All groups share the log's segments, so the limit is on the bytes of all groups together, and each leader
-//! applies it to the same measure.
+//! A member that is unavailable for too long is ABANDONED: the floor passes it, and it must replace its store
+//! when it returns (`transfer::install`). All groups share the log's segments, so the limit is on the bytes
+//! of all groups together, and each leader applies it to the same measure.
 //!
-//! INVARIANT: with several groups, the floor passes a member only up to a position that a majority has applied (`majority`). All that the
-//! member has applied, in any group, is before that position; so it is on a majority without the member, which may discard it.
+//! INVARIANT: with several groups, the floor passes a member only up to a position that a majority has
+//! applied (`majority`). All that the member has applied, in any group, is before that position; so it is on
+//! a majority without the member, which may discard it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! The state machine of another group than home: it notes how far its log is committed, and what of it counts.
+//! The raft state machine of a group other than home. It only tracks the commit position, which batches are
+//! valid, and their locks.
 //!
-//! What the entries change is applied by the home group's machine, once a cut gives them their revisions.
+//! The home group's state machine applies the entries' writes, once a cut in the home log has assigned their
+//! revisions.
 
 use std::io;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! The log of another group, as the home group reads it: from one cut to the next.
+//! Reads another group's log for the home state machine, which applies it one cut at a time.
 //!
-//! What was read beyond a cut is kept for the next ones, up to a MiB. A member that is behind has many cuts to apply whose
-//! entries are no longer in memory, and each would cost reads of the disk.
+//! Up to 1 MiB of entries beyond a cut are cached for the following cuts. A lagging member must apply many
+//! cuts whose entries are no longer in memory, and each would otherwise need disk reads.
 //!
-//! INVARIANT: an entry with the index and the term of a committed one ends the same log everywhere (Raft, 5.3), so all that was
-//! read with it is committed too.
+//! INVARIANT: if a local entry has the index and term of a committed one, the logs are identical up to it
+//! (log matching; Raft, 5.3). So all earlier entries that were read with it are committed too.
 
 use std::collections::VecDeque;
 use std::io;

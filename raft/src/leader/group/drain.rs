@@ -1,4 +1,5 @@
-//! The periodic report of a draining group's leader, on which the home leader takes the next step of the retirement.
+//! While a raft group is being drained, its leader reports to the home leader periodically. Each report
+//! triggers the next step of the group's retirement.
 
 use super::GroupEvaluator;
 use crate::types::Command;

@@ -1,4 +1,5 @@
-//! One term of a group's evaluator: waiting for the fence to get its place in the order, the event loop, and the reset at the end.
+//! Runs a group's evaluator for one leadership term. It waits until a cut in the home log covers its fence
+//! (the term's first batch), runs the event loop, and resets its state at the end.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -1,15 +1,18 @@
 //! The sequential evaluator of a group other than home.
 //!
-//! It evaluates writes of the keys that its group owns, on this member's applied state, and proposes the effects to its group. They are
-//! durable then, but have no revision: the home group assigns it with a cut, and only then are they applied and acknowledged.
+//! It evaluates writes of the keys that its group owns, on this member's applied state, and proposes the
+//! effects to its group. They are durable then, but have no revision: the home group assigns it with a cut,
+//! and only then are they applied and acknowledged.
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
-//! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a retirement.
-//! * `pending`: the rows without revisions. `receive`: the rows of a slice from another replica set.
-//! * `visible`: what it may conclude from the applied state, which changes on another thread.
-//! * `reports`: tells the home leader what is committed.
+//! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a
+//!   retirement.
+//! * `pending`: writes that have no revision yet. `receive`: the rows of a slice from another replica set.
+//! * `visible`: why it can safely read the applied state, which changes on another thread.
+//! * `reports`: sends the commit position to the home leader.
 //!
-//! INVARIANT: when a leader starts evaluating, all entries before its fence have revisions and are applied on this member.
+//! INVARIANT: when a leader starts evaluating, all entries before its fence have revisions and are applied on
+//! this member.
 
 mod drain;
 mod leadership;

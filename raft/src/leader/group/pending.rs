@@ -1,12 +1,13 @@
-//! The rows that a group's leader has written, and that have no revision yet. Later writes are evaluated on top of them, so one key can
-//! change many times between two cuts.
+//! The key-value pairs (rows) that a group's leader has written, and that have no revision yet. Later writes
+//! are evaluated on top of them, so one key can change many times between two cuts.
 //!
-//! A pending row's value, version and lease are known. Its modification revision is a placeholder, and so is its creation revision if the
-//! write created it. Effects contain only the latter.
+//! A pending row's value, version and lease are known. Its modification revision is a placeholder, and so is
+//! its creation revision if the write created it. Effects contain only the latter.
 //!
 //! INVARIANTS
 //! * No placeholder of one write is compared, returned or logged by another: see [`PendingRows::dependence`].
-//! * Only a write that is logged depends on pending rows. It follows them under the same fence, so it takes effect only if they do.
+//! * Only a write that is logged depends on pending rows. It follows them under the same fence, so it takes
+//!   effect only if they do.
 
 use bytes::Bytes;
 use engine::KeyRange;

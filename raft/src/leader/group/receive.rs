@@ -1,4 +1,5 @@
-//! The target's part in a move between replica sets: it logs the rows of a slice. The home leader's cut of that entry assigns the slice.
+//! The receiving side of a range move between replica sets. The target group logs the key-value pairs of one
+//! slice of the range, and owns the slice once a cut in the home log covers that entry.
 
 use engine::batch::{Change, Encoder, Op};
 

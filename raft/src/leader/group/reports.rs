@@ -1,8 +1,10 @@
-//! Reports a group's commit position to the home leader, which cuts it.
+//! Reports a group's commit position to the home leader, which then assigns revisions to the committed
+//! entries with a cut.
 //!
-//! One report replaces raft's commit notices to all followers (see `consensus::network`). A lost one is not sent again: the next append
-//! or heartbeat takes the commit index to the home leader's replica of the group. The home leader has no replica of another set's group, so
-//! that one's report is repeated until it is cut.
+//! One report replaces raft's commit notices to all followers (see `consensus::network`). A lost one is not
+//! sent again: the next append or heartbeat takes the commit index to the home leader's replica of the group.
+//! The home leader has no replica of another set's group, so such a group repeats its report until a cut
+//! covers it.
 //!
 //! This runs beside the evaluator, since a new leader evaluates nothing until a cut has passed its fence.
 

@@ -1,8 +1,10 @@
-//! One turn of a group's evaluator: each write is evaluated into a batch, answered at once, or set aside.
+//! One iteration (turn) of a group's evaluator: each queued write is evaluated into a batch, gets its
+//! response at once, or is deferred.
 //!
-//! A write that needs the revision of a pending row waits for the cut, and so does every later request that overlaps it. So only a write's
-//! own revision is open in its response. Keys that are locked for a transaction of the home group wait for its end, and so do puts with a
-//! locked lease.
+//! A write that needs the revision of an earlier, pending write waits for the cut that assigns it, and so
+//! does every later request with overlapping keys. The only unknown revision in a response is therefore the
+//! write's own. Writes to keys that a cross-group transaction has locked wait until it ends, and so do puts
+//! with a locked lease.
 
 use bytes::Bytes;
 use engine::Revision;

@@ -1,27 +1,35 @@
-//! What a group's evaluator may conclude from the applied state, which the state machine changes on another thread.
+//! Why a group's evaluator can safely read the applied state while the state machine changes it on another
+//! thread.
 //!
-//! The state machine changes the STATE entry by entry. Later it publishes a run of entries, in this order: permissions, the engine's index,
-//! dictionaries, ranges, the applied index, the group's `numbered`. The evaluator never stops it, so each read may see a later moment than the one before,
-//! and the state may be ahead of the index. The state holds only committed entries.
+//! The state machine changes the STATE entry by entry. Later it publishes a run of entries, in this order:
+//! permissions, the engine's index, dictionaries, ranges, the applied index, the group's `numbered` (its last
+//! entry that has revisions). The evaluator does not pause the state machine, so each read may see a later
+//! moment than the one before, and the state may be ahead of the index. The state holds only committed
+//! entries.
 //!
-//! CLAIM: when a write is evaluated, the index or `pending` has every earlier change of its keys, and no other change of them can come before its own.
-//! Such a change has one of three origins:
-//! * This group. Its rows are in `pending` until `numbered`, which follows the index, has passed it. A new leader first waits until
-//!   `numbered` has passed its fence.
-//! * The home leader, while this group owns the keys. It needs a lock of this group. The evaluator keeps a lock until the applied index has
-//!   reached the entry that ends it: see [`GroupEvaluator::refresh`]. A new leader takes over the locks of the state, and then waits for
-//!   the applied index likewise, on account of those that the state has dropped.
-//! * An earlier owner. Ranges follow the index, and ownership is checked before the index is read. A range is given away only under a lock,
-//!   and ranges precede the applied index: so the evaluator knows of the loss before it drops the lock.
+//! CLAIM: when a write is evaluated, the index or `pending` has every earlier change of its keys, and no
+//! other change of them can come before its own. Such a change has one of three origins:
+//! * This group. Its rows are in `pending` until `numbered`, which is published after the index, has passed
+//!   it. A new leader first waits until `numbered` has passed its fence.
+//! * The home leader, while this group owns the keys. It needs a lock of this group. The evaluator keeps a
+//!   lock until the applied index has reached the entry that ends it: see [`GroupEvaluator::refresh`]. A new
+//!   leader takes over the locks of the state, and then waits for the applied index likewise, on account of
+//!   those that the state has dropped.
+//! * An earlier owner. Ranges are published after the index, and ownership is checked before the index is
+//!   read. A range is given away only under a lock, and ranges are published before the applied index: so the
+//!   evaluator knows of the loss before it drops the lock.
 //!
-//! So a write's keys are pending, or the same at every revision from the ownership check on, and it does not matter which one the engine's view has.
-//! If a compaction passes that revision meanwhile, the read fails and the write is routed again.
+//! So a write's keys are pending, or the same at every revision from the ownership check on, and it does not
+//! matter which one the engine's view has. If a compaction passes that revision meanwhile, the read fails and
+//! the write is routed again.
 //!
-//! Permissions change under a lock of all keys, and are published first. Whether a lease is open is read from the state, ahead of the index.
-//! That is safe: an open lease ends only under a lock of this group, which holds back puts with it, and the state has closed it before the
-//! evaluator drops that lock. Alarms and versions may be ahead as well, since they say nothing of a key's contents.
+//! Permissions change under a lock of all keys, and are published first. Whether a lease is open is read from
+//! the state, ahead of the index. That is safe: an open lease ends only under a lock of this group, which
+//! holds back puts with it, and the state has closed it before the evaluator drops that lock. Alarms and
+//! versions may be ahead as well, since they say nothing of a key's contents.
 //!
-//! Quota usage precedes `numbered`. Between the two a batch counts twice, but none of its responses has been sent yet.
+//! Quota usage is published before `numbered`. Between the two a batch counts twice, but none of its
+//! responses has been sent yet.
 
 use std::collections::BTreeSet;
 

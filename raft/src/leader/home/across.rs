@@ -1,4 +1,5 @@
-//! Starts transactions over several groups, and carries out the coordinator's lock requests and withdrawals.
+//! Starts cross-group transactions, and does the I/O for their coordinator: it sends lock requests, and
+//! aborts transactions that need an unresponsive group so that they can be retried.
 
 use std::time::Duration;
 

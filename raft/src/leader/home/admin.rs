@@ -1,4 +1,5 @@
-//! Administrative commands that need nothing but the evaluator's state: compaction, alarms, users, the policy and marks.
+//! Administrative commands that need nothing but the evaluator's state: compaction, alarms, users, the
+//! admission policy, and marker entries up to which a member can purge its log.
 
 use super::HomeEvaluator;
 use crate::state::Note;

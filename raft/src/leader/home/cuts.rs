@@ -1,6 +1,8 @@
-//! How far the home leader cuts the other groups' logs. The batcher decides when.
+//! Builds cuts: the notes in the home log that assign revisions to the other groups' committed entries. This
+//! module decides how far a cut reaches, and the batcher decides when it is proposed.
 //!
-//! INVARIANT: a cut names only entries that are committed, and that this member's log has if the group is of its set.
+//! INVARIANT: a cut covers only committed entries. For a group of this member's replica set, they are also in
+//! the local log.
 
 use engine::log::GroupId;
 use tokio::time::Instant;

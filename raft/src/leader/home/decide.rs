@@ -1,4 +1,5 @@
-//! Ends transactions over several groups: evaluates those that have their locks, and gives up on those that are overdue.
+//! Commits or aborts cross-group transactions: evaluates those that hold all their locks, and aborts those
+//! whose deadline has passed.
 
 use tokio::time::Instant;
 

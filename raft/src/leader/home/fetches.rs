@@ -1,10 +1,11 @@
-//! Fetches from other replica sets for the home evaluator, which goes on with other requests meanwhile.
+//! Fetches key-value pairs (rows) from other replica sets in the background, while the home evaluator
+//! continues with other requests.
 //!
-//! A transaction that has all its locks is evaluated on a view of fetched rows, for a trial. What the view lacked is fetched, and the
-//! trial is repeated. The real evaluation then lacks nothing. The locks keep the rows current until the transaction is decided.
-//! The sets' usage of quotas comes with their rows.
+//! A transaction that has all its locks gets a dry run on the rows fetched so far. Missing rows are fetched
+//! and the dry run is repeated, so the real evaluation has all its data. The locks keep the rows current
+//! until the transaction is decided. The sets' usage of quotas comes with their rows.
 //!
-//! INVARIANT: nothing that was fetched outlives the fence under which its locks were taken.
+//! INVARIANT: fetched rows are never used after a new fence, which releases the locks that protected them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The other groups, as the home leader manages them: new groups, and the ownership of ranges.
+//! The home leader's commands for managing the other raft groups: creating a group, setting its preferred
+//! leader, and the range changes that need no lock.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Recognizes large deletions, and proposes their parts and their end.
+//! Detects deletions that are too large for one batch, and proposes them in parts, followed by a final batch
+//! that makes them visible. See `machines::deletion`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! One term of the home evaluator: taking over the applied state, and the reset at the end.
+//! Runs the home evaluator for one leadership term: initializes it from the applied state, and resets it when
+//! the term ends.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Checks that the next slice fits on every member of its target, before it is locked. Otherwise its move is cancelled: a retry would hold
-//! up the queue, and with it the moves that make room.
+//! Checks that the next slice of a moving range fits on every member of the target replica set, before the
+//! slice is locked. Otherwise its move is cancelled: a retry would hold up the queue, and with it the moves
+//! that make room.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The commands that queue and pace moves between replica sets, and the reads, locks and notes of the mover's slices.
+//! Executes range moves between replica sets. It handles the commands that queue, throttle and cancel moves,
+//! and does the I/O for `machines::mover`: locking, fetching, sending and committing each slice.
 
 use std::sync::Arc;
 

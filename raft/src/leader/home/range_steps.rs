@@ -1,7 +1,9 @@
-//! The range policy, and the steps of the range reconciler.
+//! Evaluates changes of the range policy, and the steps that the range reconciler requests, such as splits,
+//! merges and moves.
 //!
-//! A step names the ranges and the policy that it was planned on. It is checked against them here, with the batches in flight, and a
-//! move only once it has its lock. So a step that is late, repeated, or from a former leader has no effect.
+//! A step names the ranges and the policy that it was planned on. It is checked against them here, with the
+//! batches in flight, and a move only once it has its lock. So a step that is late, repeated, or from a
+//! former leader has no effect.
 
 use engine::KeyRange;
 

@@ -1,10 +1,12 @@
-//! Leases with keys in other groups than home: opening them, and finding what their revocation must lock.
+//! Handles leases with keys in groups other than home: opens a lease for a group, which lets that group
+//! attach keys to it, and determines the locks that a revocation needs.
 //!
-//! The first put with a lease in a group runs here, as a transaction over several groups, and opens the lease for that group. From then on
-//! the group attaches keys by itself. Any group may detach or delete its keys.
+//! The first put with a lease in a group runs here, as a transaction over several groups, and opens the lease
+//! for that group. From then on the group attaches keys by itself. Any group may detach or delete its keys.
 //!
-//! A revocation locks the attached keys, and the lease itself in its open groups. Once those locks are held, all attachments are applied
-//! here and no more can follow. If one is of a key that is not locked, a second phase locks it while the first phase's locks stay.
+//! A revocation locks the attached keys, and the lease itself in its open groups. Once those locks are held,
+//! all attachments are applied here and no more can follow. If one is of a key that is not locked, a second
+//! phase locks it while the first phase's locks stay.
 
 use engine::KeyRange;
 use engine::log::GroupId;

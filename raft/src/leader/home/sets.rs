@@ -1,4 +1,4 @@
-//! Commands about replica sets.
+//! Dispatches the administrative commands for replica sets, and logs the initial sets of a new cluster.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Puts, deletions and transactions that fit into one batch.
+//! Evaluates the puts, deletions and transactions that fit into one batch, and adds their effects to it.
 
 use engine::Revision;
 use engine::batch::{Change, Op};

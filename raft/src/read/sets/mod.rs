@@ -1,10 +1,13 @@
 //! The history of a cluster with several replica sets: each set's changes, merged by revision.
 //!
-//! * `protocol`: the messages. `part`: one set's changes, in pages. `sessions`: the parts that a member keeps open for gateways.
-//! * `source`: a part as the gateway reads it, from its own index or from a session. `merged`: all parts as one history.
+//! * `protocol`: the messages. `part`: one set's changes, in pages. `sessions`: the parts that a member keeps
+//!   open for gateways.
+//! * `source`: a part as the gateway reads it, from its own index or from a session. `merged`: all parts as
+//!   one history.
 //!
-//! All parts end with one revision and are read at one compaction revision. Then each change is in exactly one of them
-//! ([`engine::HistoryPages`]), whatever moves meanwhile. A compaction before all are open starts the opening again; a later one has no effect.
+//! All parts end at the same revision and are read at one compaction revision. Then each change is in exactly
+//! one of them ([`engine::HistoryPages`]), whatever moves meanwhile. A compaction before all are open causes
+//! a retry; a later one has no effect.
 
 mod merged;
 mod part;

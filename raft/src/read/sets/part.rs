@@ -1,7 +1,8 @@
-//! One set's part of a history, read from this member's index in pages.
+//! Reads this replica set's part of the cluster's change history from the local index, in pages.
 //!
-//! A request names the position after which its page begins. Pages in order cost one pass; any other position starts the pass again.
-//! Tables and values of the moment when it was opened stay until it is dropped.
+//! A request names the position after which its page begins. Sequential pages share one scan, and any other
+//! position restarts it. A reader pins the tables and values that existed when it was opened, until it is
+//! dropped.
 
 use std::sync::Arc;
 use std::time::Duration;

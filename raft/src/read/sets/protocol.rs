@@ -1,4 +1,5 @@
-//! What a gateway and a holder say about a history. The order of fields and variants is their encoding. Since format version 3.
+//! The peer messages for reading another replica set's change history. The order of fields and variants
+//! defines the wire format. Requires format version 3.
 
 use std::time::Duration;
 

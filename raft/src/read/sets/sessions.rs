@@ -1,7 +1,8 @@
-//! The parts of histories that this member keeps open for gateways of other sets.
+//! Server-side sessions in which members of other replica sets read this set's change history, page by page.
 //!
-//! A session holds memory for sorting, and keeps files from being removed. So there are at most [`SESSIONS_MAX`], and one ends when it is
-//! closed, when a step fails, or after [`SESSION_IDLE_MAX`] without a request.
+//! A session holds memory for sorting, and keeps files from being removed. So there are at most
+//! [`SESSIONS_MAX`], and one ends when it is closed, when a step fails, or after [`SESSION_IDLE_MAX`] without
+//! a request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

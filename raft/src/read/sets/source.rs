@@ -1,7 +1,9 @@
-//! One set's part of a history, as the gateway reads it: from its own index, or from a session at a member of that set.
+//! Reads one replica set's change history for the member that serves the client: from the local index, or
+//! through a session on a member of that set.
 //!
-//! A task keeps the session alive while the reader waits for its client or for other sets, and closes it when the source is dropped. A
-//! session that is lost is opened again, at any member of the set, unless a compaction has come between.
+//! A task keeps the session alive while the reader waits for its client or for other sets, and closes it when
+//! the source is dropped. A session that is lost is opened again, at any member of the set, unless a
+//! compaction has happened meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,10 +1,12 @@
-//! What takes the space under a prefix, from a bounded part of the index. No value is read.
+//! Estimates the space usage under a key prefix, from a bounded part of the index. No value is read.
 //!
-//! The memtables are read completely. Of the tables, `sample` chooses the blocks to read, and says how many others each stands for; in a
-//! small store that is all of them, and the result is exact. `tally` adds up what is read by name, with its error, in bounded memory. The
-//! keys of a row that is one prefix are then counted exactly, by the index's running totals.
+//! The memtables are read completely. Of the tables, `sample` chooses the blocks to read, and says how many
+//! others each stands for; in a small store that is all of them, and the result is exact. `tally` adds up
+//! what is read by name, with its error, in bounded memory. The keys of a row that is one prefix are then
+//! counted exactly, by the index's running totals.
 //!
-//! WHAT IT DOES NOT KNOW: other members. It measures the intervals that it is given, and results can be merged.
+//! It contacts no other member. It measures the key intervals that it is given, and the caller can merge
+//! results.
 
 mod sample;
 mod sets;

@@ -1,11 +1,13 @@
-//! Chooses the blocks to read: a stratified sample, with probabilities proportional to the blocks' bytes.
+//! Chooses the table blocks to read for a space usage estimate: a stratified sample, with probabilities
+//! proportional to the blocks' bytes.
 //!
-//! A STRATUM has the blocks that lie within one row of the result. Blocks that span rows, and those of very many small strata, are POOLED
-//! in one more. Half of the budget is shared by bytes and half equally, so a small row beside a huge one is still read completely. The
-//! blocks of a stratum are laid end to end, and one byte is drawn from each STEP of that line; its block stands for the whole step.
+//! A STRATUM has the blocks that lie within one row of the result. Blocks that span rows, and those of very
+//! many small strata, are POOLED in one more. Half of the budget is shared by bytes and half equally, so a
+//! small row beside a huge one is still read completely. The blocks of a stratum are laid end to end, and one
+//! byte is drawn from each STEP of that line; its block stands for the whole step.
 //!
-//! Read for certain are the blocks at the ends of a range, those larger than a step, and those that most exceed their stratum's median,
-//! which is where the largest keys are.
+//! Some blocks are always read: those at the ends of a range, those larger than a step, and those that most
+//! exceed their stratum's median, which contain the largest keys.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,10 +1,11 @@
-//! Sums by name, estimated from a sample, in bounded memory.
+//! Aggregates sampled blocks into the named rows of a space usage report, with error estimates, in bounded
+//! memory.
 //!
-//! A row's variance comes from the differences between neighbouring draws: the sum of (a - b)² / 2, in which a draw that lacks the row is 0.
-//! Multiplied out, it needs only the draws that have the row.
+//! A row's variance comes from the differences between neighbouring draws: the sum of (a - b)² / 2, in which
+//! a draw that lacks the row is 0. Multiplied out, it needs only the draws that have the row.
 //!
-//! When there are too many rows the smaller half is evicted, as in lossy counting. A row that appears later may have been evicted before,
-//! so the most that it can have lost is added to its error.
+//! When there are too many rows the smaller half is evicted, as in lossy counting. A row that appears later
+//! may have been evicted before, so the most that it can have lost is added to its error.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! What each change does, and what etcd refuses, in its order.
+//! Validates and applies changes of the authentication state, with etcd's errors in etcd's order.
 //!
-//! The evaluator tries a change on its own copy of the state, and logs it if something came of it; every member then does
-//! the same.
+//! The evaluator first applies a change to its own copy of the state, and logs it only if it had an effect.
+//! Every member then applies it in the same way.
 
 use std::sync::Arc;
 

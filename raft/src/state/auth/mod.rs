@@ -1,29 +1,30 @@
-//! Users, roles and what they may do: replicated state, and the rules on it.
+//! The replicated authentication state (users, roles and permissions), and the access checks on it.
 //!
 //! READING ORDER
-//! 1. `permissions`: which keys a user reaches, merged over all roles.
-//! 2. `change`: what each change does, and what etcd refuses.
-//! 3. `rules`: may this caller do that.
-//! 4. `shared`: parts of the state that copies of it have in common.
-//! 5. `writers`: what all writers of a key may read. `stored`: what is serialized.
+//! 1. `permissions`: the keys that a user may access, merged over all roles.
+//! 2. `change`: validating and applying changes.
+//! 3. `rules`: the permission checks.
+//! 4. `shared`: copy-on-write parts of the state.
+//! 5. `writers`: the keys that all writers of a key may read. `stored`: the serialized form.
 //!
-//! `Auth` is a pure function of the log, as all of `HomeState`. What a request as a whole needs is in
-//! `eval/permit`.
+//! `Auth` is a pure function of the log, like the rest of `HomeState`. `eval/permit` authorizes whole
+//! requests.
 //!
-//! WHAT IT DOES NOT KNOW: passwords and tokens. It has hashes of both, and others compare them.
+//! It stores only hashes of passwords and tokens. Callers verify them.
 //!
-//! THE AUTH REVISION is etcd's: 1 at first, one more with each change of users, roles and permissions and when authentication
-//! is turned off. Credentials are of the revision at which they were given. They are good as long as their user has not been
-//! made anew or got another password since; what the user may do is looked up each time. (In etcd any change of anybody
-//! voids them.)
+//! THE AUTH REVISION is as in etcd: it starts at 1, and increases with each change of users, roles or
+//! permissions, and when authentication is disabled. Credentials carry the revision at which they were
+//! issued. They stay valid until their user is recreated or gets a new password, and permissions are looked
+//! up for each request. (In etcd, any such change invalidates all credentials.)
 //!
-//! LAZY REMOVAL. No change visits all users or sessions. Grants of a deleted role and ended sessions stay in memory, where stamps mark
-//! them as void, so they are read only through [`Auth::holds`] and [`Auth::live_session`]. Neither they nor the stamps are serialized: in
-//! a loaded state all stamps are 0 and nothing is void.
+//! LAZY REMOVAL. No change visits all users or sessions. Grants of a deleted role and ended sessions stay in
+//! memory, where stamps mark them as void, so they are read only through [`Auth::holds`] and
+//! [`Auth::live_session`]. Neither they nor the stamps are serialized: in a loaded state all stamps are 0 and
+//! nothing is void.
 //!
 //! INVARIANTS
-//! * A role that a user has is there, but for `root`.
-//! * Sessions are those of users that are there, and there are none while authentication is off.
+//! * Every role that is granted to a user exists, except possibly `root`.
+//! * Every session belongs to an existing user, and there are none while authentication is disabled.
 
 mod change;
 mod permissions;

@@ -1,6 +1,8 @@
-//! Which keys a user reaches: the permissions of all its roles as few intervals, so that a check is one search.
+//! A user's effective permissions: those of all its roles, merged into sorted key intervals so that a check
+//! is one search.
 //!
-//! Intervals that overlap or touch are one, as in etcd: who may read `[a, c)` and `[c, e)` may read `[b, d)`.
+//! Overlapping and adjacent intervals are merged, as in etcd: a user that may read `[a, c)` and `[c, e)` may
+//! read `[b, d)`.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! May this caller do that: the single decisions, which cost a look at the user and one search.
+//! Individual permission checks, such as whether a caller may access a key range. A check costs one user
+//! lookup and one search.
 //!
-//! While authentication is off everybody may do everything.
+//! While authentication is disabled, all access is allowed.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A value that copies of the state have in common until one of them changes it.
+//! A copy-on-write value, which clones of the authentication state share until one of them changes it.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! What is serialized and compared of [`Auth`]: everything but its caches, void grants and ended sessions.
+//! The form in which [`Auth`] is serialized and compared: everything but its caches, void grants and ended
+//! sessions.
 
 use std::collections::BTreeMap;
 

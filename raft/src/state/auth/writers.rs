@@ -1,6 +1,8 @@
-//! For each key, the interval around it that all of its possible writers may read. One search replaces a visit of every user.
+//! An index for checking whether every user that may write a key may also read a range around it. It stores
+//! the widest such range for each key, so the check is one search instead of a scan of all users.
 //!
-//! The bounds of all permissions divide the keys into CELLS, numbered in order. No user's access changes within a cell.
+//! The bounds of all permissions divide the keys into CELLS, numbered in order. No user's access changes
+//! within a cell.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,4 +1,5 @@
-//! Answers that were made before their revision was known: two numbers stand for it, until a cut tells.
+//! Fills in the revisions of a response that was built before its transaction had one. Two placeholders stand
+//! for that revision and the previous one, until a cut in the home log assigns them.
 
 use crate::types::request::{KeyValue, TxnOpAnswer};
 

@@ -1,7 +1,8 @@
-//! The replicated state of automatic range management: the policy, and which choices are the reconciler's.
+//! The replicated state of automatic range management: the policy, and which range boundaries and preferred
+//! leaders the reconciler chose.
 //!
-//! The reconciler undoes only its own choices. A boundary or a preferred leader that is not listed here was given at the founding or
-//! by an operator, and stays.
+//! The reconciler undoes only its own choices. A boundary or a preferred leader that is not listed here was
+//! set at cluster creation or by an operator, and stays.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
-//! What stands still for a transaction over several groups, and what waits.
+//! The replicated lock table for cross-group transactions.
 //!
-//! The home leader runs such a transaction. It asks each of the other groups to lock what the transaction reads or writes: an
-//! entry of that group's log, after which nothing there changes these keys until the home log says that the transaction is
-//! over. Leaders may change on either side: a new home leader's fence ends all transactions of the one before.
+//! The home leader coordinates such a transaction. It asks each other group involved to lock the keys that
+//! the transaction reads or writes. A lock is an entry in that group's log, after which the group does not
+//! change those keys until the home log records the end of the transaction. Leaders may change on either
+//! side: a new home leader's fence aborts all unfinished transactions of its predecessor.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

@@ -1,19 +1,20 @@
-//! How the writes of several groups get their places in one order of revisions (docs/internals/groups.md).
+//! The replicated state that orders the writes of several raft groups into one revision sequence
+//! (docs/internals/groups.md).
 //!
-//! The home group's log is that order. Beside it a member may have other groups, each with a leader and a log of its own. What
-//! they commit is durable, but has no revision until an entry of the home log, a CUT, names it: "of group 2, everything from
-//! here to there". Transactions over several groups are run by the home leader, while the others keep still what it asks them
-//! to lock.
+//! The home group's log defines that order. Every other group has its own leader and log. Its committed
+//! writes are durable, but have no revisions until a CUT in the home log covers them, such as "group 2,
+//! entries 10 to 15". The home leader runs cross-group transactions, for which the other groups lock the
+//! affected keys.
 //!
-//! A member applies a cut as any other entry, with what its own copies of the other logs hold; what has not come yet is
-//! waited for. So a member is always at one place in all groups at once, and reads, watches, counts and flushes know of
-//! no groups.
+//! A member applies a cut like any other entry. It reads the covered entries from its own copies of the other
+//! logs, and waits for any that have not arrived. So one home log position defines its position in all
+//! groups, and reads, watches, counts and flushes need not know about groups.
 //!
-//! * `place`: how far a log goes and what of it counts; cuts.
-//! * `ranges`: which group owns which keys. `automatic`: the range policy, and what the reconciler has chosen.
-//! * `locks`: what stands still for whom.
+//! * `place`: positions in a group's log, and cuts.
+//! * `ranges`: which group owns which keys. `automatic`: the range policy, and the reconciler's choices.
+//! * `locks`: the locks of cross-group transactions.
 //! * `openings`: which groups may attach keys to which leases.
-//! * `answer`: answers that were made before their revision was known.
+//! * `answer`: responses that were built before their revision was known.
 //!
 //! All are plain data and pure functions of the logs.
 

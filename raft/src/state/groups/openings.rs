@@ -1,6 +1,8 @@
-//! Which groups may attach keys to which leases by themselves.
+//! Records the raft groups for which each lease is OPEN. Such a group may attach keys to the lease without
+//! going through the home leader.
 //!
-//! Leases that are open for the same groups share a class. Each slice of a move changes the classes, and visits no lease.
+//! Leases that are open for the same groups share one record (a class). So each step of a range move updates
+//! only the classes, and does not iterate over the leases.
 //!
 //! INVARIANT: an open lease is revoked only while every group that it is open for holds a lock on it.
 

@@ -1,4 +1,5 @@
-//! How far the log of another group goes, and what of it counts.
+//! A position in the log of a group other than home, with the number of valid transactions up to it. A cut
+//! assigns revisions to the transactions between two such positions.
 
 use bytes::Bytes;
 use engine::batch::{Decoder, KIND_BATCH, Malformed};

@@ -1,4 +1,4 @@
-//! Which group owns which keys.
+//! The range map, which assigns each key range to the raft group that owns it.
 
 use bytes::Bytes;
 use engine::KeyRange;

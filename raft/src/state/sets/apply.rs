@@ -1,4 +1,5 @@
-//! The effect of the notes about sets. The home evaluator applies them to its own copies with the same functions.
+//! Applies the logged changes (notes) of replica sets to the replicated state. The home evaluator applies
+//! them to its own copies with the same functions.
 
 use bytes::Bytes;
 use engine::batch::{Change, Malformed, Op, StoredOp};

@@ -1,7 +1,9 @@
-//! Which set has a key at a revision: its HOLDER. Reads, watches, apply and replay all ask here.
+//! Finds a key's HOLDER: the replica set that stores it at a given revision. Reads, watches, apply and replay
+//! all use this lookup.
 //!
-//! The holder is the set of the key's owner, unless the key has moved since. All results are valid from the compaction revision on.
-//! The event of revision R is with the holder at R − 1, and that is known down to the event of the compaction revision.
+//! The holder is the set of the group that owns the key, unless the key has moved since. All results are
+//! valid from the compaction revision on. The event of revision R is stored by the holder at R − 1, and that
+//! is known down to the event of the compaction revision.
 
 use std::collections::BTreeMap;
 

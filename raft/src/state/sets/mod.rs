@@ -1,11 +1,13 @@
-//! Replica sets in the replicated state (docs/internals/sets.md): their members and groups, and the moves of keys between them.
+//! Replica sets in the replicated state (docs/internals/sets.md): their members and groups, and the moves of
+//! keys between them.
 //!
-//! * `note`: the changes, as they lie in the log. `apply`: their effect on the home state.
+//! * `note`: the logged changes. `apply`: their effect on the home state.
 //! * `holders`: which set has a key at a revision.
 //!
 //! INVARIANTS
-//! * `moved` ascends by revision and by epoch. It has every move at or above the compaction revision.
-//! * While the cluster is divided, the home group owns no keys.
+//! * `moved` ascends by revision and by epoch (a count of moves). It has every move at or above the
+//!   compaction revision.
+//! * While the cluster has several sets, the home group owns no keys.
 
 mod apply;
 mod holders;

@@ -1,4 +1,5 @@
-//! The notes about replica sets. They are of format version 3, unless stated otherwise.
+//! The logged changes (notes) of replica sets and moves. They require format version 3, unless stated
+//! otherwise.
 
 use bytes::Bytes;
 use engine::KeyRange;

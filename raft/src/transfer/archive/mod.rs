@@ -1,10 +1,13 @@
-//! A store that nobody writes to any more, read from outside: what a restore begins with.
+//! Reads a backup or another inactive store (an ARCHIVE), as the source of a restore.
 //!
-//! It is read as its last flush left it; what the log has behind that is not looked at, since nobody here knows what of it was agreed on.
-//! Every revision from the compaction revision on can be had again, as a new store: keys and history are those of that revision.
-//! Users and roles are those of the end. Leases are those that held keys, or were there at the end and had begun by then.
+//! The store is read as of its last flush. Later log entries are ignored, since it is unknown which of them
+//! were committed. Any revision from the compaction revision on can be restored into a new store, which gets:
+//! * the keys and history as of that revision;
+//! * the users and roles as of the end of the archive;
+//! * the leases that had keys at that revision, or that were granted by then and still exist at the end.
 //!
-//! A cluster with several replica sets is read from one store of each: see `sets`. Data directories are replayed first: see `offline`.
+//! A cluster with several replica sets is read from one store of each: see `sets`. Data directories are
+//! replayed first: see `offline`.
 
 mod offline;
 mod sets;

@@ -1,10 +1,11 @@
-//! One store of each replica set, read as a single one.
+//! Reads the backups of all replica sets, one store each, as a single archive.
 //!
-//! The stores were copied at slightly different moments. The archive has the state of the earliest, and so a revision that all have reached.
-//! All are read at the highest of their compaction revisions. If that is not above the archive's revision, each change is in exactly one
-//! store ([`engine::HistoryPages`]).
+//! The stores were copied at slightly different moments. The archive has the state of the earliest, and so a
+//! revision that all have reached. All are read at the highest of their compaction revisions. If that is not
+//! above the archive's revision, each change is in exactly one store ([`engine::HistoryPages`]).
 //!
-//! INVARIANT: keys are read before the transfers at their revision. Two stores may be on either side of a move that happened there.
+//! INVARIANT: keys are read as they were before any move between sets at their revision, because one store
+//! may have applied such a move and another not.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,10 +1,13 @@
-//! Maps a time to a revision, although the leaders' clocks may have been wrong.
+//! Maps a wall-clock time to a revision for a point-in-time restore, allowing for errors in the leaders'
+//! clocks.
 //!
-//! Each batch has its leader's wall time, and the lease time, which never runs faster than real time. Where the wall time advances less
-//! than the lease time, a clock was SET BACK. Either the batches before it were ahead, since a matching jump forward, or those after it are
-//! behind, until one. The log cannot tell which, so a time has a revision only if both readings agree.
+//! Each batch has its leader's wall time, and the lease time, which never runs faster than real time. Where
+//! the wall time advances less than the lease time, a clock was SET BACK. Either the batches before it were
+//! ahead, since a matching jump forward, or those after it are behind, until such a jump. The log cannot tell
+//! which, so a time has a revision only if both interpretations agree.
 //!
-//! Releases up to 26b16b3 repeat the highest wall time after a clock was set back. The lease time reveals that as well.
+//! Releases up to 26b16b3 repeat the highest wall time after a clock was set back. The lease time reveals
+//! that as well.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Checks of an archive that write no store: whether corruption reaches a restore, and whether two archives restore the same data.
+//! Checks a backup without restoring it: whether corruption would affect a restore, and whether two backups
+//! would restore the same data.
 
 use engine::{Engine, KeyRange, LostValues, Place};
 

@@ -1,13 +1,16 @@
-//! The new store beside the old one, and the switch between them.
+//! Stages a store that was converted from format 1 beside the old one, and switches to it crash-safely.
 //!
-//! Both use the same file names, so each new file is first written as `NAME.staged`, which no release takes for its own.
+//! Both use the same file names, so each new file is first written as `NAME.staged`, which every release
+//! ignores when it opens a store.
 //!
 //! THE SWITCH
-//! 1. [`commit`] replaces `IDENTITY` with a list of the staged files. From here on no older release opens the directory.
+//! 1. [`commit`] replaces `IDENTITY` with a list of the staged files. From here on no older release opens the
+//!    directory.
 //! 2. [`finish`] removes the old files that the list does not name, and renames the staged ones.
 //! 3. It renames `IDENTITY.staged` last.
 //!
-//! INVARIANT: before step 1 is durable the old store is intact, and staged files are worthless. After it, steps 2 and 3 can be repeated.
+//! INVARIANT: before step 1 is durable the old store is intact, and staged files are worthless. After it,
+//! steps 2 and 3 can be repeated.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,8 @@
 //! An import compresses values like a running cluster, so that a restored store fits where the original did.
 //!
-//! Dictionaries are trained between two changes, from all changes so far. So every founder gets the same ones, whatever its set. They go
-//! into the state directly: no member applies the imported log from its start.
+//! Dictionaries are trained between two changes, from all changes so far. So every importing member gets the
+//! same ones, whatever its replica set. They go into the state directly: no member applies the imported log
+//! from its start.
 
 use engine::batch::Op;
 use engine::compression::{Compression, CompressionOptions, Compressor};

@@ -1,17 +1,22 @@
-//! A store made from what another one had: its keys with their revisions and history, its leases, users and roles.
+//! Builds a new store from another store's data: its keys with their revisions and history, leases, users and
+//! roles.
 //!
-//! What is at or below the compaction revision has gaps: it is written to the index directly, as a compaction would have left
-//! it, and its values lie in entries of the log that nobody will ask for. What comes after it is dense, and becomes
-//! batches like those of an evaluator: so watches find their past in the log, as ever.
+//! Revisions at or below the compaction revision have gaps. Those versions are written directly to the index,
+//! as a compaction would have left them, and their values go into log entries that are never replicated or
+//! replayed. Later revisions are contiguous and become ordinary batches, so watches read their history from
+//! the log as usual.
 //!
-//! INVARIANT: the same input makes the same log, index for index: several members that import the same are a cluster. A checksum of it
-//! all is in the cluster's id, so that they refuse who began with anything else: what is not in the log would differ for ever.
+//! INVARIANT: the same input produces the same log, entry for entry, so members that import the same data
+//! form a cluster. The cluster ID includes a checksum of the input, so they reject a member that imported
+//! other data: raft would never repair a difference outside the log.
 //!
-//! The identity is written last. Until then the directory is refused by name, whatever interrupted the import.
+//! The identity file is written last. Until then the directory is rejected at startup, whatever interrupted
+//! the import.
 //!
-//! What the other store had agreed on and not yet written to its keys comes behind them: see `tail`. Until its first start the
-//! store can be given other members: see `unstarted`. A founder of several replica sets takes only its own keys: see `sets`.
-//! Values may be compressed on the way: see `compression`. Each set must have room: see `sizes`.
+//! * `tail`: requests that the source had committed but not yet applied.
+//! * `unstarted`: changing the members before the first start.
+//! * `sets`: with several replica sets, each member imports only its own set's keys.
+//! * `compression`: compressing the imported values. `sizes`: checking that each set has room.
 
 mod compression;
 mod sets;

@@ -1,9 +1,11 @@
-//! An import by a founder of several replica sets.
+//! Imports data into a new cluster with several replica sets.
 //!
-//! Every founder reads all changes, and indexes those of its own set. History would lie in the home log, which all members store. So none is
-//! kept: every change is loaded as if it were compacted, and the store ends compacted at the last revision.
+//! Every initial member (founder) reads all changes, and indexes those of its own set. History would have to
+//! be in the home log, which all members store. So none is kept: every change is loaded as if it were
+//! compacted, and the store ends compacted at the last revision.
 //!
-//! INVARIANT: all founders end with the same state, the same home log from the purge mark on, and the same checksum, whatever their set.
+//! INVARIANT: all founders end with the same state, the same home log from the purge mark on, and the same
+//! checksum, whatever their set.
 
 use super::{Import, ImportedChange, TERM};
 use crate::local::identity::Identity;

@@ -1,6 +1,7 @@
-//! Whether an import fits into each of several replica sets.
+//! Checks whether an import fits into each of several replica sets.
 //!
-//! INVARIANT: the result follows from the changes and the quota, and not from the founder's own set or disk. So all founders decide alike.
+//! INVARIANT: the result follows from the changes and the quota, and not from the importing member's own set
+//! or disk. So all members reach the same decision.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};

@@ -1,11 +1,12 @@
-//! Requests that the other store had agreed on and not yet written to its keys: the end of its log.
+//! Replays the end of the source's log during an import: the requests that it had committed but not yet
+//! applied.
 //!
-//! Each is evaluated on what those before it left, by the same functions that a leader has for its clients. What the other
-//! store refused when it came to them is refused here too, and changes nothing: that a lease is not there, a compare that fails,
-//! a user who may not do it.
+//! They are evaluated in order, with the functions that a leader uses for client requests. A request that
+//! would have failed in the source fails here too, and has no effect: for example on a missing lease, a
+//! failed compare or a missing permission.
 //!
-//! WHO MAY DO WHAT is etcd's rule here, which is stricter than that of a leader: any change of users and roles voids what a
-//! user had proved before, but for root where it acts as root.
+//! Authorization follows etcd's rule, which is stricter than Keelson's: any change of users or roles
+//! invalidates earlier credentials, except in checks for the root role.
 
 use std::collections::BTreeSet;
 

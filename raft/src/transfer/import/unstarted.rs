@@ -1,10 +1,11 @@
-//! An imported store before its first start, when it can still be given other members.
+//! Changes the member list of an imported store before its first start.
 //!
-//! A store is unstarted while it has no vote and its log ends with what the import wrote. No marker file is involved, so this also holds
-//! for stores that another version imported or started.
+//! A store is unstarted while it has no vote and its log ends with what the import wrote. No marker file is
+//! involved, so this also holds for stores that another version imported or started.
 //!
-//! INVARIANT: equal cluster ids mean equal logs, as after the import. The new cluster id has a checksum of the old one. The identity is
-//! replaced first and the membership entry appended second; [`Unstarted::complete`] finishes that after a crash, before any other change.
+//! INVARIANT: equal cluster ids mean equal logs, as after the import. The new cluster id has a checksum of
+//! the old one. The identity is replaced first and the membership entry appended second;
+//! [`Unstarted::complete`] finishes that after a crash, before any other change.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The part of a rebuild that a running member does while it still serves: it copies the image.
+//! The first phase of rebuilding a running member's store: it copies a raft snapshot (image) in the
+//! background, while the member still serves clients.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Without room for two stores, a member may discard its own once a majority of other voters has verified all that it acknowledged.
+//! Requests the peers' consent to discard the old store before a rebuild, when the disk has no room for two.
+//! A majority of the voters, not counting this member, must first verify their copies of every entry that it
+//! acknowledged.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Copies an image into the new store. Its BASE is the member that supplies the state; any member may supply the rest.
+//! Copies a raft snapshot (image) into the new store. One member, the BASE, supplies the replicated state.
+//! Any member may supply the keys and log entries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

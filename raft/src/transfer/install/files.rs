@@ -1,4 +1,5 @@
-//! The stores in one data directory: the current one, the new one, and one that has diverged. They differ in the ends of their file names.
+//! Manages and swaps the stores that can share a data directory during a rebuild: the current one, the new
+//! one, and a saved one that had diverged. File name suffixes distinguish them.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Where a rebuild waits for the disk.
+//! Runs the blocking disk I/O of a rebuild: on the log read thread while the member is running, and otherwise
+//! on the calling thread.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The entry points: marking a store to be rebuilt, finding that mark at a start, and rebuilding without a peer port.
+//! The entry points of a store rebuild: marking a store to be rebuilt, finding that mark at startup, and
+//! rebuilding without a peer port.
 
 use std::sync::Arc;
 

@@ -1,21 +1,27 @@
-//! Rebuilds the store of a member that joins, needs purged entries, is corrupt, or has diverged. docs/internals/repair.md has the protocol.
+//! Rebuilds the store of a member that joins, needs purged entries, is corrupt, or has diverged.
+//! docs/internals/repair.md has the protocol.
 //!
-//! The IMAGE of a member that has applied the log up to raft index p is:
-//! * the keys as of the compaction revision, with those that were deleted right at it;
+//! The raft snapshot, or IMAGE, of a member that has applied the log up to raft index p is:
+//! * the keys as of the compaction revision, with those that were deleted at exactly that revision;
 //! * the log from the start of the watch history up to p, and the entries of other groups that its cuts name;
 //! * the home state at p, and the compression dictionaries. Values stay compressed.
 //!
-//! Only members of the same replica set have it. While a set has no group, its image is the state alone, which any member has.
-//! A source keeps its image readable across compactions, until the copy ends, pauses for some seconds, or the disk is short of space.
+//! Only members of the same replica set have it. While a set has no group, its image is the state alone,
+//! which any member has. A source keeps its image readable across compactions, until the copy ends, pauses
+//! for some seconds, or the disk is short of space.
 //!
 //! READING ORDER
-//! 1. `inventory`, `promises`: what members report, and what the new store owes them.
-//! 2. `rows`, `search`, `source`, `old_store`: the supplying side, running or not. `sources`, `peers`: the requesting side.
+//! 1. `inventory`, `promises`: the members' reports, and the votes and entries that the new store must
+//!    preserve.
+//! 2. `rows`, `search`, `source`, `old_store`: the supplying side, running or not. `sources`, `peers`: the
+//!    requesting side.
 //! 3. `plan`, `files`, `kept`, `io`: the data directory.
-//! 4. `target`, `replay`, `copy`: the image. `tail`: the entries after it, and the votes. `consent`: without room for two stores.
+//! 4. `target`, `replay`, `copy`: the image. `tail`: the entries after it, and the votes. `consent`: without
+//!    room for two stores.
 //! 5. `background`, `rebuild`: the steps before and after raft stops. `join`: the entry points.
 //!
-//! INVARIANT: the old store is removed only after the new one has been read back, or with the `consent` of a majority.
+//! INVARIANT: the old store is removed only after the new one has been read back, or with the `consent` of a
+//! majority.
 
 mod background;
 mod consent;

@@ -1,4 +1,5 @@
-//! A member whose raft does not run, as a source: the intact parts of the store that it replaces, and its promises.
+//! Serves rebuild requests while this member's raft is stopped. It supplies the intact parts of the store
+//! that is being replaced, and reports its votes and last log entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

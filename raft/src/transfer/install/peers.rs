@@ -1,4 +1,5 @@
-//! The connections of a member that rebuilds its store: where its peers are, and the port on which it supplies them.
+//! The connections of a member that rebuilds its store: its peers' addresses, and the peer port on which it
+//! serves its intact data to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

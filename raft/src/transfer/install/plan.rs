@@ -1,13 +1,15 @@
-//! The two files that make a start rebuild the store, both `sealed_json`.
+//! The marker files `REBUILD` and `JOINING`, which make a member begin or resume a rebuild of its store at
+//! startup. Both use `sealed_json`. Together they show how far the rebuild has come:
 //!
 //! | `REBUILD` | `JOINING` | the files without a suffix are |
 //! | --- | --- | --- |
 //! | yes | no | the old store, unchanged. It has the member's votes |
-//! | any | without `swap` | discarded, or none. `JOINING` has the votes, and the reach of the old logs |
+//! | any | without `swap` | discarded, or none. `JOINING` has the votes, and the last positions of the old logs |
 //! | yes | with `swap` | the rest of the old store. The new one is verified |
 //! | no | with `swap` | a part of the new store |
 //!
-//! Releases below format 6 ignore `REBUILD`, `floor` and `swap`. They start on the old store, or copy another one with the same promises.
+//! Releases below format 6 ignore `REBUILD`, `floor` and `swap`. They start on the old store, or copy another
+//! one that preserves the same votes and acknowledged entries.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,9 @@
-//! What a rebuilt member owes one group: how far its log must reach, and its vote. Pure rules; `simtest/models/src/repair/` is their model.
+//! The raft safety rules for a rebuilt member. For one group, they determine how far the new log must reach
+//! and which vote it must hold, so that the member's earlier acknowledgements and votes stay valid. They are
+//! pure functions, modelled in `simtest/models/src/repair/`.
 //!
-//! The inventories are from a survey of two rounds that began after this member's raft stopped.
+//! Their input is the members' reports (see `inventory`), collected in two rounds that began after this
+//! member's raft stopped.
 
 use std::collections::BTreeSet;
 

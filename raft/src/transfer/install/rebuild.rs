@@ -1,4 +1,5 @@
-//! A member whose raft does not run builds its new store, and swaps it in. It retries for as long as peers may help.
+//! Builds a member's new store while its raft is stopped, and swaps it in. It retries for as long as peers
+//! may still supply the missing data.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! The history of a new store: entries of the logs, fetched from another member and applied as ever, by a state that knows no more than
-//! its place in them.
+//! Rebuilds the history of a new store: fetches log entries from other members and applies them with the
+//! usual code, starting from a minimal state that holds only the log positions.
 //!
-//! The home group's log leads. Where a cut in it names entries of another group, they are fetched too; a piece of that log is
-//! good for many cuts.
+//! The home log drives the replay. When a cut in it covers entries of another group, those are fetched too,
+//! in chunks that serve many cuts.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! One page of an image's keys, read from an index and from values that may be corrupt.
+//! Reads one page of a raft snapshot's keys and values for a rebuild. It tolerates corruption in the index
+//! and in the values.
 
 use bytes::Bytes;
 use engine::{Direction, KeyMeta, KeyRange, Pointer, Value};

@@ -1,7 +1,8 @@
-//! A running member as a source: it reads each part of its image as it is requested.
+//! Serves a running member's raft snapshot (image) to a peer that rebuilds its store. Each part is read on
+//! request.
 //!
-//! A request for the state pins the image. If a restart loses that pin, the rest is read from the current store, which is the same until the
-//! next compaction.
+//! A request for the state pins the image. If a restart loses that pin, the rest is read from the current
+//! store, which is the same until the next compaction.
 
 use std::sync::Arc;
 use std::time::Duration;

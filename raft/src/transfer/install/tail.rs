@@ -1,4 +1,5 @@
-//! Completes a new store that has its image: the entries after the image, and the votes. The member's raft does not run.
+//! Completes a new store once its raft snapshot is copied: appends the later log entries, and writes the
+//! votes. The member's raft is stopped meanwhile.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

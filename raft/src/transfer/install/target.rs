@@ -1,4 +1,4 @@
-//! Writes an image into the new store: keys first, then the log, then the state.
+//! Writes a raft snapshot (image) into the new store: keys first, then the log, then the state.
 
 use std::sync::Arc;
 

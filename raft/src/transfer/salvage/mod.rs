@@ -1,11 +1,14 @@
-//! A new store from the intact parts of one stopped member's store, without a peer. The old store is only read.
+//! Builds a new store from the intact parts of one stopped member's store, without a peer. The old store is
+//! only read.
 //!
 //! * `entries`: the intact log entries. `rows`: the newest version of each key.
 //! * `replay`, `groups`: apply the log to the rows of the tables, across gaps. `report`: the losses.
 //!
 //! INVARIANTS
-//! * Every value that is written has passed its checksum. A key whose newest value is lost is left out, and reported.
-//! * A key is reported as possibly stale if a lost entry or a lost part of the index may have changed it later.
+//! * Every value that is written has passed its checksum. A key whose newest value is lost is left out, and
+//!   reported.
+//! * A key is reported as possibly stale if a lost entry or a lost part of the index may have changed it
+//!   later.
 //! * The result depends only on the old files, so members that salvage copies of them form a cluster.
 
 mod entries;

@@ -1,4 +1,5 @@
-//! The newest known version of each key, and the losses that may hide a newer one. Values stay on disk, except those in the index.
+//! Tracks the newest known version of each key during a salvage, and the lost data that may hide a newer one.
+//! Values stay on disk, except those in the index.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,11 @@
 //! Keeps a stream from blocking its shard on history or previous values that are not in the page cache.
 //!
-//! After a miss, a disk reader does the same read and discards the result. The stream then repeats it, and sees any error itself. That
-//! second attempt may block, so the stream advances even if the cache keeps nothing.
+//! After a miss, a disk reader thread does the same read and discards the result. The stream then repeats it,
+//! and sees any error itself. That second attempt may block, so the stream advances even if the cache keeps
+//! nothing.
 //!
-//! Each prefetch costs the stream a round of its shard, which takes tens of milliseconds under load. So previous values are prefetched for
-//! many responses at once.
+//! Each prefetch costs the stream a scheduling round of its shard, which takes tens of milliseconds under
+//! load. So previous values are prefetched for many responses at once.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! Merges: of small cold neighbours, and of ranges that divide a `never_inside` prefix.
+//! Plans merges of small cold adjacent ranges, and of ranges that divide a `never_inside` prefix.
 //!
-//! Only a boundary that the reconciler made is removed, and none that a rule or pin needs. If the owners differ, one range moves first.
+//! Only a boundary that the reconciler made is removed, and none that a rule or pin needs. If the owners
+//! differ, one range moves first.
 
 use engine::KeyRange;
 

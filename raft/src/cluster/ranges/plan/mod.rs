@@ -1,15 +1,18 @@
 //! The planner: a pure function from the policy and the measured ranges to actions, each with its reason.
 //!
-//! What the rules and pins demand comes first. Then `split` divides large and hot ranges, at a key from `boundary`; `balance` evens out
-//! the groups' load; `merge` joins small cold neighbours; `leaders` spreads the leaders. A range that one of them changes is left alone
-//! by the later ones. `sets` plans the moves between replica sets.
+//! Actions that the rules and pins require come first. Then `split` divides large and hot ranges, at a key
+//! from `boundary`; `balance` evens out the groups' load; `merge` joins small cold neighbours; `leaders`
+//! spreads the leaders. A range that one of them changes is left alone by the later ones. `sets` plans the
+//! moves between replica sets.
 //!
-//! NO FLAPPING. Nothing that an action brings about is a reason for the opposite action:
-//! * Ranges merge only below half of what splits them.
-//! * Moves start above `move_above_mean_percent` and aim for half of it. A move for a merge stays within that aim.
+//! NO FLAPPING. The result of an action never triggers the opposite action:
+//! * Ranges merge only below half of the split thresholds.
+//! * Moves start above `move_above_mean_percent` and aim for half of it. A move for a merge stays within that
+//!   aim.
 //! * A leader moves only if the members are more even afterwards.
 //!
-//! A load that changes could still undo an action, so a [`Condition`] must hold for a while, and what has changed rests.
+//! A load that changes could still undo an action, so a [`Condition`] must hold for a while, and each change
+//! is followed by a cooldown (the rest period).
 
 mod balance;
 mod boundary;

@@ -1,6 +1,7 @@
-//! Splits: where a rule or a pin needs a boundary, and of ranges that are too large or too hot.
+//! Plans range splits: where a rule or pin of the policy needs a boundary, and where a range is too large or
+//! too hot.
 //!
-//! A split takes no lock and changes no owner, so it waits for no rest period.
+//! A split takes no lock and changes no owner, so no cooldown (rest period) applies.
 
 use bytes::Bytes;
 use engine::KeyRange;

@@ -1,17 +1,22 @@
-//! The batches in flight, and when the next batch or cut is due.
+//! Tracks the home group's batches in flight, and decides when to propose the next batch or cut. A cut
+//! assigns revisions to the writes that other groups have committed.
 //!
-//! THE ONLY VOTER proposes no small batch behind a large one: requests that arrive a moment later would wait for both syncs and need a
-//! third. In a cluster a second batch always pays, since it travels while the first is synced. With several groups the leader gathers
-//! too: the requests then share an entry with the next cut.
+//! A SOLE VOTER proposes no small batch behind a large one: requests that arrive a moment later would wait
+//! for both syncs and need a third. In a cluster a second batch always helps, since it is replicated while
+//! the first is synced. With several groups the leader also holds requests back, so that they share an entry
+//! with the next cut.
 //!
-//! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of the next batch of requests
-//! or decisions, and gets an entry of its own only if no other cut is in flight.
+//! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of
+//! the next batch of requests or cross-group commits, and gets an entry of its own only if no other cut is in
+//! flight.
 //!
-//! AN EARLY BATCH (see `pipeline`) is exempt from these rules. The only voter still gathers behind a single batch: behind two, the log
-//! starts the next sync the moment that one ends, and a request that was held would miss it.
+//! AN EARLY BATCH (see `pipeline`) is exempt from these rules. A sole voter still holds requests back behind
+//! a single batch: behind two, the log starts the next sync the moment that one ends, and a request that was
+//! held would miss it.
 //!
-//! PACING. Once a busy batch is applied, the groups in its cut propose what they have gathered. The home leader pauses until they have
-//! committed that, so that one entry serves them all and its own requests. A group that misses a pause is not waited for until its next cut.
+//! PACING. Once a batch with many requests is applied, the groups in its cut propose the requests that they
+//! have queued. The home leader pauses until they have committed those, so that one entry serves them all and
+//! its own requests. A group that misses a pause is not waited for until its next cut.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

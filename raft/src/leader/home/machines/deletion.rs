@@ -1,15 +1,17 @@
-//! A deletion that is too large for one batch: of the keys of a range, or of a lease.
+//! Deletes the keys of a range or lease atomically when they are too many for one batch.
 //!
-//! It is proposed in parts. Each is a batch of its own, proposed once the previous one is applied; other batches go between them, with
-//! lower revisions. The parts are invisible until the end makes them one transaction (see [`crate::state`]). If leadership is lost
-//! before, they have no effect.
+//! The deletion is proposed in parts. Each is a batch of its own, proposed once the previous one is applied;
+//! other batches go between them, with lower revisions. The parts are invisible until a final batch, the END,
+//! makes them one transaction (see [`crate::state`]). If leadership is lost before, they have no effect.
 //!
-//! WHAT WAITS. The keys that it reads and writes must not change until its end. So writes of these keys wait, as do all revocations and
-//! any other large deletion. Reads see the earlier state. While the end is in flight, nothing is evaluated.
+//! BLOCKING. The keys that the deletion reads and writes must not change until its end. So writes of these
+//! keys wait, as do all revocations and any other large deletion. Reads see the earlier state. While the end
+//! is in flight, nothing is evaluated.
 //!
-//! A transaction that only deletes a range counts too; writes of the keys that it compared wait as well.
+//! A transaction that only deletes a range is handled in the same way; writes of the keys that it compared
+//! wait as well.
 //!
-//! Other groups have locked their keys before it begins (see `coordinator`); its end ends their locks.
+//! Other groups have locked their keys before it begins (see `coordinator`); its end releases their locks.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! Where keys and leases live, once all batches in flight are applied.
+//! The home evaluator's copy of the cluster layout: groups, replica sets, range owners, and the groups that
+//! may use each lease. It includes the effects of the batches in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The home evaluator's state machines. Each owns its state, takes events with their time, and returns what is to be done.
+//! The home evaluator's state machines. Each owns its state, takes events with their time, and returns the
+//! actions to take.
 //!
 //! * `scheduler`: which kind of work is next.
 //! * `batcher`: the batches in flight, and when the next batch or cut is due.

@@ -1,11 +1,12 @@
 //! Moves ranges between replica sets, one slice at a time.
 //!
-//! 1. The source is asked where the next slice ends. The slice is locked there, as a transaction over several groups.
+//! 1. The source is asked where the next slice ends. The slice is locked there, as a transaction over several
+//!    groups.
 //! 2. Its rows are fetched, and sent to the target group, which logs them.
-//! 3. The batch whose cut passes those rows ends the transaction and assigns the slice.
+//! 3. The batch whose cut covers those rows ends the transaction and assigns the slice to the target.
 //!
-//! Only step 3 changes the replicated state. After any failure the lock ends, and the same slice starts again. No slice starts while its
-//! source or its target is silent.
+//! Only step 3 changes the replicated state. After any failure the lock ends, and the same slice starts
+//! again. No slice starts while its source or its target is unresponsive.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which work the home evaluator does next: of the kinds that can run, the one that ran longest ago.
+//! Chooses the home evaluator's next kind of work: the least recently run of those that are ready.
 //!
 //! INVARIANT: while a kind can run, no other kind is chosen over it twice.
 

@@ -1,7 +1,9 @@
-//! The stores of stopped members, one of each replica set, merged into a new store without a quorum.
+//! Merges the data directories of stopped members, one from each replica set, into a new store. It needs no
+//! quorum.
 //!
-//! All follow one home log: the newest by term, then by index, as an election would choose. Each is replayed as far as it has the writes
-//! of its set (`survivor`). The result is either the history up to the earliest of those ends, or each set's keys at its own end.
+//! All follow one home log: the newest by term, then by index, as an election would choose. Each is replayed
+//! as far as it has the writes of its set (`survivor`). The result is either the history up to the earliest
+//! of those ends, or each set's keys at its own end.
 
 mod survivor;
 

@@ -1,4 +1,5 @@
-//! The store of one stopped member, replayed in memory from its last flush.
+//! Replays the store of one stopped member (a survivor) in memory from its last flush, for a backup without a
+//! quorum.
 //!
 //! INVARIANTS
 //! * Its home log up to `agreed` is a prefix of the newest survivor's. Nothing after that is applied.

@@ -1,7 +1,8 @@
-//! Each set's share of the live bytes or of the writes.
+//! Computes each replica set's fair share of the live bytes or writes, and the thresholds at which ranges
+//! move.
 //!
-//! Shares are equal, except that none fills its set beyond the FILL: half of its capacity, or the part of all capacity that is in use if
-//! that is more. The larger sets take the rest.
+//! Shares are equal, but a set's utilization is capped at the FILL: 50 %, or the utilization of all sets
+//! together if that is higher. The sets with more capacity take the excess.
 
 use std::collections::BTreeMap;
 
