@@ -1,4 +1,4 @@
-//! Records the commit that the binary reports.
+//! Records the git commit at build time, so that the binary can report it with its version.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

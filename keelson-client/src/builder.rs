@@ -1,4 +1,4 @@
-//! The options of a connection to a cluster.
+//! Defines the client's builder, which configures endpoints, TLS, login and timeouts, and then connects.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The crate's errors, and what a gRPC status says about the request that failed.
+//! Defines the crate's errors, and classifies gRPC statuses: whether a failure is transient, and whether the
+//! request may have had an effect.
 //!
 //! A status code alone never proves that a request had no effect: tonic and proxies also derive codes from stream resets and HTTP statuses.
 

@@ -1,4 +1,4 @@
-//! A transaction's reads, buffered writes and commit.
+//! Implements a client-side transaction, which reads at one revision and buffers its writes until the commit.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,6 +1,8 @@
-//! Reads that give up instead of waiting for the disk, for threads that serve requests.
+//! Provides a non-blocking read mode, in which a read fails if it misses the page cache. Threads that serve
+//! requests use it to avoid waiting for the disk.
 //!
-//! The mode belongs to the thread, so that it reaches every table, segment and run without a parameter on each lookup.
+//! The mode is thread-local, so that it reaches every table, segment and run without a parameter on each
+//! lookup.
 
 use std::cell::Cell;
 use std::io;

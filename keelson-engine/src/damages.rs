@@ -1,4 +1,5 @@
-//! Corruption found by reads. The reader gets its error, and the file is recorded here for repair.
+//! Records the files in which reads have found corruption, so that they can be repaired. The read still
+//! returns its error.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Which files of a directory belong to the engine. It never changes or removes any other.
+//! Recognizes the engine's files by their names. The engine never changes or removes any other file in its
+//! directory.
 
 use crate::manifest::{self, CURRENT, CURRENT_NEW};
 use crate::mvcc::sort;

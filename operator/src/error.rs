@@ -1,4 +1,4 @@
-//! The crate's errors: invalid files, manifests or settings, and failed requests to the API server.
+//! Defines the crate's errors: invalid files, manifests or settings, and failed requests to the API server.
 
 use std::path::PathBuf;
 

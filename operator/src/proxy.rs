@@ -1,4 +1,5 @@
-//! Which requests go through `HTTPS_PROXY`, by the rules of `kubectl`: those over TLS, except to loopback and to `NO_PROXY`.
+//! Decides which requests go through `HTTPS_PROXY`, by the rules of `kubectl`: those over TLS, except to
+//! loopback and to `NO_PROXY`.
 //!
 //! Plain HTTP never uses a proxy, so metadata servers and credential agents need no entry in `NO_PROXY`.
 

@@ -1,4 +1,4 @@
-//! The memory limit of this process, from cgroups of version 1 or 2.
+//! Reads the memory limit of this process, from cgroups of version 1 or 2.
 
 use std::path::Path;
 

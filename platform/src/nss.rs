@@ -1,4 +1,4 @@
-//! Name lookups in a binary that links glibc statically.
+//! Disables glibc's NSS modules, so that name lookups are safe in a statically linked binary.
 //!
 //! Such a binary still loads the modules that the host's `/etc/nsswitch.conf` names, and with them the host's own glibc. Modules with
 //! thread-local storage, such as systemd's, then crash. `files` and `dns` are built in since glibc 2.34.

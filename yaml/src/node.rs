@@ -1,4 +1,4 @@
-//! A document as a tree that keeps the order of keys. Tags are ignored.
+//! Defines `Node`, an untyped tree of YAML values that preserves the order of mapping keys. Tags are ignored.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The full offline check of a store: its log, runs, tables and versions. Corruption in one stage is
+//! Runs the full offline check of a store: its log, runs, tables and versions. Corruption in one stage is
 //! reported, and the later stages still run.
 
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The write side: compresses each value with the current dictionary of its prefix, and collects samples for the next one.
+//! Compresses each new value with the current dictionary of its key prefix, and collects samples to train the
+//! next dictionary.
 //!
 //! The same values in the same order, with [`Compressor::train`] called at the same points, give the same bytes.
 

@@ -1,4 +1,4 @@
-//! A zstd dictionary for the values under one key prefix.
+//! Defines a zstd dictionary for the values under one key prefix.
 //!
 //! LAYOUT, in a run and in the log (little-endian)
 //! ```text

@@ -1,4 +1,4 @@
-//! Values for tests.
+//! Generates compressible and incompressible sample values for tests.
 
 /// Bytes that do not compress.
 pub(crate) fn random(seed: u64, len: usize) -> Vec<u8> {

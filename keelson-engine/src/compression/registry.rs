@@ -1,4 +1,4 @@
-//! The dictionaries that a store keeps, in memory, and decompression with them.
+//! Holds a store's compression dictionaries in memory, and decompresses values with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

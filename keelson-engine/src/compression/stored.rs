@@ -1,4 +1,5 @@
-//! A value that was read and verified, but not yet decompressed.
+//! Defines `StoredValue`: a value that was read and verified, but not yet decompressed. Any thread can
+//! decompress it later.
 
 use std::sync::Arc;
 

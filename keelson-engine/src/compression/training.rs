@@ -1,4 +1,4 @@
-//! Samples of the values under one prefix, and the dictionary that zstd makes from them.
+//! Samples the values that are written under one key prefix, and trains a zstd dictionary from them.
 //!
 //! Samples are spread evenly over a PERIOD, which is counted in bytes written. So training needs no clock, and an idle prefix costs nothing.
 //! The older three quarters train the dictionary. The newest quarter decides whether it is better than the current one.

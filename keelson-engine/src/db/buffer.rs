@@ -1,6 +1,6 @@
-//! The uncommitted writes of a transaction.
+//! Buffers the uncommitted writes of a transaction.
 //!
-//! A scan must pass the transaction's own deletions. It records a long run of them as a *gap*, and later scans seek past that. Without
+//! A scan must skip the transaction's own deletions. It records a long run of them as a *gap*, and later scans seek past that. Without
 //! gaps, taking the first key again and again would be quadratic.
 
 use bytes::{Bytes, BytesMut};

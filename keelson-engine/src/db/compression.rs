@@ -1,4 +1,5 @@
-//! The dictionaries of an embedded store. Its log holds only transactions, so a dictionary becomes current once the engine has saved it.
+//! Trains, activates and retires the compression dictionaries of an embedded store. Its log holds only
+//! transactions, so a dictionary becomes current once the engine has saved it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The change feed: a cursor in the log. An idle feed costs nothing and keeps no history.
+//! Implements the change feed, which reads committed changes from the log in revision order. An idle feed
+//! costs nothing and keeps no history.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

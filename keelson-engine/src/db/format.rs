@@ -1,4 +1,5 @@
-//! The marker in the manifest that distinguishes an embedded store from a server's, and gives its format.
+//! Defines the marker in the manifest that distinguishes an embedded store from a server's, and gives its
+//! format.
 //!
 //! INVARIANT: the manifest has [`WITH_KEYSPACES`] before the log has a key of a named keyspace. Earlier
 //! releases would put that key into the default keyspace; they reject this marker.

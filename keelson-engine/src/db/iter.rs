@@ -1,4 +1,4 @@
-//! Iterating over a range, from either end or both.
+//! Implements the embedded store's double-ended iterators over a key range.
 //!
 //! Each end seeks once and keeps its position in the index. A short scan reads only the values that it returns. A longer one reads ahead
 //! in growing batches, so that neighbours in a file share a read; memory is bounded by one batch at each end.

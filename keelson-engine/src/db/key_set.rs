@@ -1,5 +1,5 @@
-//! Sets of keys and key ranges, used for a transaction's read set and a thread's reservations. The keys need
-//! not exist.
+//! Defines sets of keys and key ranges, used for a transaction's read set and a thread's reservations. The
+//! keys need not exist.
 //!
 //! Adjacent ranges are joined, so a scan of a million keys is one range, and it covers the keys that it did
 //! not find.

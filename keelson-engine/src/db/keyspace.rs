@@ -1,4 +1,5 @@
-//! The handle of a named keyspace. `scope` has the layout of its keys.
+//! Defines `Keyspace`, the handle of a named set of keys, like a column family. `scope` has the layout of its
+//! keys.
 
 use bytes::Bytes;
 

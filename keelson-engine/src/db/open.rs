@@ -1,4 +1,4 @@
-//! Opening a store.
+//! Opens or creates an embedded store, and defines the options for that.
 //!
 //! Recovery writes a little, so a read-only store is opened on a [`ShadowDisk`], which keeps those writes in memory.
 

@@ -1,4 +1,5 @@
-//! The latest changes, by key. A commit checks them for conflicts, and for versions that are not in the index yet.
+//! Keeps the most recent changes in memory, indexed by key. A commit checks them for conflicts, and for
+//! versions that are not in the index yet.
 //!
 //! INVARIANT Every change after the revision [`Recent::since`] is here.
 

@@ -1,7 +1,8 @@
-//! Retrying a serializable transaction until it commits.
+//! Retries a serializable transaction until it commits.
 //!
-//! The first attempts are optimistic. The next ones reserve the keys that earlier ones used. If they still conflict, the closure uses
-//! other keys each time, and all keys are reserved. Then only the closure's own writes, or a revocation, can cause a conflict.
+//! The first attempts are optimistic. The next ones reserve the keys that earlier ones used (see `reservations`). If they still
+//! conflict, the closure uses other keys each time, and all keys are reserved. Then only the closure's own writes, or a revoked
+//! reservation, can cause a conflict.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The writes that [`Db`] and [`Keyspace`](super::Keyspace) offer outside a transaction. Each returns its revision once it is durable.
+//! Implements put, delete, range deletion and compare-and-swap outside a transaction, for [`Db`] and
+//! [`Keyspace`](super::Keyspace). Each write returns its revision once it is durable.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The header and the trailer that tables and runs share.
+//! Encodes and decodes the file header and trailer, which are common to tables and value runs.
 
 use bytes::BufMut;
 

@@ -1,4 +1,5 @@
-//! Encodings that several kinds of files share. It knows bytes, and nothing of disks or keys.
+//! Provides the binary encodings that several file formats share: varints, fields, headers and trailers. It
+//! knows nothing of disks or keys.
 
 pub(crate) mod envelope;
 pub(crate) mod fields;

@@ -1,4 +1,5 @@
-//! The engine's part in compression: it keeps dictionaries, and decompresses. See [`crate::compression`].
+//! Implements the engine's methods for adding and retiring compression dictionaries, and for decompressing
+//! values. See [`crate::compression`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,5 @@
-//! The engine's part of a raft snapshot, called an IMAGE: the keys at the compaction revision, kept readable
-//! across later compactions while they are copied.
+//! Keeps the engine's data readable for a raft snapshot while a peer copies it. This view, called an IMAGE,
+//! has the keys at the compaction revision, and survives later compactions.
 //!
 //! An image pins the tables and memtables at its creation, every value file that is released later, and the
 //! log from the start of the watch history at that time. This space is freed only when the image is dropped,

@@ -1,4 +1,5 @@
-//! Every intact version in the tables of a [`Scavenged`] store, and the parts of the index that are lost. For a salvage, which has no peer.
+//! Scans the tables of a corrupt ([`Scavenged`]) store: returns every intact version, and reports the parts
+//! of the index that are lost. A salvage uses it, since it has no peer to copy from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

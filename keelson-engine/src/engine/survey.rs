@@ -1,4 +1,4 @@
-//! A block-level snapshot of the index of user keys, for estimating space usage from a sample.
+//! Takes a block-level snapshot of the index of user keys, for estimating space usage from a sample.
 //!
 //! The block indexes are in memory, and hold each block's totals, dead versions included. The caller chooses
 //! blocks by those totals and reads them. Each version in them is then looked up in the newer tables and

@@ -1,4 +1,5 @@
-//! Transfers: keys that move between stores which share one sequence of revisions.
+//! Implements the engine's side of a transfer: a move of keys between two stores that share one revision
+//! sequence.
 //!
 //! A transfer takes no revision. It happens while the revision is M, and its versions sort after all changes
 //! of M, from [`Revision::FIRST_TRANSFER_SUB`] on. The source *releases* the keys: it gives [`Engine::apply`]

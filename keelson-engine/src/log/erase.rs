@@ -1,5 +1,5 @@
-//! The log's part in erasing compacted values from the disk. A reused segment file still has old records
-//! after its new ones, so reuse is suspended during an erasure.
+//! Suspends the reuse of log segment files while compacted values are being erased from the disk. A reused
+//! file would still have old records after its new ones.
 
 use super::Log;
 

@@ -1,4 +1,5 @@
-//! Each group's vote, last entry and newest terms, and their copy in `LOG-END`: the SUMMARY.
+//! Tracks each raft group's vote, last log entry and newest terms, and encodes a copy of them (the SUMMARY)
+//! for the file `LOG-END`.
 //!
 //! Normal recovery does not use the summary. If the log is corrupt, it shows which votes and acknowledged
 //! entries the unreadable frames may have contained (see `scavenge`).

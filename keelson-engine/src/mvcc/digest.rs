@@ -1,5 +1,5 @@
-//! A hash of the history, for comparing replicas. Stores with the same history and compaction revision have
-//! the same hash, whatever their file layout.
+//! Computes a hash of the history, for comparing replicas. Stores with the same history and compaction
+//! revision have the same hash, whatever their file layout.
 //!
 //! It is a CRC-32 over every uncompacted version of the user keys, in key order: the key, revisions, version,
 //! lease and the value's checksum. The index has all of these, so one incremental scan suffices, without

@@ -1,4 +1,4 @@
-//! The levels of the LSM tree, and the tables in each.
+//! Defines the levels of the LSM tree, and the tables in each.
 //!
 //! A flush adds a table to level 0, where tables may overlap. A merge moves tables down into the next level
 //! that is in use. Each level below 0 is a ROW of non-overlapping tables, so at most one of them has a given

@@ -1,5 +1,5 @@
-//! A table's contribution to a key count: the sum of the weights (+1 per creation, −1 per deletion) of its
-//! versions in a range, up to a revision.
+//! Computes a table's contribution to a key count: the sum of the weights (+1 per creation, −1 per deletion)
+//! of its versions in a range, up to a revision.
 //!
 //! A range covers a sequence of whole blocks, and a part of one at either end. The weight of the whole blocks
 //! is a difference of two running totals: those of the block index, or at an older revision those of the

@@ -1,4 +1,5 @@
-//! Quantities in manifests: durations (`90s`, `1d12h`), and counts or percentages (`3`, `10%`).
+//! Parses and formats the quantities in manifests: durations (`90s`, `1d12h`), and counts or percentages
+//! (`3`, `10%`).
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! NodeMigration: a one-time replacement of nodes.
+//! Defines the NodeMigration custom resource, which requests a one-time replacement of the nodes that do not
+//! meet its requirements.
 
 use std::borrow::Cow;
 use std::fmt;

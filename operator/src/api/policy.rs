@@ -1,4 +1,4 @@
-//! NodePolicy: the standing rules for a pool of nodes.
+//! Defines the NodePolicy custom resource, which configures when and how the nodes of a pool are drained.
 
 use kube::CustomResource;
 use schemars::JsonSchema;

@@ -1,4 +1,4 @@
-//! Label selectors, as everywhere in Kubernetes.
+//! Defines Kubernetes-style label selectors, and matches them against labels.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a pod's annotations and tolerations say about evicting it.
+//! Extracts eviction hints, such as opt-outs and safe-to-evict, from a pod's annotations and tolerations.
 //!
 //! Few pods have such hints, so those without a field in [`Pod`] are stored among its labels. Their keys contain a colon, which
 //! Kubernetes rejects in label keys, so no selector matches them.

@@ -1,4 +1,5 @@
-//! What taints, labels and annotations on a node mean: termination notices, other tools' claims, and opt-outs.
+//! Interprets a node's taints, labels and annotations: termination notices, opt-outs, and signs that another
+//! tool is removing the node.
 //!
 //! The keys are those of Karpenter, the cluster autoscaler, AWS's node termination handler, GKE and AKS.
 

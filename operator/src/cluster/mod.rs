@@ -1,4 +1,5 @@
-//! The operator's model of a cluster: Kubernetes objects, reduced to the fields that affect decisions.
+//! Defines the operator's model of a cluster: Kubernetes objects, reduced to the fields that affect
+//! decisions.
 //!
 //! This keeps a cache of 20,000 pods small, and the decision logic can be read and tested without the many
 //! optional fields of Kubernetes' types. Only `objects`, `hints` and `placement` use those types.

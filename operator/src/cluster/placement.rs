@@ -1,6 +1,8 @@
-//! Which nodes the operator's own pods may be scheduled on: by node selector, required node affinity and tolerations.
+//! Determines the nodes on which the operator's own pods can be scheduled, from their node selector, required
+//! node affinity and tolerations.
 //!
-//! Free resources, pod affinity and topology spread are not considered. Only the operator's pods carry this hint.
+//! Free resources, pod affinity and topology spread are not considered. These constraints are cached only for
+//! the operator's pods.
 
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration};
 use serde::{Deserialize, Serialize};

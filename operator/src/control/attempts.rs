@@ -1,4 +1,5 @@
-//! The failed requests of each running drain, so that they are reported in its status and retried without delaying other drains.
+//! Records the failed requests of each running drain, so that they are reported in its status and retried
+//! without delaying other drains.
 //!
 //! Kept in memory only: a new leader learns the same from its first attempt.
 

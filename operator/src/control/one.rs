@@ -1,4 +1,5 @@
-//! Carries out one step of one drain.
+//! Reconciles one NodeDrain: computes its next step, executes the actions on its pods and node, and updates
+//! its status.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Which machine a drain asks its provider to terminate.
+//! Records the target of a drain's termination request: the machine's boot ID, the time at which it was locked, and an
+//! idempotency key.
 //!
 //! Between two attempts of a drain, its machine may be recreated under the same Node. A provider that got the time or the
 //! idempotency key of the earlier attempt would take the running machine for the replacement, and report the old one as gone.

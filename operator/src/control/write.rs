@@ -1,5 +1,8 @@
-//! Writes to the operator's custom resources. Each update is conditional on the resource version that it was
-//! derived from, and its result is cached before the next decision.
+//! Creates, updates and deletes NodeDrains through the API server. It also provides the timeout and error
+//! classification for the controller's requests.
+//!
+//! Each update is conditional on the resource version that it was derived from, and its result is cached
+//! before the next decision. A deletion is conditional on the UID.
 
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, ResourceExt as _};

@@ -1,5 +1,5 @@
-//! The drain lock on a node. It records the drain that holds it, the machine's identity, and the state to
-//! restore on unlock.
+//! Defines the drain lock on a node. It records the drain that holds it, the machine's identity, and the
+//! state to restore on unlock.
 //!
 //! The lock is one annotation, written atomically with the cordon and the taint. The patch carries the node's
 //! resource version, so one of two concurrent attempts fails, and no taint that was added meanwhile is lost.

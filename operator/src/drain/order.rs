@@ -1,5 +1,5 @@
-//! The parameters of one drain, from a NodeDrain or the command line: the node, the deadline, and how its
-//! pods and its machine are handled.
+//! Defines the parameters of one drain, from a NodeDrain or the command line: the node, the deadline, and how
+//! its pods and its machine are handled.
 
 use jiff::Timestamp;
 

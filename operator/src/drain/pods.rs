@@ -1,4 +1,5 @@
-//! Emptying a locked node: which pods are evicted or deleted now, which are no longer waited for, and when to give up.
+//! Decides how to empty a node that is being drained: which pods to evict or delete now, which to stop
+//! waiting for, and when to give up.
 
 use jiff::{SignedDuration, Timestamp};
 

@@ -1,4 +1,4 @@
-//! Evictions and deletions that the API server did not accept, by pod.
+//! Records, for each pod, the last eviction or deletion that the API server rejected.
 //!
 //! The cluster does not show them, so the driver of a drain keeps them in memory. Losing them costs one early retry.
 

@@ -1,4 +1,5 @@
-//! Keeps a node for the operator itself. If it evicted its last replica with nowhere to go, nothing would finish or undo that drain.
+//! Prevents the operator from draining the last node that it can run on. If it evicted its last replica and
+//! no node could take it, nothing would finish or undo that drain.
 //!
 //! INVARIANT: no drain starts on the last node that runs a replica or could take one, unless its machine is about to end anyway.
 

@@ -1,4 +1,4 @@
-//! The ages between which the drain of a preemptible machine starts.
+//! Computes the earliest and the latest age at which the drain of a preemptible machine starts.
 //!
 //! Normally they are `lifetime.startAfter` and `lifetime.max - deadline.after`. If the deadline does not fit, `startAfter` wins,
 //! and the rest of the lifetime is halved: drains start in the first half, and have the second to finish.

@@ -1,4 +1,4 @@
-//! Removed nodes whose replacements have not joined.
+//! Finds removed nodes whose replacements have not joined the cluster in time.
 //!
 //! INVARIANT: a node that a policy or migration chose to remove counts as unavailable until it is replaced, so the operator never
 //! shrinks a pool by more than its budget. The record is the node's NodeDrain, which stays `Settling`.

@@ -1,4 +1,5 @@
-//! Migrations whose replacement nodes are no better than the nodes they replace, as when a launch template was not updated.
+//! Detects stalled migrations: their replacement nodes do not meet the requirements either, as when a launch
+//! template was not updated.
 //!
 //! The evidence is the history of NodeDrains. Since that expires, a stall is also kept in the migration's status, until its spec changes.
 

@@ -1,5 +1,5 @@
-//! Files as documents, read the way `kubectl` reads them: UTF-8 or UTF-16, JSON values in a row, or YAML 1.1 with its merge keys,
-//! booleans (`yes`, `off`) and numbers (`0644`, `1_000`). Does not know any kind of object.
+//! Parses manifest files into untyped documents, as `kubectl` does. It accepts UTF-8 or UTF-16, and concatenated JSON values or
+//! YAML 1.1 with its merge keys, booleans (`yes`, `off`) and numbers (`0644`, `1_000`). It knows nothing of Kubernetes kinds.
 
 use std::io::{self, Read};
 

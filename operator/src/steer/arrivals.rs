@@ -1,4 +1,4 @@
-//! The nodes that have joined a pool, and the drains that have counted them as replacements.
+//! Lists the nodes that have joined a pool, so that each can be counted as the replacement of a removed node.
 //!
 //! A node that a drain has removed still counts, since that drain waits for a replacement in turn. The Node object is gone by then,
 //! so each drain records its node's creation time in the condition `NodeRegistered`.

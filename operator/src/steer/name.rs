@@ -1,5 +1,5 @@
-//! Deterministic names for NodeDrains: the node's name, and a hash of its UID, its boot ID and the first
-//! cause.
+//! Builds deterministic names for NodeDrains: the node's name, and a hash of its UID, its boot ID and the
+//! first cause.
 
 use xxhash_rust::xxh3::Xxh3;
 

@@ -1,4 +1,5 @@
-//! Keeps drains in step with the taints that caused them: a notice may be withdrawn, issued again, or outlive a restart.
+//! Updates or deletes a NodeDrain when the taint that requested it (a notice) changes. A notice may be
+//! withdrawn, issued again, or left over from before a reboot.
 
 use jiff::{SignedDuration, Timestamp};
 

@@ -1,4 +1,5 @@
-//! Running totals of writes by Kubernetes resource, for metrics. The first [`RESOURCES_MAX`] resources keep their name.
+//! Keeps running totals of writes by Kubernetes resource, for metrics. The first [`RESOURCES_MAX`] resources
+//! keep their name.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A sampled request while it runs: the time in each phase, the bytes of its response, and its outcome.
+//! Measures one sampled request: the time that it spends in each phase, the size of its response, and its
+//! outcome.
 //!
 //! It is recorded when its last holder drops it, so a request that the client abandons is recorded too.
 

@@ -1,4 +1,5 @@
-//! The samples of the last ten ticks, and the slowest requests of the last sixty.
+//! Keeps a sliding window of request samples for activity reports: those of the last ten ticks, and the slowest requests of the last
+//! sixty.
 //!
 //! A tick that gets too many samples is thinned by threshold sampling: a sample whose importance is below the threshold stays with a
 //! probability of importance / threshold, and its weight grows by the inverse. Importance rises with bytes, so one huge list outlasts a

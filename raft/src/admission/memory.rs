@@ -1,10 +1,13 @@
-//! The memory budget for requests that are being received or await their response. Only a member with a memory limit has one.
+//! Enforces the memory budget for requests that are being received or await their response. Only a member with a memory limit has one.
 //!
 //! A request that does not fit is rejected. It cannot wait unread: its frames would fill the HTTP/2 connection's window, and stall the
 //! requests that were admitted.
 //!
-//! The last sixteenth is reserved for class `system`, and the one before it for connections that hold little. A request has no class until
-//! it is decoded. So a small one is received as `system`, and checked again with its class; a large one is received as `default`.
+//! Class `system` may fill the whole budget. Other requests may fill 15/16 of it if their connection uses at most 256 KiB, and otherwise
+//! 14/16.
+//!
+//! A request's class is unknown until it is decoded. Until then a small request is charged as `system`, and a large one as `default`. It
+//! is then checked again with its actual class.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

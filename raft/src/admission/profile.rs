@@ -1,4 +1,4 @@
-//! The properties of a request that admission control uses: its method, keys and cost.
+//! Defines the properties of a request that admission control uses: its method, keys and cost.
 
 use std::slice;
 

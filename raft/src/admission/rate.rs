@@ -1,4 +1,4 @@
-//! The token buckets of the policy's rate limits. Each member has its own.
+//! Enforces the admission policy's rate limits with token buckets. Each member has its own.
 
 use std::time::Duration;
 

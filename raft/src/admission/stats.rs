@@ -1,4 +1,4 @@
-//! Counters of the requests that a member has admitted, delayed and shed, by class.
+//! Counts the requests that a member has admitted, delayed and shed, by class.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

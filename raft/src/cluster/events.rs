@@ -1,4 +1,4 @@
-//! The recent events of the cluster, as this member observes them.
+//! Keeps a log of recent cluster events, such as elections and alarms, as this member observes them.
 //!
 //! Events are derived by polling, so other modules need not report them. On each tick, the state that
 //! operators care about is recorded as a set of facts, and each fact that has appeared, changed or gone is an

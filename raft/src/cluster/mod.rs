@@ -9,7 +9,7 @@
 //! * `leaders`: places the leaders of all groups.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the
 //!   range policy.
-//! * `retirement`: stops a retired group.
+//! * `retirement`: stops a retired group. `dictionaries`: proposes compression dictionaries.
 //! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that it has
 //!   fallen behind the majority.
 //! * `outages`: finds the replica sets that do not respond.

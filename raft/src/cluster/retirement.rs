@@ -1,5 +1,4 @@
-//! This member's part in the retirement of a group: it stops the group, and then lets the engine free its
-//! log.
+//! Stops a retired raft group on this member, and then lets the engine free its log.
 //!
 //! A group is retired only once every member has acknowledged its log. A member that has lost entries since
 //! then blocks on a cut that refers to them, and the group no longer has a leader that could detect the loss.

@@ -1,4 +1,4 @@
-//! The NOSPACE alarm of this member.
+//! Raises and clears the NOSPACE alarm of this member.
 //!
 //! A leader raises the alarm when it rejects a write (see `leader::admission`). Beside that, each member checks its own space: a follower
 //! that exceeds its quota raises the alarm in its own name. A full disk raises it only if the cluster cannot go on without the member

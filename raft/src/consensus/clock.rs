@@ -1,4 +1,4 @@
-//! The clock of one raft instance. It slows down while peers respond slowly, which stretches openraft's timeouts.
+//! Implements the clock of one raft instance. It slows down while peers respond slowly, which stretches openraft's timeouts.
 //!
 //! A follower detects a failed leader within one election timeout. For that, openraft's leader lease and its election rounds must be
 //! fractions of it, and they are fixed at the start. On a slow link or disk a candidate would give up before its votes arrive, and a leader

@@ -1,5 +1,5 @@
-//! The wire and storage representations of openraft's types. They are defined here so that an openraft
-//! upgrade cannot change a format.
+//! Defines the wire and storage representations of openraft's types. They are defined here so that an
+//! openraft upgrade cannot change a format.
 //!
 //! Peer messages encode them with postcard, where the order of fields and variants is the format. Votes in
 //! the log, membership entries and the stored state encode them as JSON, where the names are. `crate::golden`

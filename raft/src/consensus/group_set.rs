@@ -1,4 +1,4 @@
-//! The running raft groups of a member.
+//! Holds the raft groups that run on this member, and looks them up by ID.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Raft's membership of each group, as applied. A removed member stays in it until a configuration without it
-//! is committed.
+//! Tracks the applied raft membership (voters and learners) of each group. A removed member stays in it until
+//! a configuration without it is committed.
 //!
 //! INVARIANT: it changes only while the home state is ahead of the engine's index, so
 //! [`crate::replica::AppliedState::read_consistent`] sees the memberships that belong to the state. It is

@@ -1,4 +1,5 @@
-//! How fast each peer of one raft instance responds, so that a slow minority neither stretches its timeouts nor becomes its leader.
+//! Tracks how fast each peer of one raft instance responds, so that a slow minority neither stretches its
+//! timeouts nor becomes its leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

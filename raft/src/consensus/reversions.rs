@@ -1,4 +1,4 @@
-//! Followers that have lost entries which they had acknowledged: their directory was replaced by an older copy.
+//! Detects followers that have lost acknowledged log entries, because their data directory was replaced by an older copy.
 //!
 //! Such a follower may have forgotten its vote for a newer leader too, so the leader first quarantines it: to openraft it is unreachable,
 //! and it confirms no read. It is readmitted after a round of heartbeats that shows that no newer leader exists (see `group::quorum`). Its

@@ -1,4 +1,4 @@
-//! The wire format of raft messages.
+//! Defines the wire format of raft messages.
 //!
 //! Each message begins with its group ID, a little-endian u32. Votes and other small messages use postcard.
 //! An append request is a header followed by the entry bodies exactly as the log stores them, so an entry is

@@ -1,4 +1,4 @@
-//! The request queue of an evaluator.
+//! Queues requests for an evaluator, the leader's task that executes writes.
 //!
 //! While its batches cannot commit, an evaluator takes no requests, and clients that time out leave theirs
 //! behind, values included. Those are dropped periodically, so the queue is bounded by the clients that still

@@ -1,4 +1,5 @@
-//! One-way commands between the home group's evaluator and those of other groups, on whichever members they run.
+//! Sends one-way commands between the home group's evaluator and those of other groups, on whichever members
+//! they run.
 //!
 //! A command is lost if the leader is unknown or unreachable. The sender learns the outcome from the log, and sends it again if need be.
 

@@ -1,4 +1,5 @@
-//! The file `COMMITTED`: an entry of the home group's log that is known to be committed.
+//! Reads and writes the file `COMMITTED`, which names an entry of the home group's log that is known to be
+//! committed.
 //!
 //! Each batch records its leader's applied index, so the log itself proves all but its last entries
 //! committed. This file covers those. Maintenance overwrites it without a sync; a clean stop syncs it. Its

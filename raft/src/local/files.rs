@@ -1,4 +1,4 @@
-//! Which names in a data directory belong to the store.
+//! Recognizes the store's files in a data directory by their names.
 //!
 //! The directory may be the root of a volume, and launchers keep files of their own in it. Code that empties a store removes only the
 //! names listed here.

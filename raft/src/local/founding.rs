@@ -1,5 +1,5 @@
-//! The initial replica sets of a new cluster. Every initial member (founder) derives them from the same
-//! flags, before there is a log.
+//! Computes the initial replica sets of a new cluster. Every initial member (founder) derives them from the
+//! same flags, before there is a log.
 //!
 //! The members form sets in the order listed. The groups other than home are assigned to the sets
 //! round-robin, and the key ranges likewise to those groups.

@@ -1,4 +1,4 @@
-//! The file `PEERS`: the store ID that each peer had on first contact.
+//! Reads and writes the file `PEERS`, which records the store ID that each peer had on first contact.
 //!
 //! A member that has lost its data is recognized by its new store ID. The log also records these IDs, but a
 //! restarted member sees only the entries that it knows to be committed. If it accepted a wiped peer before

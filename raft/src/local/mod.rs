@@ -5,7 +5,7 @@
 //! * `founding`: the replica sets of a new cluster.
 //! * `versions`: the format versions of this member, its cluster and its peers. `met`: the store ids of
 //!   peers.
-//! * `commit_file`: the last known commit position.
+//! * `commit_file`: the last known commit position. `member_files`: verifies and repairs the metadata files.
 //! * [`sealed_json`]: the format of most of these files. `files`: the names of all files of a store.
 
 mod commit_file;

@@ -1,4 +1,4 @@
-//! A small file of JSON with its checksum, replaced as a whole.
+//! Reads and atomically replaces small, checksummed JSON files, such as `IDENTITY`.
 //!
 //! LAYOUT: one line of JSON, then one line with the CRC-32 of the first, as 8 hexadecimal digits.
 

@@ -1,4 +1,4 @@
-//! The format versions that one member knows: its own, the cluster's, and those that its peers have
+//! Tracks the format versions that this member supports, that the cluster uses, and that its peers have
 //! announced.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The cursor of a range read: the keys that remain to be scanned, at one revision and in one direction.
+//! Defines the cursor of a range read: the keys that remain to be scanned, at one revision and in one
+//! direction.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The versions of one key, with the time of each.
+//! Lists the uncompacted versions of one key with their timestamps, for `keelson history`.
 //!
 //! The index has the versions, but no times. Those are in the headers of the home log's batches, which is
 //! scanned from the nearest earlier point of the sparse revision index, counting revisions as the state

@@ -1,4 +1,4 @@
-//! Rows whose values were read but not yet decompressed.
+//! Holds the key-value pairs (rows) of a range read whose values are still compressed.
 //!
 //! They pin no file. So the caller chooses the thread, the time and the buffer for the decompression, which is most of a read's cost.
 

@@ -1,5 +1,5 @@
-//! A consistent view of all cluster data as one member has applied it, for a snapshot: the key history,
-//! leases, alarms, members, users and roles.
+//! Provides a consistent view of all cluster data as one member has applied it, for a snapshot: the key
+//! history, leases, alarms, members, users and roles.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Requests to other replica sets (docs/internals/sets.md). The set that stores a key is its HOLDER. This
-//! layer locates holders, and knows nothing of client requests.
+//! Sends requests to other replica sets (docs/internals/sets.md). The set that stores a key is its HOLDER.
+//! This layer locates holders, and knows nothing of client requests.
 //!
 //! * `calls`: reaching some member of a set, or the leader of one of its groups.
 //! * `query`: the reads that a holder serves. `holder`: how it serves them.

@@ -1,4 +1,4 @@
-//! This member's view of unresponsive raft groups and replica sets. `cluster::outages` probes them, and
+//! Holds this member's view of unresponsive raft groups and replica sets. `cluster::outages` probes them, and
 //! publishes the results here.
 //!
 //! | term | meaning | consequence |

@@ -1,5 +1,5 @@
-//! The peer messages for reading keys from the replica set that stores them. The order of fields and variants
-//! defines the wire format. Requires format version 3.
+//! Defines the peer messages for reading keys from the replica set that stores them. The order of fields and
+//! variants defines the wire format. Requires format version 3.
 
 use bytes::Bytes;
 use engine::KeyRange;

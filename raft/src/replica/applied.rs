@@ -1,7 +1,7 @@
-//! The replicated state as this member has applied it.
+//! Shares the replicated state, as this member has applied it, between the state machine and all other tasks.
 //!
-//! The state machine owns the one [`StateWriter`]. Every other task reads through [`AppliedState`], whose methods copy out one fact
-//! each.
+//! The state machine owns the one [`StateWriter`]. Every other task reads through [`AppliedState`]. Most of its methods return a
+//! copy. `policy`, `ranges` and `locks` return lock guards, which must be dropped before an await.
 //!
 //! INVARIANT: `index() <= position().1`. While entries are being applied the state is ahead of the engine's index; the two are equal
 //! again once the entries are visible.

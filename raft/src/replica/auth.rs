@@ -1,4 +1,4 @@
-//! The authentication state (users, roles and permissions), published to all shards of a member.
+//! Holds the authentication state (users, roles and permissions), published to all shards of a member.
 //!
 //! INVARIANT: it is never older than the readable keys. So a request that reads keys first and checks
 //! permissions afterwards never returns data under a permission that was already revoked.

@@ -1,4 +1,5 @@
-//! The compressor that this member's evaluators share, with the current dictionaries of the applied state.
+//! Compresses values as this member's evaluators encode them into batches, with the applied state's current
+//! dictionaries. It also trains new dictionaries.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The files in which corruption was found and that are not repaired yet, and the reasons to replace a whole store.
+//! Tracks the corrupt files that await repair, and defines the reasons for rebuilding a member's whole store.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The progress of the engine's background maintenance.
+//! Publishes the progress of the engine's background maintenance, such as the flushed raft index, so that
+//! other tasks can wait for it.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The progress of each raft group other than home: how far its log is committed, assigned revisions, and
-//! flushed.
+//! Tracks the progress of each raft group other than home: how far its log is committed, assigned revisions,
+//! and flushed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Leader state that the home evaluator publishes to other tasks: the lease clock, and whether this member is
-//! the sole voter, whose reads need no quorum check.
+//! Holds the leader state that the home evaluator publishes to other tasks: the lease clock, and whether this
+//! member is the sole voter, whose reads need no quorum check.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,4 +1,5 @@
-//! The leader's clock for lease time. It runs while the leader applies batches, and stops during an OUTAGE: when the next one is overdue.
+//! Implements the leader's clock for lease time. It runs while the leader applies batches, and stops during an OUTAGE: when the next one
+//! is overdue.
 //!
 //! While leases exist, the leader proposes a batch at least every [`LEASE_TIME_EVERY`]. So this one rule covers a lost quorum, a stalled
 //! disk and a paused process. Slow commits are expected to recur, and stop the clock only the first time.

@@ -1,4 +1,4 @@
-//! Whether the store is stopping, and whether it has failed.
+//! Records that the store is stopping or has failed, and lets tasks wait for either.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};

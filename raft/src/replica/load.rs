@@ -1,4 +1,4 @@
-//! A random sample of the keys that this member applies, from which the load of any range is estimated.
+//! Keeps a random sample of the keys that are written, from which the write load of any range is estimated.
 //!
 //! Every member applies every write, so each has the load of the whole cluster. A period starts by keeping every write. Whenever the
 //! sample is full, half of it is dropped and half as many writes are kept from then on: a low load is counted exactly, and a high one

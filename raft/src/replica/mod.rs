@@ -1,5 +1,5 @@
-//! The values that the tasks of a running member share, each with one purpose. A task is given only those
-//! that it uses.
+//! Holds the in-memory state that the tasks of a running member share, in one type for each purpose. A task
+//! is given only those that it uses.
 //!
 //! The tasks of the raft groups write them, and all shards read them. No lock is held over an await or a disk
 //! read.

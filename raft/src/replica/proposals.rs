@@ -1,4 +1,5 @@
-//! The home group's batches in flight, with their responses. The evaluator adds them, and the state machine takes them as it applies.
+//! Queues the home group's batches in flight, with their responses. The evaluator adds them, and the state
+//! machine takes them as it applies.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

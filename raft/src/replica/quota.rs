@@ -1,4 +1,5 @@
-//! The size that counts against `--quota-backend-bytes`. Space that a member reclaims by itself raises no alarm.
+//! Computes the size that counts against `--quota-backend-bytes`. Space that a member reclaims by itself
+//! raises no alarm.
 
 use engine::Engine;
 

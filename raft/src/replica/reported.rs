@@ -1,4 +1,5 @@
-//! The commit position that a group's leader has reported to this member.
+//! Stores the latest commit position that a raft group's leader has reported to this member, so that the home
+//! evaluator can assign revisions up to it.
 //!
 //! A report can overtake the entries that it names. It is then kept, and the home evaluator is woken again when the group's log grows.
 

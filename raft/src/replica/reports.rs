@@ -1,4 +1,4 @@
-//! The home leader's record of other groups' logs, from which it builds cuts: the commit positions that
+//! Holds the home leader's record of other groups' logs, from which it builds cuts: the commit positions that
 //! groups of other replica sets report, and the raft indexes of committed locks.
 //!
 //! INVARIANT: when a commit position is known, so is every lock up to that position that no applied cut

@@ -1,4 +1,5 @@
-//! How long this member's log syncs take. Members compare these times to decide which of them leads (see `cluster::leaders`).
+//! Measures how long this member's log syncs take. Members compare these times to decide which of them leads
+//! (see `cluster::leaders`).
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The live bytes and keys under each quota of the policy, as applied.
+//! Tracks the live bytes and keys under each quota of the policy, as applied.
 //!
 //! Usage is not persisted. A member counts a prefix by reading the index in steps, at a start and when a
 //! quota is added; a CURSOR says how far it has come. The state machine adds the changes of keys before the

@@ -1,4 +1,5 @@
-//! The index of keys by lease, in [`Space::Lease`]: each key there is a lease id followed by a key that the lease holds.
+//! Defines the index from leases to their attached keys, in [`Space::Lease`]. Each index key is a lease ID
+//! followed by an attached key.
 
 use bytes::BufMut as _;
 use bytes::{Bytes, BytesMut};

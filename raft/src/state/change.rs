@@ -1,4 +1,5 @@
-//! Changes of keys as watches see them.
+//! Defines the records from which watch events are built: `KeyChange`, a put or deletion of one key, and
+//! `LargeChange`, the log location of a deletion that spans several entries.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Which compression dictionaries new entries may use. The engine keeps their content.
+//! Tracks, in the replicated state, which compression dictionaries new log entries may use. The engine keeps
+//! their content.
 //!
 //! A dictionary is CURRENT once the note that adds it is applied. Every member has it by the time it applies
 //! an entry that uses it: a group's leader learns of it from the home log, so the cut of that entry comes

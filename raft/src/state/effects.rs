@@ -1,4 +1,5 @@
-//! The output of applying a batch: writes for the engine, events for watches, and which parts of the state changed.
+//! Defines the output of applying a batch: writes for the engine, events for watches, and which parts of the
+//! state changed.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The leader's copy of the leases, which finds the expired ones. Times are milliseconds of lease time.
+//! Finds expired leases, in the leader's copy of the lease table. Times are milliseconds of lease time.
 //!
 //! Most leases are renewed or revoked long before their deadline, so only those that are about to expire are kept in order. For the others,
 //! each shard of the map has a lower bound of its deadlines, and is scanned shortly before that. A grant, a renewal and a change of leader

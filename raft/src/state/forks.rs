@@ -1,5 +1,5 @@
-//! The record of each `--force-new-cluster`. A forced cluster keeps its IDs but may issue revisions again, so backups need it to tell
-//! the two histories apart.
+//! Records each use of `--force-new-cluster` (a fork of the history) in the replicated state. A forced cluster keeps its IDs but may
+//! issue revisions again, so backups need this record to tell the two histories apart.
 //!
 //! A fork is an entry of [`HomeState::stores`] under a reserved ID, which every release replicates and otherwise ignores.
 

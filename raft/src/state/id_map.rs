@@ -1,4 +1,5 @@
-//! A hash map by lease id whose copy costs O(1). Ids are scattered, so a lookup in an ordered map misses the cache at every level.
+//! Implements a copy-on-write hash map, keyed by lease ID, that is cloned in O(1). Ids are scattered, so a lookup in an
+//! ordered map misses the cache at every level.
 //!
 //! Copies share their shards; a change copies the shard that it touches. The order within a shard is random, and no result may
 //! depend on it.

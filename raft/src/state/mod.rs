@@ -1,9 +1,10 @@
 //! The replicated state, a pure function of the log. It knows no I/O, no clock and no raft.
 //!
 //! * `note`: the changes in a batch that are not keys. `order`: which batches are valid.
-//! * `lease`, `auth`, `groups`, `sets`, `history`, `forks`: the parts of the state. `home`: all of them
-//!   together.
-//! * `expiry`: the leader's copy of the leases, which finds the expired ones.
+//! * `lease`, `auth`, `groups`, `sets`, `history`, `dictionaries`, `forks`: the parts of the state. `home`:
+//!   all of them together.
+//! * `expiry`: the leader's copy of the leases, which finds the expired ones. `cow_map`, `id_map`:
+//!   copy-on-write maps.
 //! * `apply`, `apply_note`, `apply_cut`: applying a log entry. `retire`: removing a raft group.
 //! * `effects`, `attachments`, `change`: the resulting engine writes and watch events.
 

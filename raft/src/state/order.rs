@@ -1,4 +1,4 @@
-//! The fence rule, which decides whether a committed batch is valid.
+//! Implements the fence rule, which decides whether a committed batch is valid.
 //!
 //! Raft may reject one proposal and still commit later ones that were evaluated on top of it. So every batch
 //! carries the ID of its leader's first batch (the FENCE) and a sequence number. A batch that does not

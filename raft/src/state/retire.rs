@@ -1,5 +1,5 @@
-//! The stages of removing a raft group. It is DRAINING while its ranges move away, RETIRED after its last
-//! cut, and DROPPED once no watch can reach that cut.
+//! Defines the stages of removing a raft group. It is DRAINING while its ranges move away, RETIRED after its
+//! last cut, and DROPPED once no watch can reach that cut.
 //!
 //! The first two stages start with a note. The last follows from the history, so it needs none.
 //!

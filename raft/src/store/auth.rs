@@ -1,5 +1,5 @@
-//! etcd's Auth service: users, roles and logins. It also binds a store handle to a caller, whose permissions
-//! are then checked.
+//! Implements the store's side of etcd's Auth service: users, roles and logins. It also binds a store handle
+//! to a caller, whose permissions are then checked.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! The work that blocks on the disk, which the owner of the store runs on threads of its own.
+//! Exposes the store's blocking disk work, such as maintenance steps and cold reads, which the server runs on
+//! dedicated threads.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! etcd's Cluster service, and the transfer of leadership.
+//! Implements the store's side of etcd's Cluster service (listing and changing members), and leadership
+//! transfers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! etcd's KV service: ranges, puts, deletions, transactions and compaction.
+//! Implements the store's side of etcd's KV service: ranges, puts, deletions, transactions and compaction.
 
 use std::sync::Arc;
 

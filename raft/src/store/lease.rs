@@ -1,4 +1,4 @@
-//! etcd's Lease service.
+//! Implements the store's side of etcd's Lease service: granting, renewing, revoking and listing leases.
 
 use super::Store;
 use crate::types::auth::Access;

@@ -1,4 +1,4 @@
-//! A store's lifecycle after opening: joining its cluster, serving peers, and stopping or failing.
+//! Manages a store's lifecycle after opening: joining its cluster, serving peers, and stopping or failing.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! etcd's Maintenance service: alarms, defragmentation, and the reads behind hashes and snapshots.
+//! Implements the store's side of etcd's Maintenance service: alarms, defragmentation, and the reads behind
+//! hashes and snapshots.
 
 use super::{Parts, Store};
 use crate::cluster::{CatchUp, Reclaimer};

@@ -1,4 +1,4 @@
-//! The progress and disk usage of all members.
+//! Implements `Store::member_states`, which queries every member for its applied index and disk usage.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Replica sets as an operator sees them, and the moves of keys between them.
+//! Implements the store's API for listing and draining replica sets, and for throttling or cancelling range
+//! moves between them.
 
 use super::Store;
 use crate::state::Sets;

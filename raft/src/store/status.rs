@@ -1,4 +1,5 @@
-//! The ids, status and metrics of a member. None of it needs a leader.
+//! Implements the store's accessors for this member's IDs, raft status and metrics. None of it needs a
+//! leader.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,4 @@
-//! Starts the tasks of a store, each with the parts that it uses.
+//! Spawns a store's background tasks, such as its evaluators, and passes each the components that it needs.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

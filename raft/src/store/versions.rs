@@ -1,4 +1,4 @@
-//! The cluster version, and the binaries that members run.
+//! Implements the store's accessors for the cluster version, and for the release that each member runs.
 
 use super::Store;
 use crate::types::request::Member;

@@ -1,4 +1,4 @@
-//! The hash of a member's history, by which members are compared.
+//! Hashes a member's key history up to a revision, so that members can be checked for divergence.
 
 use std::time::Duration;
 

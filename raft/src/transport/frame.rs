@@ -1,4 +1,4 @@
-//! The framing of requests and responses on a peer connection.
+//! Defines the framing of requests and responses on a peer connection.
 //!
 //! LAYOUT (little-endian)
 //! ```text

@@ -1,5 +1,5 @@
-//! The handshake (hello) of a peer connection, which identifies both sides. Nothing else is sent until both
-//! have accepted.
+//! Implements the handshake (hello) of a peer connection, which identifies both sides. Nothing else is sent
+//! until both have accepted.
 //!
 //! A member is identified by its member ID and by a random store ID, generated when its store was created. A
 //! member that lost its data has a new store ID, and may have forgotten votes and acknowledged entries. So

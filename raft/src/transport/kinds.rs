@@ -1,4 +1,5 @@
-//! The kinds of peer requests other than raft's own. Their bodies are encoded by [`crate::types::codec`].
+//! Defines the kinds of peer requests other than raft's own. Their bodies are encoded by
+//! [`crate::types::codec`].
 
 /// Kinds of request. Those of raft itself are below.
 pub(crate) const FIRST_KIND: u8 = 16;

@@ -1,4 +1,4 @@
-//! The client side of a peer connection, which sends requests and receives their responses.
+//! Implements the client side of a peer connection, which sends requests and receives their responses.
 //!
 //! One task owns the connection: it dials, performs the handshake, and reconnects with backoff. Requests are
 //! rejected while it is disconnected, except during the handshake.

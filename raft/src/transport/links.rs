@@ -1,4 +1,4 @@
-//! The outgoing connections (links) to all other members, each created on first use.
+//! Manages the outgoing connections (links) to all other members, each created on first use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

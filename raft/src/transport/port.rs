@@ -1,4 +1,5 @@
-//! The server side of a peer connection: it reads requests, and sends each response as soon as it is ready.
+//! Implements the server side of a peer connection: it reads requests, and sends each response as soon as it
+//! is ready.
 
 use std::io;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! Callers, users, roles and permissions, as typed values.
+//! Defines the types for authentication and authorization: callers, users, roles, permissions and changes to
+//! them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

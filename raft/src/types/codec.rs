@@ -1,4 +1,4 @@
-//! The encoding of peer messages and of some notes: postcard.
+//! Encodes and decodes peer messages, and some logged state changes (notes), with the `postcard` crate.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};

@@ -1,4 +1,5 @@
-//! Requests to an evaluator. A [`Command`] may come from any member; an [`Internal`] request never leaves the member that leads.
+//! Defines the requests that a leader's evaluator executes, and their responses. A [`Command`] may come from
+//! any member; an [`Internal`] request never leaves the member that leads.
 //!
 //! INVARIANT: the order of the variants of [`Command`], [`Write`] and [`Response`] is their encoding between members. Append only.
 

@@ -1,4 +1,4 @@
-//! The counters behind the store's metrics.
+//! Defines the counters behind the store's metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,5 +1,5 @@
-//! The function that opens connections to peers. The store's owner supplies it, and so controls sockets, TLS
-//! or a simulated network.
+//! Defines the function that opens connections to peers. The store's owner supplies it, and so controls
+//! sockets, TLS or a simulated network.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,5 @@
-//! The encoding of key intervals, as pairs of start and end: `#[serde(with = "interval")]`, or `interval::list`.
+//! Serializes key ranges as pairs of start and end, for use as `#[serde(with = "interval")]`, or
+//! `interval::list` for a list.
 
 use bytes::Bytes;
 use engine::KeyRange;

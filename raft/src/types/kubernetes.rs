@@ -1,4 +1,5 @@
-//! How kube-apiserver lays out its keys, below its `--etcd-prefix`.
+//! Parses the resource and namespace from a key that kube-apiserver wrote. Below its `--etcd-prefix`, keys
+//! have these forms:
 //!
 //! ```text
 //! RESOURCE/[NAMESPACE/]NAME              built in; the key does not name the API group

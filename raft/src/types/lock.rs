@@ -1,4 +1,4 @@
-//! The lock that a group holds on keys for a transaction over several groups.
+//! Defines the ID of a cross-group transaction, and the lock that a raft group holds on keys for it.
 
 use engine::KeyRange;
 use serde::{Deserialize, Serialize};

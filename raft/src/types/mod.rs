@@ -10,7 +10,8 @@
 //! * [`space`], `kubernetes`: space usage reports, and Kubernetes' key layout.
 //! * [`activity`]: client load reports, and recent events.
 //! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store.
-//!   `counters`: metrics.
+//!   `counters`, `superseded`: metrics.
+//! * `dictionary`: requests to change the compression dictionaries.
 
 pub mod activity;
 pub mod auth;

@@ -1,4 +1,5 @@
-//! Rejects a policy that contradicts itself or exceeds a limit, with the reason.
+//! Validates an admission policy, and rejects one that contradicts itself or exceeds a limit, with the
+//! reason.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! The one-shot channel on which an evaluator sends a response to the waiting request.
+//! Defines the one-shot channel on which an evaluator sends a response to the waiting request.
 
 use tokio::sync::oneshot;
 

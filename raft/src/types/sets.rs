@@ -1,4 +1,5 @@
-//! Replica sets: disjoint sets of members, each of which stores only the keys of its own raft groups.
+//! Defines the types that describe replica sets: disjoint sets of members, each of which stores only the keys
+//! of its own raft groups.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! A handle on the cached encoding of one event. The server encodes a whole response at once: [`super::SharedEvents::encodings`].
+//! Gives access to the cached wire encoding of one watch event, so that it is encoded once for all watchers.
+//! The server instead uses [`super::SharedEvents::encodings`], which encodes a whole response at once.
 
 #![allow(deprecated, reason = "the module defines the deprecated type")]
 

@@ -1,4 +1,4 @@
-//! The events in a watch response.
+//! Defines the events in a watch response.
 //!
 //! Most events go to many watchers unchanged. A response then refers to them by their positions in a batch
 //! that all shards share, which also caches each event's wire encoding. So no event is reference-counted,

@@ -1,5 +1,5 @@
-//! The watchers of a stream that are still catching up, indexed by watch ID and by the next revision that
-//! each needs.
+//! Tracks the watchers of a stream that are still catching up, indexed by watch ID and by the next revision
+//! that each needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

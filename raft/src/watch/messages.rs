@@ -1,4 +1,4 @@
-//! The requests and responses of a watch stream.
+//! Defines the requests and responses of a watch stream.
 
 use bytes::Bytes;
 

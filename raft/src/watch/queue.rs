@@ -1,4 +1,5 @@
-//! The state of one watch stream: its watchers, and the queue of events that its client has not read yet.
+//! Holds the state of one watch stream: its watchers, and the queue of events that its client has not read
+//! yet.
 //!
 //! A stream uses little memory, however slow its client is. Events for live watchers are shared with all
 //! streams, and released once they leave the member's buffer of recent changes. For a lagging watcher, only

@@ -1,4 +1,5 @@
-//! `etcdserverpb.Auth`.
+//! Implements the `etcdserverpb.Auth` gRPC service: enabling authentication, logging in, and managing users
+//! and roles.
 
 use std::sync::Arc;
 

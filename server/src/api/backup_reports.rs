@@ -1,4 +1,5 @@
-//! `keelsonpb.BackupReports`: a client reports that it has stored a backup, for the member's metric.
+//! Implements the `keelsonpb.BackupReports` gRPC service. A client calls it after storing a backup, to update
+//! the member's metric for the time of its last backup.
 
 use std::sync::Arc;
 

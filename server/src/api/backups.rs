@@ -1,4 +1,5 @@
-//! `keelsonpb.Backups`: a member's files for a backup. etcd has nothing like it.
+//! Implements the `keelsonpb.Backups` gRPC service, which streams a checkpoint of this member's data files to
+//! `keelson backup`. Not part of etcd's API.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Unary calls through tonic with the message types erased, so that tonic's framing and compression are compiled once for all methods.
+//! Serves unary gRPC calls through tonic with the message types erased, so that tonic's framing and
+//! compression are compiled once for all methods.
 //!
 //! The price is one allocation per response. KV does not pay it: see `unary`.
 

@@ -1,4 +1,4 @@
-//! `etcdserverpb.Lease`.
+//! Implements the `etcdserverpb.Lease` gRPC service: grant, revoke, keep-alive, time to live and listing.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `etcdserverpb.Maintenance`.
+//! Implements the `etcdserverpb.Maintenance` gRPC service: alarms, status, defragmentation, hashes,
+//! snapshots, leadership transfer and downgrade.
 
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@
 //! * `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`: one of etcd's services each. `hash`,
 //!   `snapshot`, `downgrade`: methods of `maintenance`.
 //! * `range`: Range and RangeStream; `rows`: sends a message of any length in chunks; `framing`: gRPC's wire
-//!   format.
+//!   format; `position`: finds message boundaries in a body.
 //! * `readers`: the thread for long reads; `apart`: builds large responses there; `read_ahead`: prepares the
 //!   next chunks of lists and snapshots on idle cores.
 //! * `recipes`: locks and elections, built on keys, leases and watches.
@@ -18,7 +18,8 @@
 //! * `checkpoints`: streams a member's files for a backup; `stalled`: aborts a stream whose client does not
 //!   read.
 //! * `groups`, `sets`, `backups`, `backup_reports`, `policies`, `space`: Keelson's own services for raft
-//!   groups, replica sets, backups, admission control and space usage.
+//!   groups, replica sets, backups, admission control and space usage. `reconciler`: the range reconciler's
+//!   methods; `versions`: the members' releases.
 //!
 //! Response streams are pull-based: the connection polls for the next response when it can send. So a slow
 //! client applies backpressure, and at most a few chunks are queued for it. No task is spawned for a call.

@@ -1,4 +1,5 @@
-//! `keelsonpb.Policies`: gets and sets the admission policy. etcd has nothing like it.
+//! Implements the `keelsonpb.Policies` gRPC service, which gets and sets the admission policy. Not part of
+//! etcd's API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Follows the boundaries of gRPC's length-prefixed messages through the frames of a body.
+//! Tracks where gRPC's length-prefixed messages end, as the chunks of an HTTP body pass.
 
 /// What comes before a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;

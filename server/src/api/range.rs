@@ -1,4 +1,4 @@
-//! `KV/Range` and `KV/RangeStream`, whose responses may be as large as the store.
+//! Implements `KV/Range` and `KV/RangeStream`, whose responses may be as large as the store.
 //!
 //! Range responds with one message. RangeStream responds with several, and adapts the number of keys in each
 //! so that its size approaches the request limit, as etcd does. Only the last has the header, `count` and

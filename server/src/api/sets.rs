@@ -1,4 +1,5 @@
-//! `keelsonpb.Sets`: replica sets, and the moves of ranges between them. etcd has nothing like it.
+//! Implements the `keelsonpb.Sets` gRPC service, which manages replica sets and the moves of ranges between
+//! them. Not part of etcd's API.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! `keelsonpb.Space`: space usage by prefix, and the versions of a key. Both are read on the thread for long
-//! reads.
+//! Implements the `keelsonpb.Space` gRPC service, which reports space usage by prefix and lists the versions
+//! of a key. Both are read on the thread for long reads.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A fast path for unary calls, which bypasses tonic's streams.
+//! Implements a fast path for unary calls, which bypasses tonic's streams.
 //!
 //! Nearly every request arrives in one frame, and is decoded in place. A fragmented or compressed one falls
 //! back to tonic. The response is one frame, followed by the trailers. tonic wraps both in streams, which

@@ -1,4 +1,5 @@
-//! `keelsonpb.Versions`: the cluster version, and the binary of each member. etcd has nothing like it.
+//! Implements the `keelsonpb.Versions` gRPC service, which reports the cluster version and each member's
+//! release. Not part of etcd's API.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The line that the audit log has for one request, over gRPC or to the status page.
+//! Writes the audit log line for one gRPC call or status page request.
 
 use tonic::Code;
 

@@ -1,4 +1,4 @@
-//! Tokens in the format of etcd's simple tokens: sixteen letters, a dot and a log index.
+//! Generates and parses auth tokens in etcd's simple token format: sixteen letters, a dot and a log index.
 //!
 //! The letters are the secret. A member must have applied the log up to that index to know the session.
 

@@ -1,4 +1,4 @@
-//! One HTTP/2 connection, for generated clients.
+//! Opens one HTTP/2 connection to an endpoint, as the transport for the generated gRPC clients.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Why an endpoint cannot be used, in words that name the remedy.
+//! Diagnoses a failed connection to an endpoint, and builds an error message that suggests a fix.
 //!
-//! HTTP/2 reports all of these as a broken connection. So after a failure a second connection sends one HTTP/1.1 request, and the
-//! first bytes of the response show what is listening.
+//! The HTTP/2 client reports a wrong port, a TLS mismatch and a rejected certificate alike, as a broken connection. So after a
+//! failure a second connection sends one HTTP/1.1 request, and the first bytes of the response show what is listening.
 
 use std::io;
 use std::sync::Arc;

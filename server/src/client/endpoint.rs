@@ -1,4 +1,4 @@
-//! An endpoint as etcdctl reads it, and the byte stream that leads there.
+//! Parses an endpoint address as etcdctl does, and connects to it over TCP or a Unix socket.
 //!
 //! | written | transport | TLS |
 //! | --- | --- | --- |

@@ -1,4 +1,5 @@
-//! A client that outlasts the loss of a member: after a transient error it reconnects, to any endpoint, and repeats the request.
+//! Wraps the client with retries and failover: after a transient error it reconnects, to any endpoint, and
+//! repeats the request.
 
 use std::time::Duration;
 

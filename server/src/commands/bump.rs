@@ -1,4 +1,5 @@
-//! etcdutl's `--bump-revision` and `--mark-compacted`, for `import` and `restore`.
+//! Defines the flags `--bump-revision` and `--mark-compacted`, which raise the revision of an imported or
+//! restored store as in etcdutl.
 
 use clap::ArgAction;
 

@@ -1,4 +1,5 @@
-//! `keelson diff`: what changed between two points of a running cluster, or of its backups.
+//! `keelson diff`: lists the keys that differ between two revisions or times, in a running cluster or in its
+//! backups.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The error of a subcommand: a message and an exit code.
+//! Defines the error of a subcommand: a message and an exit code.
 
 use server::client::ClientError;
 use server::config::ConfigError;

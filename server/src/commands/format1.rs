@@ -1,4 +1,5 @@
-//! `keelson check` and `keelson inspect` on a data directory of format 1. Both read everything that a conversion reads.
+//! Implements `keelson check` and `keelson inspect` on a data directory of format 1. Both read everything
+//! that a conversion reads.
 
 use std::sync::Arc;
 

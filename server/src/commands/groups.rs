@@ -1,4 +1,4 @@
-//! `keelson groups`: the raft groups of a cluster, and who leads them.
+//! `keelson groups`: lists a cluster's raft groups, adds or retires one, or sets its preferred leader.
 
 use std::ffi::OsString;
 

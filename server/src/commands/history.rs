@@ -1,4 +1,4 @@
-//! `keelson history`: the versions of a key that compaction has left.
+//! `keelson history`: lists the uncompacted versions of a key, with their revisions, times and sizes.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;

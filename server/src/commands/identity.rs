@@ -1,4 +1,4 @@
-//! `--identity`: the private keys with which commands read encrypted backups.
+//! Defines the flag `--identity`, and loads the private keys that it names to decrypt backups.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! Progress of a long command on stderr: a progress bar on a terminal, and permanent lines for important
-//! events on any output.
+//! Reports the progress of a long command on stderr: a progress bar on a terminal, and permanent lines for
+//! important events on any output.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `keelson restore`: its flags, and the restore of a data directory. `restore_keys` restores into a running cluster.
+//! `keelson restore`: parses the command's flags, and restores a data directory from backups. `restore_keys`
+//! restores into a running cluster.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

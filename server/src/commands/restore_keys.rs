@@ -1,4 +1,5 @@
-//! `keelson restore` with a selection: restores keys into a running cluster, and reports the result.
+//! Restores selected keys into a running cluster, from backups or from its own history, and prints the
+//! changes. `keelson restore` does this if its flags select keys, prefixes or namespaces.
 
 use std::collections::BTreeMap;
 

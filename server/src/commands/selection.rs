@@ -1,4 +1,4 @@
-//! The flags with which `keelson restore` and `keelson diff` select keys and a revision or time.
+//! Defines the flags with which `keelson restore` and `keelson diff` select keys and a revision or time.
 
 use std::ffi::{OsStr, OsString};
 

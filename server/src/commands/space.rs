@@ -1,4 +1,5 @@
-//! What `keelson du`, `history` and `top` share: flags, keys as arguments, and errors.
+//! Provides helpers for `keelson du`, `history` and `top`: common flags, the parsing of key arguments, and
+//! error messages.
 
 use std::ffi::OsStr;
 

@@ -1,4 +1,4 @@
-//! `keelson versions`: the cluster version, and the release that each member runs.
+//! `keelson versions`: shows the cluster version, and the release that each member runs.
 
 use std::ffi::OsString;
 

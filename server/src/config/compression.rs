@@ -1,7 +1,7 @@
-//! `--value-compression` and its exclusions.
+//! Builds the compression options from `--value-compression` and the list of key prefixes that are excluded from it.
 //!
-//! Excluding too much costs space, and excluding too little leaks secrets. So all values of a repeated flag count, and a word that
-//! looks like a pattern, or like a list in another notation, is excluded both as written and as what it stands for.
+//! Excluding too much costs space, and excluding too little leaks secrets. So all values of a repeated flag count, and a value
+//! with wildcards, quotes or other separators than commas excludes both its literal text and the prefixes that it probably means.
 
 use engine::CompressionOptions;
 

@@ -1,4 +1,5 @@
-//! Log messages that arise while the configuration is parsed, with etcd's wording where it has any.
+//! Collects the log messages that arise while the configuration is parsed, with etcd's wording where it has
+//! any.
 //!
 //! Logging depends on the configuration, so it is not available yet. Notices are collected in order, without
 //! their origin, and the caller logs them once logging is set up.

@@ -1,4 +1,4 @@
-//! Whether two lists of peer URLs mean the same member, by etcd's rules.
+//! Checks whether two lists of peer URLs identify the same member, by etcd's rules.
 //!
 //! Order, the case of a name and the notation of an address do not matter. If the lists still differ, names are resolved, except
 //! `localhost`. Where etcd compares only the first address of each name, any common address counts here.

@@ -1,7 +1,7 @@
-//! The bytes of a configuration file as a tree, parsed the way etcd's YAML library parses them.
+//! Parses the YAML configuration file into an untyped tree, as etcd's YAML library does.
 //!
-//! UTF-8 or UTF-16, with or without a byte order mark for the first. Only the first document counts. Keys may repeat and `<<`
-//! merges mappings; the last value of a key wins. Tags are ignored. Does not know what any key means (`file`).
+//! The file must be UTF-8, or UTF-16 with a byte order mark. Only the first document counts. Keys may repeat and `<<` merges
+//! mappings; the last value of a key wins. Tags are ignored. The module `file` interprets the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};

@@ -1,5 +1,5 @@
-//! The rules of the file descriptor budget: which connection is admitted, and which is closed. No I/O and no
-//! clock.
+//! Decides which connections are admitted and which are closed, to stay within the file descriptor limit. No
+//! I/O and no clock.
 //!
 //! | part of the limit | use |
 //! | --- | --- |

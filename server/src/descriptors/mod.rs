@@ -1,4 +1,5 @@
-//! One budget of file descriptors for the connections of all ports: storage first, then peers, then the rest.
+//! Shares the process's file descriptor limit among storage and the connections of all ports. Storage has priority, then peers, then
+//! all other connections.
 //!
 //! Storage and outgoing connections request nothing here. Their descriptors are counted, more often the fewer are free, and accepted
 //! connections get what is left beyond a headroom.

@@ -1,4 +1,4 @@
-//! The file descriptors of this process, as the kernel sees them.
+//! Reads and raises the process's file descriptor limit, and counts its open descriptors.
 
 use std::io;
 

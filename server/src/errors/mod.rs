@@ -1,4 +1,5 @@
-//! Why the binary does not start, or exits. The errors of requests are in `protocol::error`.
+//! Defines the fatal errors that prevent startup or end the process. The errors of requests are in
+//! `protocol::error`.
 
 mod config;
 mod serve;

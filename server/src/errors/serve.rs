@@ -1,4 +1,5 @@
-//! The error of starting and running a server. The offline tools return it too, for the data directory that they create.
+//! Defines `ServeError`, returned when a server fails to start or stops unexpectedly. The offline tools
+//! return it too, for the data directory that they create.
 
 use super::FileError;
 

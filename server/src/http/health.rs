@@ -1,4 +1,4 @@
-//! `/health`, and the checks behind `/livez` and `/readyz`.
+//! Serves `/health`, and the checks behind `/livez` and `/readyz`.
 //!
 //! `/health` responds with JSON that names the first failure. The other two run named checks, each of which
 //! can be excluded or requested alone. Failed checks are always listed, and passed ones only with `verbose`.

@@ -1,4 +1,4 @@
-//! `/debug/pprof/`: CPU profiles in the format of Go's `pprof`.
+//! Serves CPU profiles at `/debug/pprof/`, in the format of Go's `pprof`.
 //!
 //! etcd's other profiles describe the Go runtime (heap, goroutines, garbage collector), and have no
 //! counterpart here. Memory usage is in the metrics.

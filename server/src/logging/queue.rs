@@ -1,4 +1,5 @@
-//! A bounded queue of lines in front of one output, and the thread that writes them. No other thread waits for the output.
+//! Queues log lines for one output, up to a limit, and writes them on a dedicated thread. No other thread
+//! waits for the output.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Traces of calls, sent to an OpenTelemetry collector: etcd's `--enable-distributed-tracing`.
+//! Exports traces of gRPC calls to an OpenTelemetry collector, for etcd's `--enable-distributed-tracing`.
 //!
 //! A call follows its client's sampling decision if there is one, and is otherwise sampled at random. A
 //! background thread exports spans in batches, so a slow or unavailable collector loses spans but never

@@ -1,4 +1,5 @@
-//! Metrics of raft groups: entries and peer messages. Syncs are the count of etcd's WAL fsync histogram.
+//! Exports metrics of raft groups: committed entries and sent peer messages. Log syncs have no counter here,
+//! since etcd's WAL fsync histogram counts them.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};

@@ -1,8 +1,9 @@
 //! Counts gRPC calls by method and status code, as grpc-go's middleware does. A call starts once its request
 //! is decoded. One that the client abandons ends as `Canceled`.
 //!
-//! The latency histograms have etcd's names: per method with `--metrics=extensive`, and always for apply,
-//! hash and defragment. All labeled series are resolved in advance.
+//! The latency histograms have etcd's names. Those by request type, for range reads and for defragmentation
+//! are always exported; those by gRPC method only with `--metrics=extensive`. All labeled series are resolved
+//! in advance.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Metrics under etcd's names, in the Prometheus text format 0.0.4.
+//! Collects the server's metrics, and exports them in the Prometheus text format 0.0.4. Those that etcd also
+//! has keep etcd's names, and Keelson's own start with `keelson_`.
 //!
 //! * [`grpc`]: calls by method and code, counted where a call begins and ends.
 //! * [`clients`]: requests by the version of the client.
@@ -10,10 +11,13 @@
 //! * `sets`: replica sets and the moves between them.
 //! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`:
 //!   when they expire.
-//! * [`process`]: process statistics, read at each scrape.
+//! * `engine`: the storage engine; `compression`: value compression; `versions`: the release and the cluster
+//!   version.
+//! * [`process`]: process statistics, read at each scrape. `family`: helpers for collectors.
 //!
-//! etcd's metrics without an equivalent here are omitted. On the request path, counters are atomics that were
-//! resolved in advance, so an update needs no name lookup or lock.
+//! etcd's metrics without an equivalent here are omitted. On the gRPC request path, counters are atomics that
+//! were resolved in advance, so an update needs no name lookup or lock. The exception is the counter by
+//! client version, which is looked up under a read lock.
 
 mod admission;
 pub(crate) mod backups;

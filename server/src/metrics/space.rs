@@ -1,4 +1,4 @@
-//! Keys and bytes by Kubernetes resource, as `keelson du` measures them.
+//! Exports the number of keys and bytes of each Kubernetes resource as metrics, measured as by `keelson du`.
 //!
 //! A scrape never waits: it gets the last result, and starts the next measurement unless there was one within [`PAUSE`]. A member that
 //! nobody scrapes measures nothing.

@@ -1,4 +1,4 @@
-//! Outgoing TCP connections to a host that may have several addresses. Deadlines are the caller's.
+//! Opens outgoing TCP connections to a host that may have several addresses. Deadlines are the caller's.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! How this process's TCP connections to peers leave the host: from which address, and through which forward proxy.
+//! Opens TCP connections to peers, and selects their source address and forward proxy.
 //!
 //! The proxy variables are read as in etcd, but a direct connection is preferred: they are often set for another purpose, such as
 //! backups, and a cluster that needs no proxy must not depend on one.

@@ -1,4 +1,4 @@
-//! Members as etcd's JSON, for `/members` on the peer port and for snapshots.
+//! Serializes cluster members in etcd's JSON format, for `/members` on the peer port and for snapshots.
 
 use raft::request::Member;
 use serde::Serialize;

@@ -1,4 +1,5 @@
-//! The messages of `keelson-proto`, one module for each package, with the servers of its services.
+//! Re-exports the protobuf messages of `keelson-proto`, one module for each package, and generates their gRPC
+//! server types.
 
 #![allow(missing_docs, clippy::all, reason = "generated; the .proto files carry the texts")]
 

@@ -1,4 +1,5 @@
-//! Space usage and key histories as messages and as JSON, for the service `keelsonpb.Space`, the subcommands and the status page.
+//! Queries the store for space usage and key histories, and converts the results to protobuf or JSON. The
+//! service `keelsonpb.Space`, the subcommands and the status page share it.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! The counters of the bytes that the codec encodes and decodes.
+//! Defines the process-wide counters of gRPC message bytes sent to and received from clients.
 
 use std::sync::OnceLock;
 

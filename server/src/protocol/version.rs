@@ -1,4 +1,5 @@
-//! The versions of etcd's API, which clients act on.
+//! Defines the etcd server, cluster and storage versions that Keelson reports. Clients enable features based
+//! on them.
 
 /// The version of etcd whose API this is.
 pub const ETCD: &str = "3.7.3";

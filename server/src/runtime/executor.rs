@@ -1,4 +1,4 @@
-//! Runs the tasks of a shard where `placement` wants them: on the shard's own thread, or on that of the home shard.
+//! Runs the tasks of a shard on the thread that `placement` selects: the shard's own, or that of the home shard.
 //!
 //! A task moves when it is next woken: its future becomes a new task of the other runtime. Its socket follows (`stream`). Its timers stay,
 //! and wake it from where they are.

@@ -1,4 +1,5 @@
-//! Threads, and which of them runs a task. It knows no protocols, requests or store.
+//! Starts the server's threads, and schedules each shard's tasks on them. It knows no protocols, requests or
+//! store.
 //!
 //! * `thread`: starts a named thread.
 //! * `placement`: whether shards have their own threads or share that of the home shard.

@@ -1,4 +1,4 @@
-//! The threads of the shards other than home.
+//! Starts and stops a thread with a tokio runtime for each shard other than the home shard.
 //!
 //! They start before the store opens and end after it has shut down, since raft groups run on them. All of them end before the home shard's
 //! runtime does, whose timers their tasks may hold.

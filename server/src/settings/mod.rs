@@ -1,5 +1,5 @@
-//! The settings that a server starts with: the validated configuration, without the options of the
-//! surrounding process.
+//! Defines the settings that a server starts with: the validated configuration, without the process-wide
+//! options.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Private keys, which sign handshakes. ring takes the common ones. RustCrypto takes the others that Go does: P-521, RSA of other
-//! sizes than 2048, 3072 and 4096 bits or with a small exponent, and EC keys stored without their public half.
+//! Loads the private keys that sign TLS handshakes. The `ring` crate handles the common key types. RustCrypto handles the others
+//! that Go supports: P-521, RSA of other sizes than 2048, 3072 and 4096 bits or with a small exponent, and EC keys stored
+//! without their public half.
 
 use std::sync::Arc;
 

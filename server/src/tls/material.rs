@@ -1,5 +1,5 @@
-//! The parsed certificates, keys and trust roots for handshakes. All connections share them until a file
-//! changes.
+//! Holds the parsed certificates, keys and trust roots for handshakes. All connections share them until a
+//! file changes.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! TLS for one port: its certificate, its trusted CAs and incoming handshakes. The peer port's also covers
-//! outgoing connections.
+//! Provides TLS for one port: its certificate, its trusted CAs and incoming handshakes. For the peer port it
+//! also covers outgoing connections.
 //!
 //! READING ORDER
 //! 1. `settings`: the configuration; `protocol`: versions and cipher suites.

@@ -1,4 +1,4 @@
-//! The identity in a verified certificate: its common name, DNS names and IP addresses.
+//! Extracts the identity in a verified certificate: its common name, DNS names and IP addresses.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
-//! The self-signed certificate of `--auto-tls`. It encrypts traffic, but authenticates the member only to
-//! clients that trust `cert.pem`.
+//! Generates and stores the self-signed certificate of `--auto-tls`. It encrypts traffic, but authenticates
+//! the member only to clients that trust `cert.pem`.
 //!
 //! It is stored in the data directory, which does not exist yet when the certificate is first needed. So
 //! [`pair`] loads or generates it without writing, and [`keep`] saves it later. An expired certificate is

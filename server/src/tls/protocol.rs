@@ -1,4 +1,4 @@
-//! Versions and cipher suites, by the names that etcd's flags have for them.
+//! Parses the TLS versions and cipher suites that etcd's flags name, and maps them to those of rustls.
 //!
 //! rustls speaks TLS 1.2 and 1.3, with forward secrecy and authenticated encryption alone. Go's other suites are skipped with a
 //! warning, and never negotiated.

@@ -1,4 +1,4 @@
-//! The TLS configuration of one port.
+//! Defines the TLS configuration of one port.
 
 use std::path::PathBuf;
 

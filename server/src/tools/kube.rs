@@ -1,4 +1,5 @@
-//! How kube-apiserver stores objects: `layout` has the keys, `object` the values. Neither does I/O.
+//! Parses Kubernetes objects as kube-apiserver stores them: `layout` handles the keys, and `object` the
+//! values. Neither does I/O.
 
 mod layout;
 mod object;

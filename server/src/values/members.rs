@@ -1,4 +1,4 @@
-//! The list of members in `--initial-cluster` and in a discovery registry.
+//! Parses the `NAME=URL` member lists of `--initial-cluster` and of a discovery registry.
 
 use std::collections::BTreeMap;
 

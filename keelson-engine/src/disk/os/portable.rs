@@ -1,4 +1,4 @@
-//! The fallbacks for systems other than Linux.
+//! Implements the OS-specific file operations with portable Unix calls, for systems other than Linux.
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 

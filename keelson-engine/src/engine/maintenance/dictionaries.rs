@@ -1,5 +1,5 @@
-//! Dictionaries on the disk: each is the only value of a run, which the manifest names. So checkpoints, the scrub and the removal of
-//! orphans treat it like any other file.
+//! Persists compression dictionaries, and decides when one can be dropped. Each is stored as the only value of a run file, which the
+//! manifest lists. So checkpoints, the scrub and the removal of orphans treat it like any other file.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Erasure: maintenance that leaves no compacted value in any file, however little space that frees.
+//! Erases all compacted values from the store's files, however little space that frees.
 //!
 //! 1. The newest segment ends. Segment files that were ever used are deleted instead of reused.
 //! 2. Once the compaction revision is flushed, every table with a version up to it is merged into the lowest level. That drops inline

@@ -1,22 +1,22 @@
-//! Background work: flush, merge, move, reclaim, prepare; one bounded step at a time.
+//! Schedules the engine's background maintenance (flushes, table merges and space reclamation), one bounded step at a time.
 //!
 //! READING ORDER: `dictionaries`, `flush`, `merge` (which also moves values out of files to be emptied), `reclaim`, `erase`.
 //!
 //! A step does the first of these that is due:
-//! 1. hand back segments and runs that nothing needs: an edit without them, then the files;
-//! 2. save new dictionaries, and flush the frozen memtables: write their table, then one edit with table, boundary and log checkpoint;
-//! 3. merge tables, chosen by [`crate::table::choice`], and swap them by one edit;
-//! 4. empty files of values, chosen by [`crate::space`]: tables that point there are written anew, with the values in
-//!    runs, and swapped by one edit with both;
-//! 5. look after the log's files: remove some, end full ones, prepare those to come.
+//! 1. Release unused segments and runs: remove them from the manifest, then release their files.
+//! 2. Save new dictionaries, and flush the frozen memtables: write their table, then record the table, the flush boundary and the log
+//!    checkpoint in one manifest edit.
+//! 3. Merge the tables that [`crate::table::choice`] selects, and replace them in one edit.
+//! 4. Garbage-collect the value files that [`crate::space`] selects: move their live values to new runs, rewrite the tables that point
+//!    to them, and record both in one edit.
+//! 5. Maintain the log's files: remove surplus ones, seal full ones, and preallocate the next.
 //!
-//! Under load there is always something to merge, so 1 comes first, and 5 has its turn after each step of 2 to 4; but not once the disk
-//! was full, until 1 has freed something.
+//! Under load a merge is always due, so 1 comes first, and 5 runs after each step of 2 to 4. After the disk was full, 5 loses that
+//! priority until 1 has freed some space.
 //!
-//! A disk that is full makes a step of 2 to 4 fail: its files are removed, and what was set aside for this is given up. Until
-//! there is room once more the engine says that it is short of space, wants every byte back, and keeps no files for coming
-//! segments but the next ones. A corrupt table or file of values is left alone from then on, and the rest goes on. After any other
-//! error a later step retries.
+//! On a full disk a step of 2 to 4 fails: its output files are removed, and the space reserved for this case is released. Until space
+//! is free again, the engine reports the shortage, reclaims all dead space, and preallocates only the next segments. A corrupt table
+//! or value file is skipped from then on, while other work continues. After any other error a later step retries.
 
 mod dictionaries;
 mod erase;

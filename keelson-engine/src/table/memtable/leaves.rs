@@ -1,5 +1,5 @@
-//! The memtable's ordered tree. Branches contain leaves, and a leaf contains up to 128 keys with their
-//! versions.
+//! Implements the memtable's ordered tree. Branches contain leaves, and a leaf contains up to 128 keys with
+//! their versions.
 //!
 //! INVARIANTS
 //! * Keys ascend over all leaves; no leaf and no branch is empty.

@@ -1,4 +1,4 @@
-//! A node of the memtable's tree: a sorted array of items, with a cache-friendly search by key.
+//! Defines a node of the memtable's tree: a sorted array of items, with a cache-friendly search by key.
 //!
 //! Keys are scattered over the heap, so reading one usually misses the CPU cache. A node therefore stores, in
 //! one array, the eight bytes of each key that follow the node's common prefix. A search reads this array,

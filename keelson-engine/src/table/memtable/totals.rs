@@ -1,5 +1,5 @@
-//! The running total of the weights in a part of a memtable, by revision, for key counts at past revisions. A
-//! creation weighs +1, and a deletion −1.
+//! Maintains the running total of the weights in a part of a memtable, by revision, for key counts at past
+//! revisions. A creation weighs +1, and a deletion −1.
 //!
 //! Writes normally arrive in revision order, so the totals are an append-only list. A bulk load writes in key
 //! order instead. The totals at earlier revisions are then unknown, and the caller must sum the smaller

@@ -1,4 +1,4 @@
-//! The REST API of Compute Engine: requests, and the fields that are read of its resources.
+//! Sends requests to Compute Engine's REST API, and defines the response fields that the provider reads.
 
 use http::{Method, StatusCode};
 use jiff::Timestamp;

@@ -1,4 +1,5 @@
-//! Access tokens for Compute Engine: from the key file in `GOOGLE_APPLICATION_CREDENTIALS`, or else from the metadata server.
+//! Obtains access tokens for Compute Engine: from the key file in `GOOGLE_APPLICATION_CREDENTIALS`, or else
+//! from the metadata server.
 //!
 //! `gcp_auth`'s own chain is not used: its metadata address is fixed, and it goes on to a user's login and to running `gcloud`.
 

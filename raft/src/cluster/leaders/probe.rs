@@ -1,4 +1,5 @@
-//! The peer message in which a member reports how suitable it is as a leader. `fitness` computes the content.
+//! Defines the peer message in which a member reports how suitable it is as a leader. `fitness` computes the
+//! content.
 //!
 //! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only the former.
 //! Every [`Handicap`] is therefore part of the former's single penalty value: all members rank candidates

@@ -1,4 +1,5 @@
-//! Whether a range fits on every member of another set, before its move is queued. The home leader checks each slice again.
+//! Checks that every member of the target replica set has room for a key range, before the range's move is
+//! queued. The home leader checks again for each slice of the range.
 
 use engine::log::GroupId;
 use futures_util::future::{join, join_all};

@@ -1,4 +1,4 @@
-//! The loop that checks the ranges periodically and, on the home leader, takes the plan's actions one at a time.
+//! Runs the loop that checks the ranges periodically and, on the home leader, takes the plan's actions one at a time.
 //!
 //! Each plan replaces the last. An action that failed waits in the queue with backoff, and is retried only if the newest plan still has
 //! it. Once a plan is carried out the next is made at once, so a large range is halved again and again without a pause.

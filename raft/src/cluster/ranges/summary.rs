@@ -1,5 +1,5 @@
-//! The measurements of its ranges and groups that a replica set sends to the other sets, which cannot measure
-//! them.
+//! Defines the measurements of its ranges and groups that a replica set sends to the other sets, which cannot
+//! measure them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The leader's side of requests that other members forward. They are never forwarded again.
+//! Serves the requests that other members forward to this leader. They are never forwarded again.
 //!
 //! Each response carries a raft index of the home log, which the sender must have applied before it uses the response.
 

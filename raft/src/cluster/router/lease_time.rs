@@ -1,4 +1,5 @@
-//! The time that a lease has left. Only the home leader knows the current lease time, so the request goes there.
+//! Routes `LeaseTimeToLive` requests, which return a lease's remaining TTL. Only the home leader knows the
+//! current lease time, so the request goes there.
 
 use super::{RETRY_PAUSE, Router};
 use crate::eval::attached_keys;

@@ -1,4 +1,4 @@
-//! Leadership transfers, and recovery from a failed one.
+//! Transfers a raft group's leadership, and recovers from a failed transfer.
 //!
 //! Once a transfer starts, openraft's leader accepts no proposal and sends no heartbeat for the rest of its
 //! term. If no other member can win an election, that term never ends. So the leader steps down after a

@@ -1,4 +1,4 @@
-//! Which member leads a group, and waiting for that to change.
+//! Reports a raft group's current leader and term, and lets callers wait for a change of leader.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The voters and learners of a group, and how far each has replicated the log.
+//! Reads and changes a raft group's membership (voters and learners), and reports each member's replication
+//! progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Proposing a batch, and learning its outcome.
+//! Proposes a batch to a raft group, and waits until it is applied or has failed.
 
 use bytes::Bytes;
 use openraft::error::ClientWriteError;

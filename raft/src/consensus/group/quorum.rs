@@ -1,5 +1,5 @@
-//! One round of heartbeats that proves that a quorum still follows this leader, for a linearizable read or to
-//! readmit a quarantined follower (see `consensus::reversions`).
+//! Runs one round of heartbeats that proves that a quorum still follows this leader, for a linearizable read
+//! or to readmit a quarantined follower (see `consensus::reversions`).
 //!
 //! A read first asks only the voters that completed the last round, and the others after [`SPARE_AFTER`].
 //! With three members a round is then two messages instead of four, and wakes one follower.

@@ -1,4 +1,4 @@
-//! Starts raft on a group's log, with the tasks that run beside it.
+//! Starts a group's raft instance on its log, and spawns its background tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The tasks that keep one raft instance running.
+//! Implements the background tasks of one raft instance. They drive its ticks and heartbeats, track its
+//! voters, readmit quarantined followers, and fail the store if raft stops unexpectedly.
 
 use std::sync::Arc;
 use std::time::Duration;

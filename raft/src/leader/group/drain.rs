@@ -1,4 +1,4 @@
-//! While a raft group is being drained, its leader reports to the home leader periodically. Each report
+//! Sends periodic reports to the home leader while a raft group is being drained of its ranges. Each report
 //! triggers the next step of the group's retirement.
 
 use super::GroupEvaluator;

@@ -1,4 +1,5 @@
-//! The sequential evaluator of a group other than home.
+//! Implements the evaluator of a raft group other than home: the leader's task that executes its writes in
+//! sequence.
 //!
 //! It evaluates writes of the keys that its group owns, on this member's applied state, and proposes the
 //! effects to its group. They are durable then, but have no revision: the home group assigns it with a cut,

@@ -1,5 +1,5 @@
-//! The key-value pairs (rows) that a group's leader has written, and that have no revision yet. Later writes
-//! are evaluated on top of them, so one key can change many times between two cuts.
+//! Holds the key-value pairs (rows) that a group's leader has written, and that have no revision yet. Later
+//! writes are evaluated on top of them, so one key can change many times between two cuts.
 //!
 //! A pending row's value, version and lease are known. Its modification revision is a placeholder, and so is
 //! its creation revision if the write created it. Effects contain only the latter.

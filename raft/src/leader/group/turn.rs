@@ -1,4 +1,4 @@
-//! One iteration (turn) of a group's evaluator: each queued write is evaluated into a batch, gets its
+//! Runs one iteration (turn) of a group's evaluator: each queued write is evaluated into a batch, gets its
 //! response at once, or is deferred.
 //!
 //! A write that needs the revision of an earlier, pending write waits for the cut that assigns it, and so

@@ -1,5 +1,5 @@
-//! Why a group's evaluator can safely read the applied state while the state machine changes it on another
-//! thread.
+//! Refreshes a group evaluator's copy of the applied state. This text explains why the evaluator can safely
+//! read that state while the state machine changes it on another thread.
 //!
 //! The state machine changes the STATE entry by entry. Later it publishes a run of entries, in this order:
 //! permissions, the engine's index, dictionaries, ranges, the applied index, the group's `numbered` (its last

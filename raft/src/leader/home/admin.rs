@@ -1,5 +1,5 @@
-//! Administrative commands that need nothing but the evaluator's state: compaction, alarms, users, the
-//! admission policy, and marker entries up to which a member can purge its log.
+//! Evaluates the administrative commands that need nothing but the evaluator's state: compaction, alarms,
+//! users, the admission policy, and marker entries up to which a member can purge its log.
 
 use super::HomeEvaluator;
 use crate::state::Note;

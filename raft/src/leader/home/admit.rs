@@ -1,4 +1,5 @@
-//! The checks before a command is evaluated: the caller's permissions, then admission. Both see the batches in flight.
+//! Checks a command before the home leader evaluates it: first the caller's permissions, then admission
+//! (alarms, quota and back-pressure). Both checks include the effects of the batches in flight.
 
 use super::HomeEvaluator;
 use super::machines::Supply;

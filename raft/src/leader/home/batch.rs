@@ -1,4 +1,4 @@
-//! Building batches, proposing them, and holding responses until they are applied.
+//! Builds the home group's batches, proposes them to raft, and holds their responses until they are applied.
 //!
 //! A REQUEST THAT WRITES NOTHING (a failed compare, a deletion of no keys, a rejection that depends on state) gets its response once the
 //! state that it was evaluated on is applied, and leadership in the same term is confirmed afterwards. No other member can then have

@@ -1,4 +1,4 @@
-//! Changes of the compression dictionaries.
+//! Evaluates requests to add or remove a compression dictionary, on the home leader.
 //!
 //! A change is a batch of its own, with nothing in flight before or after it. So it is checked against the applied state, and no later
 //! batch of the home group uses a dictionary that it supersedes.

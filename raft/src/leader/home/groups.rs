@@ -1,5 +1,5 @@
-//! The home leader's commands for managing the other raft groups: creating a group, setting its preferred
-//! leader, and the range changes that need no lock.
+//! Evaluates the home leader's commands for managing the other raft groups: creating a group, setting its
+//! preferred leader, and the range changes that need no lock.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Commands that change the members, or depend on all of them. They read the applied state, so no batch may be in flight.
+//! Evaluates membership changes, and commands that depend on all members, such as raising the cluster
+//! version. They read the applied state, so no batch may be in flight.
 
 use std::collections::BTreeSet;
 

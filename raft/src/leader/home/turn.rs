@@ -1,5 +1,5 @@
-//! One iteration (turn) of the home evaluator: each queued request is evaluated into a batch, rejected, or
-//! deferred while it is blocked.
+//! Runs one iteration (turn) of the home evaluator: each queued request is evaluated into a batch, rejected,
+//! or deferred while it is blocked.
 
 use super::HomeEvaluator;
 use super::batch::{Building, Evaluated};

@@ -1,4 +1,5 @@
-//! The history of a cluster with several replica sets: each set's changes, merged by revision.
+//! Reads the change history of a cluster with several replica sets, by merging each set's changes in revision
+//! order.
 //!
 //! * `protocol`: the messages. `part`: one set's changes, in pages. `sessions`: the parts that a member keeps
 //!   open for gateways.

@@ -1,5 +1,5 @@
-//! The peer messages for reading another replica set's change history. The order of fields and variants
-//! defines the wire format. Requires format version 3.
+//! Defines the peer messages for reading another replica set's change history. The order of fields and
+//! variants defines the wire format. Requires format version 3.
 
 use std::time::Duration;
 

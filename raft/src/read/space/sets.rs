@@ -1,4 +1,5 @@
-//! Usage and key histories over all replica sets. Each set reads its own index, and the results are added.
+//! Collects space usage and key histories from all replica sets. Each set reads its own index, and the
+//! results are added.
 //!
 //! The sets are not read at one moment, so a slice that moves meanwhile may be counted twice or not at all.
 

@@ -1,5 +1,5 @@
-//! A user's effective permissions: those of all its roles, merged into sorted key intervals so that a check
-//! is one search.
+//! Computes a user's effective permissions: those of all its roles, merged into sorted key intervals so that
+//! a check is one search.
 //!
 //! Overlapping and adjacent intervals are merged, as in etcd: a user that may read `[a, c)` and `[c, e)` may
 //! read `[b, d)`.

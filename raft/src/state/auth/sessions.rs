@@ -1,4 +1,5 @@
-//! The sessions of simple tokens. Clients that log in for each request leave many, so no change visits them all.
+//! Stores the login sessions behind simple auth tokens, indexed by ID and by expiry time. Clients that log in
+//! for each request leave many sessions, so no operation scans them all.
 
 use serde::{Deserialize, Serialize};
 

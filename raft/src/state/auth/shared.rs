@@ -1,4 +1,5 @@
-//! A copy-on-write value, which clones of the authentication state share until one of them changes it.
+//! Defines a copy-on-write value, which clones of the authentication state share until one of them changes
+//! it.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The form in which [`Auth`] is serialized and compared: everything but its caches, void grants and ended
-//! sessions.
+//! Serializes and compares the authentication state ([`Auth`]), leaving out its caches, grants of deleted
+//! roles and ended sessions.
 
 use std::collections::BTreeMap;
 

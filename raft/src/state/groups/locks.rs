@@ -1,4 +1,4 @@
-//! The replicated lock table for cross-group transactions.
+//! Implements the replicated lock table for cross-group transactions.
 //!
 //! The home leader coordinates such a transaction. It asks each other group involved to lock the keys that
 //! the transaction reads or writes. A lock is an entry in that group's log, after which the group does not

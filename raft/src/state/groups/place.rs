@@ -1,5 +1,5 @@
-//! A position in the log of a group other than home, with the number of valid transactions up to it. A cut
-//! assigns revisions to the transactions between two such positions.
+//! Defines a position in the log of a group other than home, with the number of valid transactions up to it.
+//! A cut assigns revisions to the transactions between two such positions.
 
 use bytes::Bytes;
 use engine::batch::{Decoder, KIND_BATCH, Malformed};

@@ -1,5 +1,5 @@
-//! Replica sets in the replicated state (docs/internals/sets.md): their members and groups, and the moves of
-//! keys between them.
+//! Defines the replicated state of replica sets (docs/internals/sets.md): their members and groups, and the
+//! moves of keys between them.
 //!
 //! * `note`: the logged changes. `apply`: their effect on the home state.
 //! * `holders`: which set has a key at a revision.

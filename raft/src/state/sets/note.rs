@@ -1,4 +1,4 @@
-//! The logged changes (notes) of replica sets and moves. They require format version 3, unless stated
+//! Defines the logged changes (notes) of replica sets and moves. They require format version 3, unless stated
 //! otherwise.
 
 use bytes::Bytes;

@@ -1,4 +1,5 @@
-//! The conversion: the old store is imported into staged files, these are compared with it, and then they replace it.
+//! Converts a data directory from format 1 to the current format: imports the old store into staged files,
+//! verifies them against it, and then switches to them.
 
 use std::sync::Arc;
 

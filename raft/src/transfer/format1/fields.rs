@@ -1,4 +1,5 @@
-//! Little-endian fields and the files that hold them. No length that a file states is trusted beyond the file's size.
+//! Reads the files of format 1, and decodes their little-endian integers, varints and strings. No length that
+//! a file states is trusted beyond the file's size.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The log of format 1: which files are its segments, where it ends, and the entries that no table holds yet.
+//! Reads the log of format 1: finds its segments and its end, and returns the entries that were not flushed to tables.
 //!
 //! A frame that is not intact is the torn tail, unless something proves that it was durable: a later frame or mark, the next segment,
 //! the manifest's checkpoint, or `LOG-END`. Then it is corruption. These are the rules of release c6e6d92.

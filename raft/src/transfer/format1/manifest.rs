@@ -1,4 +1,5 @@
-//! `CURRENT` and the manifest of format 1: which tables and segments are live, and the state at the last flush.
+//! Reads `CURRENT` and the manifest of format 1, which hold the live tables and segments, and the state at
+//! the last flush.
 
 use std::collections::BTreeMap;
 

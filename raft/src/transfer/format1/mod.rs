@@ -1,4 +1,4 @@
-//! Data directories of format 1, which release c6e6d92 wrote: a read-only reader, and the conversion to the current format.
+//! Reads data directories of format 1, which release c6e6d92 wrote, and converts them to the current format.
 //!
 //! READING ORDER
 //! 1. `fields`: bytes and files. `manifest`, `segment`, `log`, `table`: the engine's files. `state`: the replicated state and its log entries.

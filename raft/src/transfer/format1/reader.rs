@@ -1,4 +1,5 @@
-//! A store of format 1 as its next start would have served it: the tables, and then the entries after the last flush.
+//! Reads all data of a format 1 store, as its own recovery would: first the tables, then the log entries
+//! after the last flush.
 //!
 //! Its only member commits every entry that it finds in its log, so all of them count.
 

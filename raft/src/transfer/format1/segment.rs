@@ -1,4 +1,5 @@
-//! One segment of a log of format 1: its header, frames and records. `log` decides which files are segments.
+//! Parses one log segment of format 1: its header, frames and records. `log` decides which files are
+//! segments.
 //!
 //! Footers only save time, so they are not read: every frame is.
 

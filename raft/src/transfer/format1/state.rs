@@ -1,4 +1,4 @@
-//! The replicated state of format 1, and what an entry of its log does to it.
+//! Decodes the replicated state of format 1, and applies that format's log entries to it.
 //!
 //! It decodes with types of its own, so that the current state, notes and batches can change without it.
 

@@ -1,4 +1,5 @@
-//! A table of format 1: the versions of users' keys. The index of keys by lease is derived from them, so it is only verified.
+//! Reads the versions of user keys from a table file of format 1. The index of keys by lease is derived from
+//! them, so it is only verified.
 
 use bytes::Bytes;
 use engine::disk::Disk;

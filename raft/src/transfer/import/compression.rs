@@ -1,4 +1,5 @@
-//! An import compresses values like a running cluster, so that a restored store fits where the original did.
+//! Compresses values during an import as a running cluster would, so that a restored store fits where the
+//! original did.
 //!
 //! Dictionaries are trained between two changes, from all changes so far. So every importing member gets the
 //! same ones, whatever its replica set. They go into the state directly: no member applies the imported log

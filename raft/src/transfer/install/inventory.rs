@@ -1,5 +1,5 @@
-//! The INVENTORY that each member reports to a peer that rebuilds its store: its applied position, and each
-//! group's term, voters and last entry. The terms of a log's entries are derived from these reports.
+//! Defines the INVENTORY that each member reports to a peer that rebuilds its store: its applied position,
+//! and each group's term, voters and last entry. The terms of a log's entries are derived from these reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

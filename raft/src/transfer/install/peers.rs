@@ -1,5 +1,5 @@
-//! The connections of a member that rebuilds its store: its peers' addresses, and the peer port on which it
-//! serves its intact data to them.
+//! Tracks the peers' addresses while a member rebuilds its store, and serves its peer port meanwhile, so that
+//! peers can read its intact data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! The raft safety rules for a rebuilt member. For one group, they determine how far the new log must reach
-//! and which vote it must hold, so that the member's earlier acknowledgements and votes stay valid. They are
-//! pure functions, modelled in `simtest/models/src/repair/`.
+//! Defines the raft safety rules for a rebuilt member. For one group, they determine how far the new log must
+//! reach and which vote it must hold, so that the member's earlier acknowledgements and votes stay valid.
+//! They are pure functions, modelled in `simtest/models/src/repair/`.
 //!
 //! Their input is the members' reports (see `inventory`), collected in two rounds that began after this
 //! member's raft stopped.

@@ -1,4 +1,6 @@
-//! The members that a rebuild or a repair reads from, this one included. Each part comes from the first that has it intact.
+//! Selects the members from which a rebuild or repair fetches data, and sends the requests to them. This
+//! member's own store is a candidate too. Members are tried in order of preference until one returns an
+//! intact copy.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! The intact log entries of a store, by group and raft index. One chunk of each group is cached.
+//! Reads the intact log entries of a corrupt store for a salvage, by raft group and index. One chunk of each
+//! group is cached.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

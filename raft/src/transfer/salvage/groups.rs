@@ -1,8 +1,8 @@
-//! The part of a salvage's replay that reads the logs of groups other than home.
+//! Replays the logs of the raft groups other than home during a salvage.
 //!
-//! Cuts order their entries. Without a cut, entries are ordered by the home index that their leader had
-//! applied: a key passes from one log to another only through a home entry, so that keeps the changes of each
-//! key in order.
+//! Cuts in the home log order their entries. Without a cut, entries are ordered by the home index that their
+//! leader had applied: a key passes from one log to another only through a home entry, so that keeps the
+//! changes of each key in order.
 
 use engine::Revision;
 use engine::batch::{Decoder, Item};

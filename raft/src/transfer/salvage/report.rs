@@ -1,4 +1,4 @@
-//! The result of a salvage: how much it recovered, and every loss.
+//! Defines the result of a salvage: how much it recovered, and every loss.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,5 @@
-//! Starts the rounds of a shard's cohorts, and queues what they have read.
+//! Runs the loop that fetches watch events from replica sets, and queues them for a shard's watchers. Each
+//! fetch (a round) serves one cohort: the watchers that read from the same sets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

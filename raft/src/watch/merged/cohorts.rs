@@ -1,7 +1,9 @@
-//! Which watcher is in which cohort.
+//! Groups a shard's watchers into cohorts: watchers that read from the same replica sets, and share their
+//! requests.
 //!
 //! INVARIANTS
-//! * Every watcher of a merged stream is in one cohort. It is among its stream's lagging watchers if that cohort is the stream's own.
+//! * Every watcher of a stream that merges several sets' events is in one cohort. It counts as lagging if
+//!   that cohort is private to its stream.
 //! * A watcher in a live cohort has been offered all changes up to the cohort's position.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! One revision that is too large for a round, for one watcher: read from its sources page by page, and merged by sub revision.
+//! Fetches one watcher's events of a revision that is too large for one response. They are read from each
+//! replica set in pages, and merged by sub revision.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! The long polls that wait at this member for a change.
+//! Holds long-poll requests for watch events until one of their keys changes, or they time out.
 //!
 //! One task looks each applied change up in an index of their keys, and wakes only the polls that it concerns. It sleeps while there are
 //! none.
 //!
-//! INVARIANT: no change up to `position` concerns a poll that is still here.
+//! INVARIANT: no change up to `position` concerns a poll that is still waiting.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
-//! Progress notifications of merged streams.
+//! Sends progress notifications on watch streams that merge the events of several replica sets.
 //!
 //! A client resumes all watches of a stream after the revision of a requested notification. So that revision must not be above any
-//! watcher's position, nor below an event that was sent. Busy cohorts may never meet both conditions by chance. Once all have reached the
-//! requested revision, which shows that their sources are up, the stream therefore sets a BARRIER at its highest event and waits for the
-//! others there.
+//! watcher's position, nor below an event that was sent. Cohorts (groups of watchers) advance independently, so under load they may never
+//! meet both conditions by chance. Once all have reached the requested revision, which shows that their replica sets are available, the
+//! stream therefore sets a BARRIER at its highest event and waits for the others there.
 
 use std::time::Duration;
 

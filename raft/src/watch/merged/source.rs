@@ -1,6 +1,8 @@
-//! Serves a [`WatchRequest`] with the changes that this member's set held. Any member of the set gives the same ones.
+//! Serves a [`WatchRequest`]: returns the changes of the keys that this member's replica set stored at the
+//! time. Every member of the set returns the same changes.
 //!
-//! The tail is served even below the compaction revision: a watcher that keeps up is not cancelled by a compaction between two rounds.
+//! Recent changes in memory (the tail) are served even below the compaction revision, so a compaction between
+//! two requests does not cancel a watcher that keeps up.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

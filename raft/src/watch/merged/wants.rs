@@ -1,4 +1,5 @@
-//! The keys that a source is asked for: a superset of what some watchers watch, of bounded size. The gateway filters the rest out.
+//! Builds the key filter of a request for a replica set's watch events. The filter is a superset of the
+//! watched ranges, so that its size is bounded. The requesting member discards the extra events.
 
 use bytes::Bytes;
 use engine::KeyRange;

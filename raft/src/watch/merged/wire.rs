@@ -1,4 +1,5 @@
-//! What a gateway and a source exchange. The order of fields and variants is their encoding. Since format version 3.
+//! Defines the peer messages for fetching watch events from a replica set. The order of fields and variants
+//! defines the wire format. Requires format version 3.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

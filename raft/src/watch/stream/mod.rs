@@ -1,7 +1,9 @@
-//! One gRPC stream's watchers.
+//! Implements a watch stream: creates and cancels the watchers of one gRPC stream, and produces their
+//! responses.
 //!
-//! Requests change the state at once; answers are pulled one by one with [`WatchStream::next`]. What is
-//! queued comes in order; lagging watchers of the stream read the log together, in turn with the queue.
+//! Requests take effect at once, and responses are pulled one by one with [`WatchStream::next`]. Queued
+//! responses are returned in order. The stream's lagging watchers share their reads of the log, which
+//! alternate with the queue.
 
 mod catch_up;
 mod prefetch;

@@ -1,4 +1,4 @@
-//! Progress notifications: those that the client requests, and the periodic ones.
+//! Sends a watch stream's progress notifications, both on the client's request and periodically.
 
 use std::time::Duration;
 

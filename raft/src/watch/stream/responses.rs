@@ -1,4 +1,5 @@
-//! Turns queued changes into responses: their size, fragments, and previous values.
+//! Builds watch responses from queued changes: limits their size, splits them into fragments, and adds
+//! previous values.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

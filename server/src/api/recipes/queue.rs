@@ -1,4 +1,4 @@
-//! The wait queue of a lock or an election: the keys under `NAME/`, ordered by create revision.
+//! Implements the wait queue of a lock or an election: the keys under `NAME/`, ordered by create revision.
 //!
 //! Each waiter watches only its predecessor's key, so a deletion wakes one waiter.
 

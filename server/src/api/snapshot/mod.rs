@@ -1,4 +1,5 @@
-//! `Maintenance/Snapshot`: the keys of all replica sets and the member's state, in etcd's database format.
+//! Implements `Maintenance/Snapshot`, which streams the keys of all replica sets and the member's state in
+//! etcd's database format.
 //!
 //! etcd and its tools can read it: `etcdctl snapshot save`, `etcdutl snapshot status` and `restore`. It is
 //! built from a consistent view while the member serves. A first pass reads the length of every change from

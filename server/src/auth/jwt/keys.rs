@@ -1,4 +1,4 @@
-//! The key files of `--auth-token=jwt`, as etcd reads them: private keys in PKCS#8, PKCS#1 or SEC 1, public
+//! Loads the key files of `--auth-token=jwt` as etcd does: private keys in PKCS#8, PKCS#1 or SEC 1, public
 //! ones by themselves or in a certificate, all in PEM; an HMAC secret is the file's raw content.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Policies as files that operators edit: YAML or JSON, with units. This file reads them, and [`text`] prints them.
+//! Reads the policy files that operators edit: YAML or JSON, in which sizes and durations may have units. [`text`] prints them.
 //!
 //! Each policy has a struct that describes its file. That is deserialized directly from the text, so that errors name the field and the
 //! line.

@@ -1,4 +1,4 @@
-//! Sizes and periods, written as a plain number or with a unit, in a file or a flag.
+//! Parses the sizes and durations in policy files and flags, written as a plain number or with a unit.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! The admission policy as operators write it: the fields of [`Policy`], but sizes may have units.
+//! Parses and validates an admission policy file. It has the fields of [`Policy`], but sizes may have units.
 
 use raft::policy::{Policy, RateLimit, Rule, Weights};
 use serde::{Deserialize, Serialize};

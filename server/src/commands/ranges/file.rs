@@ -1,4 +1,5 @@
-//! The range policy as operators write it: the fields of [`raft::ranges::RangePolicy`], but sizes and periods may have units.
+//! Parses a range policy file. It has the fields of [`raft::ranges::RangePolicy`], but sizes and durations
+//! may have units.
 
 use raft::ranges::{BoundaryRule, Pin};
 use serde::{Deserialize, Serialize};

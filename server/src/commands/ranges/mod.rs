@@ -1,4 +1,5 @@
-//! `keelson ranges`: which raft group owns which keys, changes of that by hand, and the reconciler's plan and policy.
+//! `keelson ranges`: lists the key ranges with their raft groups, splits, merges or moves them, and shows the
+//! range reconciler's plan and policy.
 //!
 //! `report` prints ranges and the plan, `moving` moves one, `policy` shows and sets the policy, and `file` parses it.
 

@@ -1,4 +1,4 @@
-//! `keelson salvage --from DIR FLAGS`: a data directory from the intact parts of a corrupt one.
+//! `keelson salvage --from DIR FLAGS`: creates a data directory from the intact parts of a corrupt one.
 
 mod report;
 

@@ -1,4 +1,4 @@
-//! The report of a salvage, as text and as JSON. Keys are escaped in both.
+//! Formats the report of `keelson salvage` as text or as JSON. Keys are escaped in both.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `keelson sets`: the replica sets of a cluster, and the moves of ranges between them.
+//! `keelson sets`: lists, adds, drains and removes replica sets, and controls the moves of ranges between
+//! them.
 //!
 //! `add` reads new members and prints their flags, `report` prints sets and moves, and `follow` waits for moves to end.
 

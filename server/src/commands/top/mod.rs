@@ -1,7 +1,7 @@
-//! `keelson top`: who loads the cluster, which watchers lag, and what has happened lately.
+//! `keelson top`: shows the cluster's load by client and key, its lagging watchers and its recent events.
 //!
-//! In a terminal it redraws the screen until it is interrupted, and outlasts the loss of its member. Otherwise it prints one report.
-//! `text` lays out the tables.
+//! In a terminal it redraws the screen until it is interrupted, and keeps running if its member fails. Otherwise it prints one
+//! report. `text` lays out the tables.
 
 mod text;
 

@@ -1,4 +1,5 @@
-//! Who may see the status page's data. TLS has checked the client's certificate before a request gets here.
+//! Controls access to the status page: checks the host name, requires the root role while authentication is on, and handles logins. TLS
+//! has checked the client's certificate before a request gets here.
 //!
 //! The page is opened in browsers, so other sites must not get at it: there are no CORS headers and no cookies, and without TLS a request
 //! must be addressed to a name that the operator gave, which rules out DNS rebinding.

@@ -1,6 +1,7 @@
-//! The cluster as this member sees it: members, alarms, classes, quotas, groups, ranges and replica sets.
+//! Builds the status page's JSON from this member's view of the cluster: members, alarms, request classes,
+//! quotas, groups, ranges and replica sets.
 //!
-//! IDs are hexadecimal strings, since a script's numbers have only 53 bits.
+//! IDs are hexadecimal strings, since JavaScript's numbers have only 53 bits.
 
 use std::cmp::Reverse;
 

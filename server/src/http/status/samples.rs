@@ -1,4 +1,4 @@
-//! The last hour of this member's rates and latencies, in memory.
+//! Samples this member's request rates and latencies for the status page, and keeps the last hour in memory.
 //!
 //! A sample is the difference between two readings of the metrics that requests update anyway, so the page adds nothing to a request's
 //! cost. Percentiles are interpolated within the histograms' buckets, as by Prometheus.

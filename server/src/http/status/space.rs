@@ -1,4 +1,5 @@
-//! The tables of `keelson du` for the page. They can cost half a second of CPU, so one is computed at a time, and viewers share it.
+//! Serves space usage by prefix, as in `keelson du`, to the status page. A result can cost half a second of
+//! CPU, so one is computed at a time, and cached for all viewers.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A stream whose reads pass through a filter, and whose writes are unchanged.
+//! Wraps a byte stream so that a filter can inspect or change its reads. Writes pass unchanged.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

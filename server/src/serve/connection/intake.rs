@@ -1,4 +1,4 @@
-//! How much is read from an HTTP/2 connection before other tasks run.
+//! Limits how much is read from an HTTP/2 connection before other tasks run.
 //!
 //! hyper reads and accepts streams for as long as the socket has data. So reading pauses after a bounded number of frames in one *turn* (one
 //! poll of the connection's task), and while many accepted requests have not started. A client that sends faster than it is served fills

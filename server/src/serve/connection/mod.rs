@@ -1,4 +1,5 @@
-//! One connection: HTTP/1.1 or HTTP/2, whichever the client begins with; inside TLS where the listener says so.
+//! Serves one accepted connection: performs the TLS handshake if the listener requires it, and then speaks HTTP/1.1 or HTTP/2,
+//! whichever the client starts.
 //!
 //! READING ORDER
 //! 1. `listener`: accepts connections; `socket`: an accepted one.

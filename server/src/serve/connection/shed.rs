@@ -1,4 +1,5 @@
-//! Sends the clients of a member that cannot follow the log to other members.
+//! Closes gRPC connections while this member cannot keep up with the raft log, so that clients fail over to other members. This is called
+//! shedding.
 //!
 //! A gRPC client uses every endpoint that completes the HTTP/2 handshake, whatever its responses or its health service say. So while the
 //! member sheds, open connections get GOAWAY, and new ones must fail before the server's SETTINGS.

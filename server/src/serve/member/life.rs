@@ -1,4 +1,4 @@
-//! A member's lifecycle: open, serve and shut down.
+//! Manages a member's lifecycle: open, serve and shut down.
 //!
 //! The server supplies the directory, threads and sockets (`home`). The simulator supplies simulated ones.
 //!

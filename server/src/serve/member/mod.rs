@@ -1,4 +1,5 @@
-//! A member, independent of threads, sockets and clocks: its store, its services and its background tasks.
+//! Assembles a cluster member from its store, services and background tasks, independently of threads,
+//! sockets and clocks.
 //!
 //! The server supplies the directory, threads and sockets (`home`). The simulator supplies simulated ones.
 //!

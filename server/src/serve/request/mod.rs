@@ -1,4 +1,4 @@
-//! One request, from its headers to the end of its response. It knows no sockets.
+//! Handles one request, from its headers to the end of its response. It knows no sockets.
 //!
 //! READING ORDER
 //! 1. `front`: routes the request to a gRPC service or an HTTP handler; `needs`: who may call each method.

@@ -1,4 +1,5 @@
-//! The privilege that each gRPC method requires of its caller. Permissions on keys are checked by the store.
+//! Defines the privilege that each gRPC method requires of its caller. Permissions on keys are checked by the
+//! store.
 
 use crate::metrics::grpc::Method;
 

@@ -1,5 +1,5 @@
-//! The spans of a traced call: one for the whole call and a child for its operation, with etcd's names and
-//! attributes.
+//! Builds the spans of a traced call: one for the whole call and a child for its operation, with etcd's names
+//! and attributes.
 //!
 //! Sampling and export are in [`Traces`].
 

@@ -1,4 +1,4 @@
-//! The first start on restored or imported data: the cluster it was created for must be the one that the flags describe.
+//! Checks, at the first start on restored or imported data, that the flags describe the cluster that the data was created for.
 //!
 //! | the data was created for | the flags describe | result |
 //! | --- | --- | --- |

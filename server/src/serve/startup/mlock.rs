@@ -1,4 +1,4 @@
-//! `--memory-mlock`: keeping the memory of the process out of swap.
+//! Implements `--memory-mlock`, which locks the process's memory so that it is never swapped out.
 
 /// Locks every page from its first use on, or warns that it cannot.
 pub(crate) fn lock_memory() {

@@ -1,4 +1,5 @@
-//! How a member without a store queries its peers: JSON over HTTP/1.1 on the peer port, behind its TLS.
+//! Queries peers during startup, before this member has a store. Requests are JSON over HTTP/1.1 on the peer
+//! port, with its TLS settings.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! One certificate: parsed by x509-parser, then held to the rules of Go's parser.
+//! Parses one X.509 certificate with `x509-parser`, and applies the stricter checks of Go's parser.
 //!
-//! Go reads a fixed set of extensions. One of those must be well-formed; any other is ignored, unless it is critical.
+//! An extension that Go parses must be well-formed. An unknown extension is ignored, unless it is marked
+//! critical: `chain` then rejects the certificate.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The verdict on a presented chain: whether it leads to a trusted certificate, now, for this usage and host.
+//! Verifies a certificate chain: it must lead to a trusted root, and be valid for the current time, the usage and the host.
 //!
 //! webpki finds the paths, and checks their signatures, the validity and basic constraints of intermediates, and constraints on DNS
 //! names and IP addresses. Here are the rules that Go has beyond those. Most concern the root, which Go checks like any other CA.

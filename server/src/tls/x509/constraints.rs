@@ -1,4 +1,5 @@
-//! The name constraints of a CA. webpki checks DNS names and IP addresses; mailboxes and URIs, which it lacks, are checked here.
+//! Parses and checks the name constraints of a CA. webpki checks DNS names and IP addresses; mailboxes and
+//! URIs, which it lacks, are checked here.
 //!
 //! As in Go, other forms are ignored unless the extension is critical, and a subject is not constrained.
 

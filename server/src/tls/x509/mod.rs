@@ -1,4 +1,4 @@
-//! X.509 verification with the verdicts of Go's `crypto/x509`, which etcd uses.
+//! Verifies X.509 certificates by the rules of Go's `crypto/x509`, which etcd uses.
 //!
 //! webpki builds and validates paths, but by the rules of the public web. It rejects certificates that private CAs issue every day
 //! (version 1, `CA:TRUE` on a leaf), and does not check a root at all. So it works on normalized copies, and each path that it finds

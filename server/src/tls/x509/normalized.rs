@@ -1,4 +1,4 @@
-//! Copies of certificates in the one form that webpki accepts, so that it can build and validate their paths.
+//! Builds copies of certificates in the one form that webpki accepts, so that it can build and validate their paths.
 //!
 //! A copy is of version 3, and has the issuer, subject, key, validity, DNS names, IP addresses and name constraints of its original.
 //! Only a CA that is not the leaf keeps its basic constraints. What is left out is checked by `chain`.

@@ -1,4 +1,4 @@
-//! Certificate policies (RFC 5280, 6.1), which webpki ignores.
+//! Validates certificate policies (RFC 5280, 6.1), which webpki ignores.
 //!
 //! No particular policy is asked for, so they matter only where a CA requires an explicit one: then some policy must be valid for
 //! the whole path. For that the policies expected of the next certificate are enough; no tree is kept.

@@ -1,4 +1,5 @@
-//! Why a certificate is rejected, and what to do about it. Reasons begin with Go's words: people and tools search logs for them.
+//! Defines the error for a rejected certificate, with a reason and a suggested fix. Each reason begins with
+//! Go's error message, because operators and tools search logs for it.
 
 use tokio_rustls::rustls::CertificateError;
 

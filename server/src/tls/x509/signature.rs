@@ -1,5 +1,5 @@
-//! Public keys and the signatures that Go verifies with them: RSA (PKCS #1 v1.5 and PSS), ECDSA on the four NIST curves, each with
-//! SHA-256, SHA-384 or SHA-512, and Ed25519. SHA-1 and MD5 are rejected.
+//! Parses public keys, and verifies signatures with the algorithms that Go accepts: RSA (PKCS #1 v1.5 and PSS), ECDSA on the four
+//! NIST curves, each with SHA-256, SHA-384 or SHA-512, and Ed25519. SHA-1 and MD5 are rejected.
 //!
 //! ring verifies the combinations that it has, RustCrypto the rest.
 

@@ -1,4 +1,4 @@
-//! The names in certificates: text in a subject, host names, URIs and mailboxes.
+//! Parses and validates the names in certificates: subject attributes, host names, URIs and email addresses.
 
 /// The text of an attribute in a subject or issuer. `None` if its type is not a string that Go reads, or it is invalid.
 pub(super) fn text(tag: u8, bytes: &[u8]) -> Option<String> {

@@ -1,5 +1,5 @@
-//! `keelson backup --clean`: a backup without remains of compacted values. The checkpoints are restored to a
-//! temporary store, whose files are saved instead.
+//! `keelson backup --clean`: takes a backup that contains no remains of compacted values. The checkpoints are
+//! restored to a temporary store, whose files are saved instead.
 //!
 //! Its values are not compressed: that needs a dictionary, and only the members know which prefixes must be
 //! excluded from one.

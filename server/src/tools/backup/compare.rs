@@ -1,4 +1,4 @@
-//! What changed between two revisions in backups: `keelson diff --from`.
+//! Lists the keys under a prefix that differ between two revisions in backups, as `keelson diff --from` does.
 
 use futures_util::FutureExt as _;
 

@@ -1,4 +1,5 @@
-//! Each file of an encrypted backup is one age file. It is encrypted on its way to the destination, and decrypted in memory as it is read.
+//! Encrypts and decrypts backup files in the `age` format. Each file is encrypted separately on its way to the destination, and decrypted in
+//! memory as it is read.
 //!
 //! INVARIANT: no checksum of plaintext is stored in clear, since it would confirm a guess. A table's content name has one, and so has the ID
 //! of a restored cluster: see [`content_id`] and [`Backup::concealed`](super::Backup::concealed).

@@ -1,4 +1,4 @@
-//! One entry of the catalogue: a backup, and the files that it consists of.
+//! Defines and validates an entry of the backup catalogue: one backup's metadata and its list of files.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Public and private keys in age's text formats: X25519 (`age1…`) and post-quantum (`age1pq1…`).
+//! Parses the public and private keys for backup encryption, in the text formats of `age`: X25519 (`age1…`)
+//! and post-quantum (`age1pq1…`).
 //!
 //! INVARIANTS: a set of keys is never empty. No error repeats a key or a line of a file, which may be a private key in the wrong place.
 

@@ -1,4 +1,4 @@
-//! What `--to` and `--from` name: a directory, or `s3://BUCKET/PREFIX`.
+//! Opens the backup location that `--to` or `--from` names: a directory, or `s3://BUCKET/PREFIX`.
 
 use std::path::Path;
 

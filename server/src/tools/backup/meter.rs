@@ -1,4 +1,5 @@
-//! Progress and rate limit of one transfer, over all its sources together.
+//! Reports the progress of a backup's transfer and limits its rate, summed over all members that it reads
+//! from.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

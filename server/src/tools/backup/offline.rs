@@ -1,5 +1,5 @@
-//! A backup from the data directories of stopped members. It is stored as by `--clean`, and marked so that a
-//! restore bumps the revision.
+//! Takes a backup from the data directories of stopped members. It is stored as by `--clean`, and marked so
+//! that a restore bumps the revision.
 //!
 //! INVARIANT: the directories are opened read-only, under a shared lock that keeps members out. What the
 //! replay writes stays in memory.

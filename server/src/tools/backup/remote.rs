@@ -1,7 +1,8 @@
-//! Opens checkpoints where they are, on their members. That validates a backup before any of it is written, and transfers only metadata
-//! and the files to verify.
+//! Verifies members' checkpoints over the network, without copying them first. A backup can thus be validated before any of it is
+//! written, and only metadata and the files to verify are transferred.
 //!
-//! The engine is synchronous, so it runs on another thread, whose reads this task turns into requests.
+//! The engine is synchronous, so it opens the checkpoints on a blocking thread. The calling task forwards each of its file reads
+//! to the member as a request.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};

@@ -1,4 +1,5 @@
-//! Local copies of any number of files in one unnamed temporary file, so that they take one descriptor.
+//! Stores local copies of many backup files in one unnamed temporary file, so that they need only one file
+//! descriptor.
 
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt as _;

@@ -1,4 +1,5 @@
-//! Temporary files in `TMPDIR`, for data that must not reach the destination as it is.
+//! Creates temporary files in `TMPDIR`, for backup data that must be processed before it is written to the
+//! destination.
 //!
 //! INVARIANT: the files have mode 0600 and no name in the file system, so they go with the process, however it ends.
 

@@ -1,4 +1,4 @@
-//! Where backups are kept: a local directory, or a prefix of an S3 bucket.
+//! Defines the interface to backup storage, which is a local directory or a prefix of an S3 bucket.
 //!
 //! The catalogue sees a flat set of named files through [`Storage`]. A file appears under its name only when it is complete.
 

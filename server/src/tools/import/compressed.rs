@@ -1,8 +1,8 @@
-//! Snapshots compressed with gzip, or as the only file of a zip archive, which is how k3s and RKE2 write them.
+//! Decompresses etcd snapshots for an import: gzip files, and single-file zip archives as k3s and RKE2 write them.
 //!
-//! The format is recognized by content. A database is read at random, so it is unpacked first, into a file without a name in the new data
-//! directory. Sizes that the archive declares are not trusted: unpacking stops at a limit, and after the first chunk if that is not the
-//! start of a database.
+//! The format is recognized by content. A database needs random access, so it is unpacked first, into a file without a name in the new
+//! data directory. Sizes that the archive declares are not trusted: unpacking stops at a limit, and after the first chunk if that is not
+//! the start of a database.
 
 use std::io::{self, IoSlice, Read};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A server whose data directory is etcd's: `--import-etcd-data`.
+//! Implements `--import-etcd-data`, with which a server that is started on etcd's data directory imports the data in place.
 //!
 //! The store goes into the subdirectory [`IMPORTED_STORE`], beside etcd's `member`, and is an ordinary data directory. Once it is complete
 //! every start uses it, with or without the flag and whether or not `member` is still there.

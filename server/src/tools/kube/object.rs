@@ -1,4 +1,4 @@
-//! The fields of stored Kubernetes objects that a restore needs. Values are only read, never rewritten.
+//! Decodes the fields of stored Kubernetes objects that a restore needs. Values are only read, never rewritten.
 //!
 //! Built-in resources are `k8s\0` and a `runtime.Unknown` in protobuf; custom resources are JSON. Tags are those of Kubernetes'
 //! `generated.proto` files.

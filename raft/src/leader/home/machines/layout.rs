@@ -1,5 +1,5 @@
-//! The home evaluator's copy of the cluster layout: groups, replica sets, range owners, and the groups that
-//! may use each lease. It includes the effects of the batches in flight.
+//! Holds the home evaluator's copy of the cluster layout: groups, replica sets, range owners, and the groups
+//! that may use each lease. It includes the effects of the batches in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 

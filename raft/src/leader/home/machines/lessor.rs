@@ -1,5 +1,5 @@
-//! The leader's lease table, including the effects of the batches in flight, and the scheduling of lease
-//! expiry.
+//! Holds the leader's lease table, including the effects of the batches in flight, and the scheduling of
+//! lease expiry.
 //!
 //! The revocations of expired leases that wait for locks are bounded, so that a group without a leader delays
 //! only the leases that need it. Leases that need the same groups share a queue. Of each queue

@@ -1,4 +1,5 @@
-//! One transaction over several groups, and which others it conflicts with. Only the coordinator changes it.
+//! Defines the state of one cross-group transaction, and detects its conflicts with earlier ones. Only the
+//! coordinator changes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! The cluster's side of `--auto-join`: a running member adds an empty peer to the cluster, and first removes
-//! the member that the peer was before it lost its data.
+//! the peer's former member ID if it has lost its data.
 //!
 //! The changes are made with this member's own authority, so they work with authentication on. That grants
 //! nothing new: a client that passes the peer port's TLS can act as a member already. The leader applies the

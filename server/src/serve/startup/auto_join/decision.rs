@@ -1,9 +1,10 @@
 //! Decides whether a member with `--auto-join` founds a cluster, joins one or waits, given one round of its
 //! peers' responses. No I/O.
 //!
-//! Responses arrive at different times, and data can move from a peer that responds later to one that has
-//! already responded. So one round proves nothing. If two consecutive rounds find every peer empty, each with
-//! the same id, then all were empty between the rounds.
+//! One round cannot prove that no peer has data, because the responses arrive at different times: A may
+//! report that it is empty, then copy B's data, and B may lose its data before it responds. So founding takes
+//! two consecutive rounds in which every peer is empty and reports an unchanged member ID. Each empty process
+//! generates a new ID, so all peers were then empty between the rounds.
 
 use super::AutoJoin;
 use super::protocol::Status;

@@ -1,4 +1,4 @@
-//! Which replica set an empty member joins. With `--replication-factor`, the listed members form sets in the order listed.
+//! Determines which replica set an empty member joins. With `--replication-factor`, the listed members form sets in the order listed.
 //!
 //! The first set grows from the founder, one member at a time. Each further set is added as a whole, as by `keelson sets add`, once the
 //! set before it is complete. A set is recognized by its members and not by its position, since set numbers are never reused.

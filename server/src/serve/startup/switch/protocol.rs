@@ -1,4 +1,5 @@
-//! `GET /keelson/switch` on the peer port, which responds with a [`Status`]. No request changes anything.
+//! Defines `GET /keelson/switch` on the peer port, with which members read each other's [`Status`] while they
+//! vote on which etcd log to import. No request changes anything.
 //!
 //! Unknown fields are ignored; an unknown state is an error.
 

@@ -1,4 +1,4 @@
-//! The catalogue's rules for encrypted backups. It knows no cryptography.
+//! Enforces the backup catalogue's rules for encrypted backups. The cryptography itself is in `encryption`.
 //!
 //! INVARIANTS
 //! * A location has only plain backups or only encrypted ones. Anything else is an error, so neither is taken for the other.

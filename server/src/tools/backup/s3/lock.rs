@@ -1,4 +1,5 @@
-//! One writer for a prefix: a second one could prune the files that the first is about to name in its catalogue entry.
+//! Locks an S3 prefix, so that only one backup process writes to it at a time. A second one could prune the files that the first is about
+//! to name in its catalogue entry.
 //!
 //! PROTOCOL: a writer puts `LOCK-RANDOM`, then lists. If there is another lock, it removes its own and fails. Of two writers at least one
 //! sees the other. The holder puts its lock again every [`REFRESH`]. A lock that is [`STALE`] older than the new one, both by the

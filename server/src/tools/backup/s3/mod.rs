@@ -1,4 +1,5 @@
-//! Backups in S3-compatible storage, through `object_store`: one object for each file, all directly below one prefix.
+//! Stores backups in S3-compatible storage, through `object_store`: one object for each file, all directly
+//! below one prefix.
 //!
 //! * `variables`, `credentials`, `settings`: the configuration. `transport`: timeouts. `client`: requests from synchronous code.
 //! * `lock`: one writer at a time. `object`: reading and writing one object. `secrets`: errors without credentials.

@@ -1,4 +1,4 @@
-//! One object as a file: read by ranges, downloaded whole, or uploaded in parts.
+//! Adapts an S3 object to a file interface, with range reads, full downloads and multipart uploads.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The layer between `object_store` and its HTTP client: it gives each attempt a timeout that fits the request.
+//! Wraps the HTTP client of `object_store`, to give each S3 request attempt a timeout that fits the request.
 //!
 //! The library has one timeout, which must suffice for a part of an upload on a slow link. A small request that stalled for so long would
 //! outlast the lock.

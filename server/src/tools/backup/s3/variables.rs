@@ -1,4 +1,5 @@
-//! The `AWS_*` variables, completed from the files in `~/.aws`, which `object_store` does not read.
+//! Resolves the S3 client's settings from the `AWS_*` environment variables, and fills in missing ones from
+//! the AWS profile in `~/.aws`. The `object_store` crate does not read profiles itself.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! The two phases of a restore into a running cluster: read everything, then write.
+//! Plans and applies a restore of keys into a running cluster, in two phases: it first reads all changes, and
+//! then writes them.
 
 use std::collections::HashSet;
 use std::time::Duration;

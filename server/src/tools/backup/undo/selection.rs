@@ -1,4 +1,5 @@
-//! The keys that a restore or a diff covers.
+//! Defines the selection of keys for a restore or a diff (prefixes, exact keys and Kubernetes namespaces),
+//! and resolves it to key ranges.
 
 use bytes::Bytes;
 use engine::KeyRange;

@@ -1,4 +1,4 @@
-//! The keys at one revision of a running cluster or of a backup.
+//! Reads keys at one revision, page by page, through one interface for a running cluster and for a backup.
 
 use std::rc::Rc;
 
