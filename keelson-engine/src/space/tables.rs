@@ -1,4 +1,4 @@
-//! Joins small tables. Frequent flushes of ascending keys yield tables that overlap no other, so no other merge rewrites them.
+//! Selects small tables to merge. Frequent flushes of ascending keys yield tables that overlap no other, so no other merge rewrites them.
 
 use crate::table::choice::Job;
 use crate::table::levels::{BOTTOM, Levels};

@@ -6,7 +6,7 @@
 //! totals as they were before it, and goes on with the changes that follow. So the weight of any sequence of
 //! adjacent blocks at any revision costs one read, and a pass over one slice at most.
 //!
-//! Only creations and deletions above the table's compaction revision are changes, at some five bytes each. A
+//! Only creations and deletions above the table's compaction revision are recorded, at about five bytes each. A
 //! table without any has no timeline.
 //!
 //! LAYOUT of a slice (`varint` is LEB128, `zigzag` a varint of the zig-zag form)
@@ -16,8 +16,7 @@
 //! code: 1 is a weight of +1, 2 one of -1
 //! ```
 //!
-//! INVARIANT: revisions never descend from one change to the next, over all slices; one revision may go on in
-//! the next slice.
+//! INVARIANT: changes are sorted by revision across all slices; one revision may span slices.
 
 use std::ops::Range;
 

@@ -11,7 +11,8 @@
 //! | is idle, and the last two appends were less than [`DELAY_MAX`] apart | waits for the next append, at most until [`DELAY_MAX`] after the last |
 //! | is idle, and writes are rarer | is sent at once: no append is likely to replace it |
 //!
-//! A follower says in each response whether it is idle. Safety does not depend on any of this: to raft, a
+//! Each append response says whether the follower is idle: it has no watchers, there is one raft group, and
+//! the cluster version is at least 3. Safety does not depend on any of this: to raft, a
 //! notice is only late or lost.
 
 use std::collections::BTreeMap;

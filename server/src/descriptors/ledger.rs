@@ -4,10 +4,10 @@
 //! | part of the limit | use |
 //! | --- | --- |
 //! | files | every descriptor that is not an accepted connection |
-//! | headroom | kept free for the files that are opened before the next count |
-//! | peers | peer connections, however many |
+//! | headroom | kept free for the files that are opened before descriptors are next counted |
+//! | peers | peer connections, which have no cap and are closed last |
 //! | three reserves | for clients, metrics and unidentified peers, so a flood on one port blocks no other |
-//! | the rest | for any class; clients displace the other two |
+//! | the rest | shared; a new client evicts a metrics or unidentified peer connection |
 //!
 //! The peer and metrics ports never stop accepting, or a peer or a probe would wait in the listen queue
 //! behind a flood.

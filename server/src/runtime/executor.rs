@@ -1,12 +1,12 @@
 //! Runs the tasks of a shard on the thread that `placement` selects: the shard's own, or that of the home shard.
 //!
-//! A task moves when it is next woken: its future becomes a new task of the other runtime. Its socket follows (`stream`). Its timers stay,
-//! and wake it from where they are.
+//! A task moves when it is next woken: its future becomes a new task of the other runtime. Its socket registers with
+//! the new runtime (`stream`). Its timers stay with the old one, and still wake it.
 //!
 //! INVARIANTS
 //! * No two tasks of an executor run at once, not even while some have moved and others not. The shard's watch hub counts on that,
 //!   and so do the tasks of a raft group.
-//! * After [`Executor::end`] none runs again, so none meets a timer whose runtime is gone.
+//! * After [`Executor::end`] no task is polled again, so none polls a timer whose runtime has shut down.
 
 use std::future::poll_fn;
 use std::sync::Arc;

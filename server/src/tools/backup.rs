@@ -8,14 +8,13 @@
 //! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
 //! * `catalogue`: the backups in a location; `entry`: one backup there; `names`: which file names are valid
 //!   there.
-//! * `save`: takes a backup; `source`: a member's checkpoint; `sets`: one of each replica set; `meter`:
+//! * `save`: takes a backup; `source`: a member's checkpoint; `sets`: takes a checkpoint of each replica set; `meter`:
 //!   progress and rate.
 //! * `sharing`: the files that need no copy; `copy`: the others; `checkpoints`: opening and verifying them.
-//! * `keys`, `encryption`: encryption with age; `remote`: validation on the member; `clean`: only retained
-//!   data; `staging`, `spool`: temporary files.
+//! * `keys`, `encryption`: encryption with age; `remote`: verifies a member's checkpoint over the network; `clean`: backups without remains of compacted values; `staging`, `spool`: temporary files.
 //! * `offline`: a backup from data directories.
-//! * `restore`: a data directory from one; `times`: the revision of a time.
-//! * [`undo`]: selected keys of a running cluster; `put_back`, `compare`: its short forms for one prefix.
+//! * `restore`: builds a data directory from a backup; `times`: maps a time to a revision.
+//! * [`undo`]: restores selected keys into a running cluster; `put_back`, `compare`: restore or diff one prefix.
 
 mod catalogue;
 mod checkpoints;

@@ -1,4 +1,5 @@
-//! Chooses the key at which a range is split: the one nearest to the middle of its bytes or writes that the rules allow.
+//! Chooses the key at which a range is split: the most balanced one, by bytes or writes, at the shallowest path
+//! depth that allows an even enough split.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,10 @@
 //! Replaces an `:authority` that is not a valid URI authority, before h2 resets the stream for it.
 //!
-//! gRPC's C core sends a socket's path or a list of addresses there, and etcd's Go client 3.5.0
-//! `#initially=[...]`. etcd serves them.
+//! gRPC's C core sends a socket's path or a list of addresses there, and etcd's Go client 3.5.0 sends `#initially=[...]`. etcd accepts such requests.
 //!
-//! The first request decides. If its authority is valid, or it cannot be read, the connection passes
+//! A connection's first request determines whether its headers are rewritten. If its authority is valid, or it cannot be read, the connection passes
 //! unchanged and is not looked at again. Otherwise every header block is decoded and encoded again (`block`),
-//! since HPACK's table links each to those before it.
+//! since HPACK's dynamic table makes each block depend on earlier ones.
 //!
 //! INVARIANTS
 //! * Only header blocks change, and they are not subject to flow control.
