@@ -43,14 +43,29 @@ pub(crate) fn judge(migration: &NodeMigrationSpec, made: Option<Timestamp>, node
     }
 }
 
+/// Checks the parts of a requirement that depend on no node.
+///
+/// # Errors
+/// The mistake. Such a requirement makes no node due.
+pub(crate) fn validate(Desired { subject, operator, values }: &Desired) -> Result<(), String> {
+    match (operator, &values[..]) {
+        (Comparison::Exists | Comparison::DoesNotExist, _) => return Ok(()),
+        (_, []) => return Err(format!("{subject} {operator:?} needs a value")),
+        (Comparison::In | Comparison::NotIn, _) | (Comparison::Eq | Comparison::Ne, [_]) => {}
+        (_, [value]) => _ = compare(subject, value, value)?,
+        _ => return Err(format!("{subject} {operator:?} takes one value, and was given {}", values.len())),
+    }
+    match values.iter().find(|value| has_versions(subject) && !version::is_version(value)) {
+        Some(value) => Err(format!("{subject} is compared with {value:?}, which is not a version")),
+        None => Ok(()),
+    }
+}
+
 /// `None` if the node is like that, else what it is instead.
 fn holds(desired: &Desired, made: Option<Timestamp>, node: &Node) -> Result<Option<String>, String> {
     let Desired { subject, operator, values } = desired;
+    validate(desired)?;
     let told = read(subject, made, node)?;
-    let one = || match values.as_slice() {
-        [value] => Ok(value.as_str()),
-        _ => Err(format!("{subject} {operator:?} takes one value, and was given {}", values.len())),
-    };
     let is_among = |told: &str| values.iter().any(|value| equals(subject, told, value));
     let holds = match (operator, &told) {
         (Comparison::Exists, told) => told.is_some(),
@@ -59,10 +74,10 @@ fn holds(desired: &Desired, made: Option<Timestamp>, node: &Node) -> Result<Opti
         (_, None) => false,
         (Comparison::In, Some(told)) => is_among(told),
         (Comparison::NotIn, Some(told)) => !is_among(told),
-        (Comparison::Eq, Some(told)) => equals(subject, told, one()?),
-        (Comparison::Ne, Some(told)) => !equals(subject, told, one()?),
+        (Comparison::Eq, Some(told)) => equals(subject, told, &values[0]),
+        (Comparison::Ne, Some(told)) => !equals(subject, told, &values[0]),
         (order, Some(told)) => {
-            let ordering = compare(subject, told, one()?)?;
+            let ordering = compare(subject, told, &values[0])?;
             match order {
                 Comparison::Lt => ordering.is_lt(),
                 Comparison::Le => ordering.is_le(),
@@ -128,12 +143,11 @@ fn read(subject: &Trait, made: Option<Timestamp>, node: &Node) -> Result<Option<
 
 /// Versions are equal if both `Ge` and `Le` hold. Other traits compare exactly.
 fn equals(subject: &Trait, actual: &str, value: &str) -> bool {
-    match subject {
-        Trait::Kernel | Trait::OsRelease | Trait::KubeletVersion | Trait::RuntimeVersion => {
-            version::compare(actual, value).is_eq()
-        }
-        _ => actual == value,
-    }
+    if has_versions(subject) { version::compare(actual, value).is_eq() } else { actual == value }
+}
+
+fn has_versions(subject: &Trait) -> bool {
+    matches!(subject, Trait::Kernel | Trait::OsRelease | Trait::KubeletVersion | Trait::RuntimeVersion)
 }
 
 fn compare(subject: &Trait, told: &str, value: &str) -> Result<Ordering, String> {
@@ -246,6 +260,11 @@ mod tests {
             "{trait: arch, operator: Ne, values: [arm64]}",
             "{trait: osImage, operator: Lt, values: [Ubuntu]}",
             "{trait: kernel, operator: Lt}",
+            "{trait: kernel, operator: In}",
+            "{trait: kubeletVersion, operator: Eq, values: ['']}",
+            "{trait: kubeletVersion, operator: Ge, values: [latest]}",
+            "{trait: kubeletVersion, operator: In, values: [1.35.1, 1.36.x]}",
+            "{trait: kubeletVersion, operator: Eq, values: ['1.36.*']}",
             "{trait: age, operator: Lt, values: [old]}",
         ] {
             let got = opinion(&format!("{{desired: [{desired}]}}"));

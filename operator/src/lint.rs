@@ -1,15 +1,15 @@
-//! Finds disruption budgets that will block drains, workloads that a drain may take down, and invalid policies, in a cluster or in
+//! Finds disruption budgets that will block drains, workloads that a drain may take down, and invalid policies and migrations, in a cluster or in
 //! manifests.
 
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::api::NodePolicy;
+use crate::api::{NodeMigration, NodePolicy};
 use crate::cluster::{Cluster, Needs, Pdb, Workload};
 use crate::eviction::Evictions;
 use crate::pdb::{Judged, Standing};
-use crate::plan::lifetime;
-use crate::window;
+use crate::plan::{due, lifetime};
+use crate::{desired, window};
 
 /// Something that should be changed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -45,6 +45,9 @@ pub fn lint(cluster: &Cluster, now: Timestamp) -> Vec<Finding> {
     findings.extend(doubly_guarded(cluster, &evictions));
     findings.extend(cluster.workloads.iter().filter_map(|workload| unguarded(workload, cluster)));
     findings.extend(cluster.policies.iter().flat_map(|it| policy(it, now)).map(|(_, finding)| finding));
+    findings.extend(
+        cluster.migrations.iter().filter(|it| !due::is_over(it)).flat_map(|it| migration(it, cluster)),
+    );
     findings.sort();
     findings
 }
@@ -62,12 +65,38 @@ pub(crate) fn policy(policy: &NodePolicy, now: Timestamp) -> Vec<(&'static str, 
         let problem = format!("has an invalid window: {error}");
         findings.push(("InvalidWindow", finding(Severity::Blocks, problem, "correct or remove the window")));
     }
+    for window in policy.spec.windows.iter().filter(|window| window.duration.duration().is_zero()) {
+        let problem = format!("has the window {:?}, which lasts for no time", window.schedule);
+        findings.push(("EmptyWindow", finding(Severity::Risks, problem, "give it a duration")));
+    }
     if let Some(conflict) = lifetime::conflict(&policy.spec) {
         let problem = format!("has conflicting settings: {conflict}");
         let remedy = "lower deadline.after or lifetime.startAfter";
         findings.push(("LifetimeConflict", finding(Severity::Risks, problem, remedy)));
     }
     findings
+}
+
+/// Mistakes that keep a migration from replacing nodes.
+pub(crate) fn migration(migration: &NodeMigration, cluster: &Cluster) -> Vec<Finding> {
+    let finding = |problem: String, remedy: &str| Finding {
+        severity: Severity::Blocks,
+        object: format!("NodeMigration {}", migration.metadata.name.as_deref().unwrap_or_default()),
+        problem,
+        remedy: remedy.to_owned(),
+    };
+    let errors = migration.spec.desired.iter().filter_map(|it| desired::validate(it).err());
+    let invalid =
+        errors.map(|error| finding(format!("has an invalid requirement: {error}"), "correct spec.desired"));
+    // Manifests alone, which have no nodes, need not have the policy either.
+    let missing = migration.spec.policy.iter().filter(|name| {
+        !cluster.nodes.is_empty()
+            && !cluster.policies.iter().any(|policy| policy.metadata.name.as_ref() == Some(*name))
+    });
+    let missing = missing.map(|name| {
+        finding(format!("names the NodePolicy {name:?}, which does not exist"), "correct spec.policy")
+    });
+    invalid.chain(missing).collect()
 }
 
 fn pdb(judged: &Judged<'_>) -> Option<Finding> {

@@ -147,7 +147,7 @@ impl Replica {
                 () = self.controller.lead() => {}
             }
             self.metrics.lead(false);
-            self.report.warn("this replica does not work any more", "its lease is over");
+            self.report.warn("lost leadership", "the lease has expired");
         }
     }
 

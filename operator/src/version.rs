@@ -22,6 +22,13 @@ pub(crate) fn compare(one: &str, other: &str) -> Ordering {
     parts(one).cmp(parts(other))
 }
 
+/// Whether a text names one version: it begins with a number, and has no wildcard.
+pub(crate) fn is_version(text: &str) -> bool {
+    without_v(text).starts_with(|c: char| c.is_ascii_digit())
+        && !text.contains('*')
+        && !text.split('.').any(|part| part.eq_ignore_ascii_case("x"))
+}
+
 /// The first version that a text tells, as `24.04.1` in `Ubuntu 24.04.1 LTS`.
 pub(crate) fn first_in(text: &str) -> Option<&str> {
     text.split_whitespace()

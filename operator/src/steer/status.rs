@@ -176,6 +176,8 @@ pub(super) fn migrations(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<
                 .filter_map(|drain| replacement::missing(cluster, drain, now))
                 .collect();
             let waits = stalled.as_ref().or(missing.first()).cloned().or_else(|| waits_for(plan, &name));
+            let waits =
+                waits.or_else(|| lint::migration(migration, cluster).pop().map(|mistake| mistake.problem));
             let (holds, reason) = match status.phase {
                 _ if stalled.is_some() => (false, INEFFECTIVE),
                 MigrationPhase::Running if !missing.is_empty() => {
