@@ -103,6 +103,14 @@ impl Scavenged {
         self.log.entries(group, term, wanted)
     }
 
+    /// As [`crate::log::Log::unverified_entry`].
+    ///
+    /// # Errors
+    /// [`crate::Error::Io`].
+    pub fn unverified_entry(&self, group: GroupId, term: u64, index: u64) -> Result<Option<(u32, Bytes)>> {
+        self.log.unverified_entry(group, term, index)
+    }
+
     /// The caller's state at the last flush that the manifest still records.
     #[must_use]
     pub fn state(&self) -> Option<&Bytes> {

@@ -111,6 +111,22 @@ pub(super) fn read_run(
     Ok(bodies)
 }
 
+/// The checksum and the unverified body of an entry in `run`, if its head is intact.
+pub(super) fn read_unverified(
+    (file, incarnation): (&dyn File, u64),
+    (group, run): (GroupId, &Run),
+    index: u64,
+) -> io::Result<Option<(u32, Bytes)>> {
+    let mut records = IntactRecords::new(file, incarnation, run.point(index).offset.into()..u64::MAX)?;
+    while let Some((at, head, _)) = records.next()? {
+        if head.kind.is_entry() && (head.group, head.term, head.index) == (group, run.term, index) {
+            let body = records.window.get(at + RECORD_HEAD as u64, head.body_len as usize)?;
+            return Ok(body.map(|body| (head.body_crc, Bytes::copy_from_slice(body))));
+        }
+    }
+    Ok(None)
+}
+
 impl Log {
     /// The bodies of the first entries of `wanted`, as far as they are intact and have `term`. Unlike [`Log::entries`], it is not
     /// stopped by corruption before them.
@@ -130,16 +146,33 @@ impl Log {
     /// # Errors
     /// [`Error::Io`].
     pub fn stored_entries(&self, group: GroupId, term: u64, wanted: Range<u64>) -> Result<Vec<Bytes>> {
+        self.read_in_run(group, (term, wanted.start), |file, run| read_run(file, run, wanted))
+    }
+
+    /// The CRC-32 that an entry's body should have, and the bytes in its place, which may be corrupt. `None` if its head is missing or corrupt.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub fn unverified_entry(&self, group: GroupId, term: u64, index: u64) -> Result<Option<(u32, Bytes)>> {
+        self.read_in_run(group, (term, index), |file, run| read_unverified(file, run, index))
+    }
+
+    /// Calls `read` with the file and the run of an entry. Returns the default if no file has it.
+    fn read_in_run<T: Default>(
+        &self,
+        group: GroupId,
+        (term, index): (u64, u64),
+        read: impl FnOnce((&dyn File, u64), (GroupId, &Run)) -> io::Result<T>,
+    ) -> Result<T> {
         let (segment, run) = {
             let state = self.state.lock();
-            let Some(run) = state.index.run(group, wanted.start).filter(|run| run.term == term) else {
-                return Ok(Vec::new());
+            let Some(run) = state.index.run(group, index).filter(|run| run.term == term) else {
+                return Ok(T::default());
             };
             (state.segment(run.segment, 0)?, run.clone())
         };
-        let Some(place) = segment.place() else { return Ok(Vec::new()) };
-        let file = Tolerant(Arc::clone(&place.file));
-        read_run((&file, segment.incarnation()), (group, &run), wanted)
-            .map_err(|error| Error::io(&place.name, &error))
+        let Some(place) = segment.place() else { return Ok(T::default()) };
+        let file: &dyn File = &Tolerant(Arc::clone(&place.file));
+        read((file, segment.incarnation()), (group, &run)).map_err(|error| Error::io(&place.name, &error))
     }
 }

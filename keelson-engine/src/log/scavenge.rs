@@ -23,7 +23,7 @@ use super::format::{
     align_frame, record_len,
 };
 use super::index::{Index, Place, Summary};
-use super::intact::{IntactRecords, Tolerant, read_run};
+use super::intact::{IntactRecords, Tolerant, read_run, read_unverified};
 use super::pool::{PoolFile, slot_of};
 use super::positions::{EndSummary, Positions};
 use super::window::Window;
@@ -216,6 +216,19 @@ impl ScavengedLog {
         };
         let FoundFile { place, header, .. } = &self.segments[&run.segment];
         read_run((&*place.file, header.incarnation), (group, run), wanted)
+            .map_err(|error| Error::io(&place.name, &error))
+    }
+
+    /// As [`super::Log::unverified_entry`].
+    pub(crate) fn unverified_entry(
+        &self,
+        group: GroupId,
+        term: u64,
+        index: u64,
+    ) -> Result<Option<(u32, Bytes)>> {
+        let Some(run) = self.index.run(group, index).filter(|run| run.term == term) else { return Ok(None) };
+        let FoundFile { place, header, .. } = &self.segments[&run.segment];
+        read_unverified((&*place.file, header.incarnation), (group, run), index)
             .map_err(|error| Error::io(&place.name, &error))
     }
 

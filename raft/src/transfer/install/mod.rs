@@ -24,6 +24,7 @@
 //! majority.
 
 mod background;
+mod combine;
 mod consent;
 mod copy;
 mod files;
@@ -165,6 +166,8 @@ pub(crate) enum Want {
     EntriesOfTerm { group: GroupId, term: u64, from: u64, to: u64 },
     /// As [`Want::Values`], from a member whose index may be corrupt.
     Search(Vec<Clue>),
+    /// The checksum and the body of an entry, even if they do not match.
+    UnverifiedEntry { group: GroupId, term: u64, index: u64 },
 }
 
 /// The response to a [`Want`].
@@ -193,6 +196,8 @@ pub(crate) enum Piece {
     Inventory(Box<Inventory>),
     /// See [`Want::Rows`].
     Rows(Rows),
+    /// See [`Want::UnverifiedEntry`].
+    UnverifiedEntry(Option<(u32, Bytes)>),
 }
 
 impl Piece {

@@ -138,6 +138,9 @@ impl OldStore {
             (Want::EntriesOfTerm { group, term, from, to }, Some(files)) => {
                 Piece::entries(term, files.entries(group, term, from..to)?)
             }
+            (Want::UnverifiedEntry { group, term, index }, Some(files)) => {
+                Ok(Piece::UnverifiedEntry(files.unverified_entry(group, term, index)?))
+            }
             (Want::Search(clues), Some(files)) => {
                 search(files.disk(), &Io::Inline, clues).await.map(Piece::Values)
             }

@@ -77,6 +77,12 @@ impl ImageSource {
                 let log = Arc::clone(engine.log());
                 Piece::entries(term, self.io().run(move || log.intact_entries(group, term, from..to)).await??)
             }
+            Want::UnverifiedEntry { group, term, index } => {
+                let log = Arc::clone(engine.log());
+                Ok(Piece::UnverifiedEntry(
+                    self.io().run(move || log.unverified_entry(group, term, index)).await??,
+                ))
+            }
             Want::Hold { behind } => {
                 self.holds.hold(member, behind);
                 Ok(Piece::Held)

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::combine::combine;
 use super::inventory::{EntryId, Inventories, Inventory, terms_before};
 use super::old_store::OldStore;
 use super::search::{CLUES_MAX, Clue};
@@ -164,7 +165,15 @@ impl<'a> Sources<'a> {
                 return Ok(self.counted(entries));
             }
         }
-        Err(missing_entry(group, from))
+        let mut copies = Vec::new();
+        for member in self.inventories.keys() {
+            let want = Want::UnverifiedEntry { group, term, index: from };
+            if let Ok(Piece::UnverifiedEntry(Some(copy))) = self.ask(*member, want).await {
+                self.charge(copy.1.len() as u64);
+                copies.push(copy);
+            }
+        }
+        combine(&copies).map(|body| vec![(term, body)]).ok_or_else(|| missing_entry(group, from))
     }
 
     /// The first entries of `wanted`, which `base` has applied. `last` is an applied entry that is not before the first.

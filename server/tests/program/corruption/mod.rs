@@ -34,6 +34,24 @@ async fn members_that_all_fail_to_open_repair_each_other() {
 }
 
 #[tokio::test]
+async fn an_entry_with_a_different_flipped_bit_on_each_member_is_repaired() {
+    let mut cluster = Cluster::found();
+    cluster.scrub_interval = "200ms";
+    for (first, stops) in [(0, true), (3, false)] {
+        cluster.put_secrets(first..first + 3).await;
+        all_are_repaired(&cluster).await;
+        (0..3).filter(|_| stops).for_each(|n| cluster.stop(n));
+        for (n, (file, offset)) in (0..).zip([0, 1, 2].map(|n| cluster.place(n, ".seg", first + 1))) {
+            Fault::FlippedBit.inject(&(file, offset + 100 * n));
+        }
+        if stops {
+            cluster.start(&[0, 1, 2]);
+        }
+        all_are_repaired(&cluster).await;
+    }
+}
+
+#[tokio::test]
 async fn the_last_copy_of_a_value_survives_a_corrupt_index_on_its_member() {
     let mut cluster = Cluster::found();
     cluster.put_secrets(0..30).await;
