@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use age::secrecy::ExposeSecret as _;
@@ -204,7 +205,9 @@ fn mistakes_and_corruption_are_named_and_write_nothing() {
 fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_none() {
     let (place, dir) = (Place::new(), tempfile::tempdir().unwrap());
     let data = dir.path().to_owned();
-    served_with(settings(&data), dir, async |running| {
+    let mut settings = settings(&data);
+    settings.engine.log.tail_bytes = 0;
+    served_with(settings, dir, async |running| {
         let client = connect(running.client).await;
         put(&client, "/secrets/k", "v".repeat(200_000)).await;
         let (mut catalogue, mut how) = (Catalogue::open(&place.path("enc")).unwrap(), SaveOptions::default());
@@ -223,6 +226,10 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
         assert!(place.has("enc", &left[0]), "the entry lists it");
 
         let before = place.files("enc");
+        // With the value intact, in the log or in memory, the member would rebuild its tables and be corrupt no longer.
+        #[allow(clippy::disallowed_methods, reason = "corrupts a file of the running member")]
+        let segment = std::fs::OpenOptions::new().write(true).open(data.join("00000001.seg")).unwrap();
+        segment.write_all_at(b"rot", 100_000).unwrap();
         let paths = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().path());
         for table in paths.filter(|path| path.extension().is_some_and(|it| it == "tab")) {
             std::fs::write(&table, vec![0; std::fs::read(&table).unwrap().len()]).unwrap();
