@@ -202,7 +202,7 @@ impl Leaders {
     }
 
     /// The leader that an operator or the reconciler has chosen, or else the one that the group's ID selects, which spreads the groups over
-    /// the voters. With several sets the home leader is the busiest member, and is left out.
+    /// the voters. The home leader is the busiest member: it has the position of group 0, and with several sets it is left out.
     fn preferred(&self, id: GroupId, voters: &BTreeSet<u64>) -> Option<u64> {
         let (applied, home_leader) = (&self.probe.applied, self.groups.home.leader()?);
         let chosen = applied.group(id).map_or(0, |group| group.leader);
@@ -210,8 +210,14 @@ impl Leaders {
         let rank = || self.groups.others.all().iter().filter(|(other, _)| *other <= id).count();
         let number = if applied.is_divided() { rank() } else { id as usize };
         let is_apart = applied.is_divided() && applied.cluster_version() >= FormatVersion::V4;
-        let by_id = || voters.iter().filter(|voter| !is_apart || **voter != home_leader).cycle().nth(number);
-        voters.get(&chosen).or_else(by_id).copied()
+        let mut order = Vec::from_iter(voters.iter().filter(|voter| !is_apart || **voter != home_leader));
+        if applied.cluster_version() >= FormatVersion::V6
+            && let Some(position) = order.iter().position(|voter| **voter == home_leader)
+        {
+            // A swap, so that a new home leader moves few groups.
+            order.swap(0, position);
+        }
+        voters.get(&chosen).or_else(|| order.into_iter().cycle().nth(number)).copied()
     }
 }
 
