@@ -1,8 +1,10 @@
 //! Bulk loads an engine that is not serving yet, for an import or the install of a raft snapshot.
 //!
 //! Versions at or below the compaction revision are written to the index directly. Their values go into log
-//! entries that are not batches; the caller purges or truncates those, and space reclamation eventually moves
-//! the values to a run. The loader calls the engine's steps itself, so every method may block on the disk.
+//! entries that serve only as storage and are never applied. The caller purges or truncates those entries,
+//! and space reclamation eventually moves the values to a run (a file of values in key order).
+//!
+//! The loader drives the engine's disk work on the calling thread, so every method may block.
 
 use bytes::{Bytes, BytesMut};
 use engine::compression::Compression;

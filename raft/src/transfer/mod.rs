@@ -1,11 +1,13 @@
 //! Builds or repairs a store from another store's data. This layer serves no client requests.
 //!
-//! * `loader`: bulk loading of an engine, for all that follow.
-//! * `import`: a store made from another store's history. `archive`: a backup, read for a restore.
-//!   [`format1`]: the conversion of the first release's data directories.
-//! * `install`: a member's store, rebuilt from its peers. `repair`: corrupt files, rewritten in place.
-//!   `digest`: the hash by which members are compared.
-//! * `salvage`: a new store from the intact parts of a corrupt one.
+//! * `loader` bulk loads an engine for the other modules.
+//! * `import` builds a store from another store's history.
+//! * `archive` reads a backup for a restore.
+//! * [`format1`] converts the first release's data directories.
+//! * `install` rebuilds a member's store from its peers.
+//! * `repair` rewrites corrupt files in place.
+//! * `digest` hashes the key history, so that members can be compared.
+//! * `salvage` builds a new store from the intact parts of a corrupt one.
 
 mod archive;
 mod digest;

@@ -4,7 +4,8 @@
 //! A member is identified by its member ID and by a random store ID, generated when its store was created. A
 //! member that lost its data has a new store ID, and may have forgotten votes and acknowledged entries. So
 //! every peer that knew the old store rejects it under the old member ID, whichever side dials. The log
-//! records all store IDs. Until it does, the first one that a member presents is remembered.
+//! records all store IDs. Until a member's store ID is in the log, its peers remember the first one that it
+//! presents.
 //!
 //! A removed member is notified once its removal is committed, since it may not learn of it otherwise. An
 //! unknown member with the right cluster ID is accepted: it may have been added while this member was down,
@@ -13,12 +14,13 @@
 //! The dialling side also sends its peer URLs. A member that was down may have no address for it, or a stale
 //! one. It could then never request that peer's vote, and without a leader it would never learn the address.
 //!
-//! VERSIONS. A hello and its response end with an [`Announcement`]. Release 1068678 ignores trailing bytes,
-//! and requires exactly [`FORMAT`], which therefore stays as it is. Each side rejects the other if their
-//! ranges of versions do not overlap.
+//! VERSIONS. A hello and its response end with an [`Announcement`] of the sender's range of format versions.
+//! Each side rejects the other if their ranges do not overlap. Release 1068678 ignores these trailing bytes,
+//! but requires the handshake version to equal [`FORMAT`], so that constant must not change.
 //!
 //! GROUPS. The hello of a connection for a group other than home has that group's id after the announcement.
-//! It only selects a shard, so a member that ignores it serves the connection all the same.
+//! The ID only selects the shard that runs the connection, so a member that ignores it still serves the
+//! connection correctly.
 
 use std::fmt;
 use std::io;

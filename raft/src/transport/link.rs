@@ -4,14 +4,14 @@
 //! rejected while it is disconnected, except during the handshake.
 //!
 //! SLOW NETWORKS. Requests wait for a connection attempt no longer than the inactivity timeout (the allowed
-//! silence). One attempt at a time continues beyond that, until its own deadline, in parallel with new ones:
-//! it may be slow, or its packets may have been lost in a partition that has since ended. The handshake's
-//! round-trip time extends the connection's inactivity timeout.
+//! silence). After that timeout new attempts start, in case packets were lost in a partition that has since
+//! ended. One overdue attempt at a time continues in parallel until its own deadline, in case the network is
+//! only slow. The handshake's round-trip time extends the connection's inactivity timeout.
 //!
 //! An idle connection does not notice that its peer has lost power, and would lose the next request. So the
-//! control connection sends a keepalive PROBE while it is idle, and the other connections close when it does.
-//! A connection that is older than the control connection may lead to an earlier process of the peer, so it
-//! also sends one probe.
+//! control connection, which carries the small, urgent messages, sends a keepalive PROBE while it is idle.
+//! When it closes, the other connections to that peer close too. A connection that is older than the control
+//! connection may lead to an earlier process of the peer, so it also sends one probe.
 
 use std::collections::BTreeMap;
 use std::io;

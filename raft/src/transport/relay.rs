@@ -1,12 +1,13 @@
-//! Batches the wake-ups between the requests of one shard and peer connections (links) that run on other
+//! Reduces cross-thread wake-ups when a shard's requests use peer connections (links) that run on other
 //! threads.
 //!
-//! Waking a task of another thread costs a system call. A request that called a link directly would pay one
-//! to wake the link, and the link one to wake the request. A relay is a task of the requests' shard, which
-//! runs after all tasks that are ready there. It hands their calls to the links in one burst, and it is the
-//! only task that another thread wakes for a burst of responses.
+//! Waking a task on another thread costs a system call. A request that called a link directly would cost two:
+//! one to wake the link, and one to wake the request when its response arrives. Instead, requests queue their
+//! calls for a relay: a task on their own shard that runs after the shard's other ready tasks. The relay
+//! passes the calls to the links in one burst. For a burst of responses, other threads wake only the relay.
 //!
-//! The queue holds a few jobs for each request in progress, and the router bounds those.
+//! The relay's queue holds a few jobs for each request in progress, and the router limits the number of those
+//! requests.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

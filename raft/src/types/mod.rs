@@ -1,17 +1,19 @@
 //! The lowest layer: the types that all other layers exchange. It imports nothing from them.
 //!
-//! * [`request`], [`auth`], `error`: the API's requests, responses and errors.
-//! * `command`, `reply`: an evaluator's requests and its response channel. `lock`: a group's part in a
-//!   transaction over several groups.
-//! * [`policy`], `policy_check`: classes, rate limits and quotas.
-//! * [`ranges`], `range_rules`: the policy for automatic splits, merges and moves.
-//! * [`sets`]: replica sets.
-//! * `version`: format versions. `codec`, `interval`: the encoding of peer messages.
-//! * [`space`], `kubernetes`: space usage reports, and Kubernetes' key layout.
-//! * [`activity`]: client load reports, and recent events.
-//! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store.
-//!   `counters`, `superseded`: metrics.
-//! * `dictionary`: requests to change the compression dictionaries.
+//! * [`request`], [`auth`] and `error` define the API's requests, responses and errors.
+//! * `command` defines the requests to a leader's evaluator, and `reply` the channel for its responses.
+//! * `lock` defines the key locks of transactions that span several raft groups.
+//! * [`policy`] defines request classes, rate limits and quotas, and `policy_check` validates them.
+//! * [`ranges`] defines the policy for automatic splits, merges and moves of key ranges, and `range_rules`
+//!   looks up and validates its rules.
+//! * [`sets`] describes replica sets.
+//! * `version` defines the format versions. `codec` and `interval` encode peer messages.
+//! * [`space`] defines space usage reports, and `kubernetes` parses Kubernetes keys.
+//! * [`activity`] defines the reports of client load and recent events.
+//! * `budget` accounts for response memory, `dialer` opens peer connections, and `spawner` starts tasks on
+//!   shards. The owner of the store provides all three.
+//! * `counters` and `superseded` keep counts for metrics.
+//! * `dictionary` defines the requests to change the compression dictionaries.
 
 pub mod activity;
 pub mod auth;

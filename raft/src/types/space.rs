@@ -1,7 +1,8 @@
 //! Space usage: the queries and results of [`Store::space_usage`](crate::Store::space_usage) and
 //! [`Store::key_history`](crate::Store::key_history).
 //!
-//! Results for disjoint sets of keys can be merged. Sampling errors are then added, which overstates them.
+//! Results for disjoint sets of keys can be merged. A merge sums the error margins of sampled estimates,
+//! which overstates the combined margin.
 
 use std::collections::BTreeMap;
 

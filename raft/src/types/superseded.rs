@@ -1,4 +1,7 @@
-//! Counts the versions that compactions make unreadable, without reading the index: merges remove them much later.
+//! Counts, for a metric, the key versions that compactions have made unreadable.
+//!
+//! Table merges remove those versions from the index only much later. So the count comes from a running total
+//! of overwritten and deleted versions by revision, and the index is not read.
 
 use std::collections::VecDeque;
 

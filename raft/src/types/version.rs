@@ -1,14 +1,14 @@
 //! Format versions: what may be written and sent while members run different releases.
 //!
-//! A FORMAT VERSION names a set of notes, peer messages and file formats. The CLUSTER VERSION is the one in
-//! use. It is replicated state, starts at 2, never falls, and is raised once every member allows a higher one
-//! (`cluster::version`). Members exchange their ranges of versions in the hello, and reject a peer whose
-//! range does not overlap theirs (`local::versions`).
+//! A FORMAT VERSION names a set of notes (logged changes of state other than keys), peer messages and file
+//! formats. The CLUSTER VERSION is the one in use. It is replicated state, starts at 2, never falls, and is
+//! raised once every member allows a higher one (`cluster::version`). Members exchange their ranges of
+//! versions in the peer handshake, and reject a peer whose range does not overlap theirs (`local::versions`).
 //!
-//! TO ADD A FORMAT: add a constant to [`FormatVersion`], make it [`FormatVersion::NEWEST`], and write or send
-//! the new bytes only if `Versions::allows(THAT)`; above this crate, [`crate::Store::allows`]. Readers need
-//! no check: a member that has not applied the raise yet may already receive the new bytes. `crate::golden`
-//! requires golden test data for them.
+//! TO ADD A FORMAT: add a constant to [`FormatVersion`] and make it [`FormatVersion::NEWEST`]. Write or send
+//! the new format only if `Versions::allows` returns true for that constant; other crates call
+//! [`crate::Store::allows`]. Readers need no check: a member may receive the new format before it has applied
+//! the entry that raises the cluster version. `crate::golden` requires golden test data for the new format.
 //!
 //! INVARIANTS
 //! * Before the entry that raises the cluster version is proposed, the directory of every member is marked

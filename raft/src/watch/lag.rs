@@ -1,8 +1,8 @@
 //! Finds the watchers of this member that are furthest behind.
 //!
-//! Nothing is counted while events flow: the streams are inspected on request. A shard's watch hub is locked
-//! for one step of [`STEP_WATCHERS`] watchers at a time, so its shard hardly waits. Events that a connection
-//! has taken count as sent.
+//! Lag is not tracked during event delivery; the streams are inspected when a report is requested. The
+//! inspection locks a shard's watch state (its hub) for only [`STEP_WATCHERS`] watchers at a time, so it
+//! barely delays the shard. Events that were handed to a connection count as sent.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -8,8 +8,8 @@
 //! INVARIANTS
 //! * A watcher's queued events, followed by the log from its cursor on, are exactly the events that it has
 //!   yet to receive, without gaps or duplicates.
-//! * The header of a progress notification or of a complete event response never passes an event that the
-//!   watcher has yet to receive.
+//! * The header revision of a progress notification or of a complete event response never passes an event
+//!   that the watcher has yet to receive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Serves unary gRPC calls through tonic with the message types erased, so that tonic's framing and
 //! compression are compiled once for all methods.
 //!
-//! The price is one allocation per response. KV does not pay it: see `unary`.
+//! This costs one allocation per response. The KV service avoids that cost with the fast path in `unary`.
 
 use std::sync::Arc;
 

@@ -7,9 +7,10 @@
 //! their physical removal does not matter.
 //!
 //! When etcd compacts to a revision, it hashes that revision over the uncompacted history, and serves that
-//! hash until it restarts. Keelson does not scan the store for a compaction. But it caches hashes that were
-//! requested earlier ([`AskedHashes`]), so that a client does not see one change. Otherwise it returns the
-//! hash that etcd would after a restart. The response's `compact_revision` shows which case applies.
+//! hash until it restarts. Keelson does not scan the store for a compaction. But it caches the hashes that
+//! clients have requested ([`AskedHashes`]), so that a repeated request gets the same hash after the
+//! compaction. Without a cached hash it returns the hash that etcd would after a restart. The response's
+//! `compact_revision` shows which case applies.
 
 use std::collections::VecDeque;
 

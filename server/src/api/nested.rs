@@ -3,7 +3,8 @@
 //! prost stops at 100 nested messages, which is 50 transactions, and that limit can only be turned off for all messages at once. So the two
 //! fields by which a transaction contains itself are decoded here, with a limit of their own; every other field is left to prost.
 //!
-//! INVARIANT: nothing deeper than [`TXN_DEPTH_MAX`] is decoded, so whatever walks a transaction recursively has a bounded stack.
+//! INVARIANT: nothing deeper than [`TXN_DEPTH_MAX`] is decoded, so code that walks a transaction recursively
+//! uses a bounded amount of stack.
 
 use bytes::{Buf, BufMut};
 use prost::encoding::{self, DecodeContext, WireType};

@@ -2,8 +2,8 @@
 //!
 //! Range responds with one message. RangeStream responds with several, and adapts the number of keys in each
 //! so that its size approaches the request limit, as etcd does. Only the last has the header, `count` and
-//! `more`. A count, a single key, or a result that is not in key order is one message. A large one is built
-//! on the thread for long reads.
+//! `more`. A count, a single key, or a result that is not in key order is one message. If that message is
+//! large, it is built on the thread for long reads.
 
 use std::sync::Arc;
 

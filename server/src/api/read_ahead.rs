@@ -1,12 +1,14 @@
 //! Prepares the next chunks of a long response on idle cores.
 //!
-//! A job is a pure function of bytes in memory: decompression and encoding. Workers run at low priority and may not run for a long time,
-//! so a response never waits for one. It runs the jobs that no worker has started, and at last repeats the one that it needs.
+//! Each chunk is a job that decompresses and encodes bytes in memory, and has no side effects. Worker threads
+//! have low priority and may be starved for a long time, so a response never waits for them. If its next
+//! chunk is not ready, the response's own task runs the jobs that no worker has started. If none is left, it
+//! runs the job for that chunk a second time.
 //!
 //! INVARIANTS
 //! * Results are returned in the order of their jobs.
-//! * A response has at most [`JOBS_MAX`] jobs, which count against the response budget. It has more than one only while that is nearly
-//!   unused.
+//! * A response has at most [`JOBS_MAX`] jobs, which count against the memory budget for responses. It has
+//!   more than one job only while that budget is nearly unused.
 //! * Without workers, as on one core and in the simulator, nothing is prepared ahead.
 
 use std::collections::VecDeque;

@@ -8,9 +8,10 @@
 //! The response to a compressed request is compressed only if it fits in one chunk, since the compressed
 //! length of a longer one is not known in advance. gRPC allows that choice per message.
 //!
-//! INVARIANT: a message has exactly its announced length, even if a read fails. grpc-go would report a status
-//! within a message as `Internal: unexpected EOF`. So the rest is padded with `more = true`, which is correct
-//! for the rows already sent, and the status follows.
+//! INVARIANT: a message has exactly its announced length, even if a read fails. If the error status arrived
+//! in the middle of a message, grpc-go would report `Internal: unexpected EOF` instead. So the message is
+//! padded by repeating the field `more = true`, which is correct for the rows already sent, and the status
+//! follows.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;

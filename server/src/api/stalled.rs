@@ -1,6 +1,6 @@
 //! Aborts a snapshot or backup stream whose client has stopped reading, for example because its own disk hangs.
 //!
-//! Such a stream keeps files on the disk, and blocks the next client.
+//! Otherwise the stream would keep its files from being deleted, and block the next client's request.
 
 use std::time::Duration;
 

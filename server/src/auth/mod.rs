@@ -1,8 +1,8 @@
 //! Authentication: identifies the caller by password, token or client certificate.
 //!
-//! READING ORDER: `passwords`: hashing, on a dedicated thread; `tokens`: simple tokens; [`jwt`]: signed
-//! tokens; `credentials`: extracts a request's credentials; `audit`: writes audit log lines. Here:
-//! [`Logins`], which resolves them to a [`Caller`].
+//! READING ORDER: `passwords` hashes passwords on a dedicated thread. `tokens` implements etcd's simple
+//! tokens, and [`jwt`] signed tokens. `credentials` extracts a request's credentials, and `audit` writes
+//! audit log lines. [`Logins`], in this file, resolves credentials to a [`Caller`].
 //!
 //! Authorization is not done here: the store checks permissions when it executes a request.
 //!

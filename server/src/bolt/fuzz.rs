@@ -1,8 +1,11 @@
-//! Fuzzes the bbolt reader. The input is a file, whose meta checksums are recomputed unless its first byte is odd.
+//! Fuzzes the bbolt reader. The input is used as a bbolt file. Unless its first byte is odd, the checksums of
+//! its meta pages are recomputed first, so that mutated files get past that check.
 //!
-//! PROPERTY: a bucket that is listed is found, and yields no more bytes than the file has.
+//! PROPERTY: every bucket that the reader lists can be found by name, and yields no more bytes than the file
+//! has.
 //!
-//! Pages are built here and not by the crate's writer, which has one page size, no inline buckets, and no invalid trees.
+//! This module builds its own test pages, because the crate's writer cannot produce other page sizes, inline
+//! buckets or invalid trees.
 
 use std::io::IoSlice;
 

@@ -3,8 +3,8 @@
 //! INVARIANTS
 //! * The written items have the keys and lengths that were planned, in the same order.
 //! * Every branch has at least two children; it takes overflow pages if their keys need them. bbolt panics
-//!   when it rebalances below a branch with one child. It also makes each level at most half as wide as the
-//!   one below, so the tree ends in one root.
+//!   when it rebalances below a branch with one child. The minimum of two also makes each level at most half
+//!   as wide as the one below, so the tree ends in one root.
 
 use super::{HEAD_BYTES, ITEM_BYTES, Kind, PAGE_BYTES, head};
 

@@ -1,8 +1,9 @@
 //! A client of etcd's API, for commands that read or write another store.
 //!
-//! `options`: endpoints and credentials; `endpoint`: one address; `connection`: HTTP/2; `diagnosis`: explains
-//! a failed connection; [`rpc`]: the generated gRPC clients. A client has one connection, and does not
-//! reconnect; `retrying` wraps it in one that does.
+//! `options` holds the endpoints and credentials, and `endpoint` parses and dials one address. `connection`
+//! runs HTTP/2 over it, and `diagnosis` explains a failed connection. [`rpc`] has the generated gRPC clients.
+//!
+//! A client has one connection and does not reconnect. `retrying` adds reconnection and retries.
 
 mod connection;
 mod diagnosis;

@@ -1,7 +1,9 @@
 //! Builds the compression options from `--value-compression` and the list of key prefixes that are excluded from it.
 //!
-//! Excluding too much costs space, and excluding too little leaks secrets. So all values of a repeated flag count, and a value
-//! with wildcards, quotes or other separators than commas excludes both its literal text and the prefixes that it probably means.
+//! Excluding too much only costs space, but excluding too little can leak secrets through compressed sizes.
+//! So the list is interpreted broadly. If the flag is repeated, all its values apply. A value with wildcards,
+//! quotes or separators other than commas excludes both its literal text and the prefixes that the operator
+//! probably meant.
 
 use engine::CompressionOptions;
 

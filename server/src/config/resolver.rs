@@ -4,8 +4,9 @@
 //! `localhost`. Where etcd compares only the first address of each name, any common address counts here.
 //!
 //! INVARIANTS
-//! * No name is looked up unless it could make a difference.
-//! * A match by text precedes a match by address, and an ambiguous one is none: behind a proxy all members may have one address.
+//! * A host name is resolved only if that could change the result.
+//! * A match of the URLs' text takes precedence over a match of resolved addresses. An ambiguous match counts
+//!   as no match, because behind a proxy all members may have the same address.
 
 use std::collections::BTreeMap;
 use std::io;

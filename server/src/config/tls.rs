@@ -2,8 +2,8 @@
 //! read here.
 //!
 //! The rules and messages follow etcd's, but two rules are stricter. A flag that restricts who may connect
-//! requires a CA file, whereas etcd would ignore the flag or accept any public CA. And a member without a
-//! peer CA accepts no peer, unless it is configured to.
+//! requires a CA file, whereas etcd would ignore the flag or accept any public CA. And a member with
+//! `--peer-cert-file` but no peer CA accepts no peer over TLS, unless `--peer-insecure-accept-any` is set.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! Decides which connections are admitted and which are closed, to stay within the file descriptor limit. No
-//! I/O and no clock.
+//! Decides which connections are admitted and which are closed, to stay within the file descriptor limit. It
+//! does no I/O and reads no clock.
 //!
 //! | part of the limit | use |
 //! | --- | --- |
@@ -9,8 +9,8 @@
 //! | three reserves | for clients, metrics and unidentified peers, so a flood on one port blocks no other |
 //! | the rest | shared; a new client evicts a metrics or unidentified peer connection |
 //!
-//! The peer and metrics ports never stop accepting, or a peer or a probe would wait in the listen queue
-//! behind a flood.
+//! The peer and metrics ports never stop accepting, because a peer or a health probe would otherwise wait in
+//! the listen queue behind a flood.
 //!
 //! INVARIANT: a client is closed only once files and peers have taken half of the headroom.
 

@@ -1,14 +1,17 @@
 //! Shares the process's file descriptor limit among storage and the connections of all ports. Storage has priority, then peers, then
 //! all other connections.
 //!
-//! Storage and outgoing connections request nothing here. Their descriptors are counted, more often the fewer are free, and accepted
-//! connections get what is left beyond a headroom.
+//! Storage and outgoing connections open descriptors without reserving them here. Instead, a task counts the
+//! open descriptors periodically, and more often as free ones get scarce. Accepted connections may use the
+//! remainder, minus a headroom for the files that are opened before the next count.
 //!
-//! READING ORDER: `process` (the kernel's numbers), `ledger` (the rules), `accepted` (a connection that the budget can close), this file.
+//! READING ORDER: `process` reads the limit and the usage from the kernel. `ledger` decides which connections
+//! to admit or close. `accepted` wraps a connection so that any thread can close it. This file combines them.
 //!
-//! Does not know: HTTP, TLS, or what storage opens.
+//! This module is independent of HTTP, TLS and the kinds of files that storage opens.
 //!
-//! INVARIANT: a connection is in the ledger for as long as its socket is open, also after an upgrade.
+//! INVARIANT: a connection is in the ledger for as long as its socket is open, even after an HTTP upgrade,
+//! such as to a WebSocket.
 
 mod accepted;
 mod ledger;

@@ -2,7 +2,7 @@
 //! `_etcd-server._tcp.DOMAIN` (without).
 //!
 //! SRV records have no member names, and member IDs do not depend on names. This member is recognized by its
-//! advertised address. The others are numbered until they publish their names.
+//! advertised address. The other members get numbers as placeholder names until they publish their own.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,11 +1,12 @@
 //! Reads the backups of all replica sets, one store each, as a single archive.
 //!
-//! The stores were copied at slightly different moments. The archive has the state of the earliest, and so a
-//! revision that all have reached. All are read at the highest of their compaction revisions. If that is not
-//! above the archive's revision, each change is in exactly one store ([`engine::HistoryPages`]).
+//! The stores were copied at slightly different moments. The archive takes its replicated state and its
+//! revision from the earliest copy, so every store has reached that revision. All stores are read as if
+//! compacted at the highest of their compaction revisions. If that is not above the archive's revision, each
+//! change is in exactly one store ([`engine::HistoryPages`]).
 //!
-//! INVARIANT: keys are read as they were before any move between sets at their revision, because one store
-//! may have applied such a move and another not.
+//! INVARIANT: a read at revision R ignores the moves of keys between sets that took place at R, because one
+//! store may have applied such a move and another not.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,13 +1,14 @@
 //! Maps a wall-clock time to a revision for a point-in-time restore, allowing for errors in the leaders'
 //! clocks.
 //!
-//! Each batch has its leader's wall time, and the lease time, which never runs faster than real time. Where
-//! the wall time advances less than the lease time, a clock was SET BACK. Either the batches before it were
-//! ahead, since a matching jump forward, or those after it are behind, until such a jump. The log cannot tell
-//! which, so a time has a revision only if both interpretations agree.
+//! Each batch records two clocks: its leader's wall time, and the lease time, which is the replicated clock
+//! of lease deadlines and never runs faster than real time. If the wall time advances less than the lease
+//! time, a clock was set back. That has two interpretations: the clock had been ahead since an earlier jump
+//! forward, or it is now behind until a later jump forward. The log does not show which is true, so a time
+//! maps to a revision only if both interpretations agree.
 //!
-//! Releases up to 26b16b3 repeat the highest wall time after a clock was set back. The lease time reveals
-//! that as well.
+//! After a clock was set back, releases up to 26b16b3 keep recording the highest wall time so far. The
+//! comparison with the lease time detects that case too.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! Reads the log of format 1: finds its segments and its end, and returns the entries that were not flushed to tables.
 //!
-//! A frame that is not intact is the torn tail, unless something proves that it was durable: a later frame or mark, the next segment,
-//! the manifest's checkpoint, or `LOG-END`. Then it is corruption. These are the rules of release c6e6d92.
+//! A frame that is not intact is treated as a write torn by a crash, and ends the log. It is corruption
+//! instead if there is proof that it was once durable. The proof may be in a later frame header, the next
+//! segment, the manifest's checkpoint, or the file `LOG-END`. These are the rules of release c6e6d92.
 
 use std::collections::BTreeMap;
 

@@ -1,15 +1,16 @@
 //! Reads data directories of format 1, which release c6e6d92 wrote, and converts them to the current format.
 //!
 //! READING ORDER
-//! 1. `fields`: bytes and files. `manifest`, `segment`, `log`, `table`: the engine's files. `state`: the replicated state and its log entries.
-//! 2. `reader`: all of them as one store, whose changes are read in the order of revisions.
-//! 3. `staging`: the new store beside the old one, and the switch between them.
-//! 4. `convert`: import, verification, switch.
+//! 1. `fields` decodes integers and strings. `manifest`, `segment`, `log` and `table` parse the engine's
+//!    files. `state` decodes the replicated state and its log entries.
+//! 2. `reader` combines them, and returns the old store's changes in revision order.
+//! 3. `staging` keeps the new store's files beside the old ones, and switches to them.
+//! 4. `convert` runs the import, the verification and the switch.
 //!
 //! Format 1 always has one member and one raft group, and no users. docs/reference/file-format.md describes it.
 //!
 //! INVARIANTS
-//! * The old files are only read until the new store is durable and verified.
+//! * The old files are not modified until the new store is durable and verified.
 //! * Corruption is reported with file and offset, and stops the conversion. A torn tail, which was never acknowledged, is left out.
 //! * After a crash at any step, the next [`convert()`] ends with the same data.
 

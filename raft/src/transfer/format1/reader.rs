@@ -1,7 +1,7 @@
 //! Reads all data of a format 1 store, as its own recovery would: first the tables, then the log entries
 //! after the last flush.
 //!
-//! Its only member commits every entry that it finds in its log, so all of them count.
+//! A format 1 cluster has a single member, so every entry in its log is treated as committed.
 
 use std::collections::BTreeMap;
 

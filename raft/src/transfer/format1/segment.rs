@@ -1,7 +1,7 @@
 //! Parses one log segment of format 1: its header, frames and records. `log` decides which files are
 //! segments.
 //!
-//! Footers only save time, so they are not read: every frame is.
+//! A segment's footer is only an optimization, so this parser ignores it and reads every frame.
 
 use bytes::Bytes;
 use crc32fast::Hasher;

@@ -1,5 +1,5 @@
-//! Reads the versions of user keys from a table file of format 1. The index of keys by lease is derived from
-//! them, so it is only verified.
+//! Reads the versions of user keys from a table file of format 1. A table also holds an index of keys by
+//! lease. That index can be derived from the versions, so it is verified but not returned.
 
 use bytes::Bytes;
 use engine::disk::Disk;

@@ -1,9 +1,9 @@
 //! Compresses values during an import as a running cluster would, so that a restored store fits where the
 //! original did.
 //!
-//! Dictionaries are trained between two changes, from all changes so far. So every importing member gets the
-//! same ones, whatever its replica set. They go into the state directly: no member applies the imported log
-//! from its start.
+//! Compression dictionaries are trained synchronously, between one imported change and the next, from all
+//! changes so far. So every importing member gets the same dictionaries, whatever its replica set. They are
+//! written directly to the replicated state, because no member applies the imported log from its start.
 
 use engine::batch::Op;
 use engine::compression::{Compression, CompressionOptions, Compressor};

@@ -13,10 +13,11 @@
 //! The identity file is written last. Until then the directory is rejected at startup, whatever interrupted
 //! the import.
 //!
-//! * `tail`: requests that the source had committed but not yet applied.
-//! * `unstarted`: changing the members before the first start.
-//! * `sets`: with several replica sets, each member imports only its own set's keys.
-//! * `compression`: compressing the imported values. `sizes`: checking that each set has room.
+//! * `tail` replays the requests that the source had committed but not yet applied.
+//! * `unstarted` changes the member list before the first start.
+//! * `sets` limits each member's import to the keys of its own replica set.
+//! * `compression` compresses the imported values.
+//! * `sizes` checks that each replica set has room for its keys.
 
 mod compression;
 mod sets;

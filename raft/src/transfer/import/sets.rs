@@ -1,11 +1,11 @@
 //! Imports data into a new cluster with several replica sets.
 //!
-//! Every initial member (founder) reads all changes, and indexes those of its own set. History would have to
-//! be in the home log, which all members store. So none is kept: every change is loaded as if it were
-//! compacted, and the store ends compacted at the last revision.
+//! Every initial member (founder) reads all changes, but indexes only those of its own set. No history is
+//! kept, because it would have to be in the home group's log, which the members of all sets store. Instead,
+//! every change is loaded as if it were compacted, and the store ends compacted at the last revision.
 //!
-//! INVARIANT: all founders end with the same state, the same home log from the purge mark on, and the same
-//! checksum, whatever their set.
+//! INVARIANT: whatever their set, all founders end with the same replicated state, the same unpurged entries
+//! in the home group's log, and the same checksum of the input.
 
 use super::{Import, ImportedChange, TERM};
 use crate::local::identity::Identity;

@@ -3,9 +3,11 @@
 //! A store is unstarted while it has no vote and its log ends with what the import wrote. No marker file is
 //! involved, so this also holds for stores that another version imported or started.
 //!
-//! INVARIANT: equal cluster ids mean equal logs, as after the import. The new cluster id has a checksum of
-//! the old one. The identity is replaced first and the membership entry appended second;
-//! [`Unstarted::complete`] finishes that after a crash, before any other change.
+//! INVARIANT: unstarted stores with the same cluster ID have identical logs, as they do right after an
+//! import. To preserve this, the new cluster ID includes a checksum of the old one.
+//!
+//! A change first replaces the identity file, and then appends the membership entry. After a crash between
+//! the two steps, [`Unstarted::complete`] appends the entry before any other change is made.
 
 use std::sync::Arc;
 

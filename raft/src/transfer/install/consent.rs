@@ -1,6 +1,6 @@
 //! Requests the peers' consent to discard the old store before a rebuild, when the disk has no room for two.
-//! A majority of the voters, not counting this member, must first verify their copies of every entry that it
-//! acknowledged.
+//! A majority of the voters, not counting this member, must first verify their copies of every entry that
+//! this member acknowledged.
 
 use std::collections::BTreeSet;
 

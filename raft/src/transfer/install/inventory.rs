@@ -1,5 +1,6 @@
-//! Defines the INVENTORY that each member reports to a peer that rebuilds its store: its applied position,
-//! and each group's term, voters and last entry. The terms of a log's entries are derived from these reports.
+//! Defines the INVENTORY, the report that each member sends to a peer that is rebuilding its store. It holds
+//! the member's applied position, and each raft group's term, voters and last entry. It also lists where
+//! terms begin in each log, from which the peer derives the terms of the entries that it needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

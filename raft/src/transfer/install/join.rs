@@ -1,5 +1,5 @@
-//! The entry points of a store rebuild: marking a store to be rebuilt, finding that mark at startup, and
-//! rebuilding without a peer port.
+//! The entry points of a store rebuild. They mark a store as needing a rebuild, detect that mark at startup,
+//! and run a rebuild during which the member serves no requests from its peers.
 
 use std::sync::Arc;
 

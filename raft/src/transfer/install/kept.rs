@@ -1,12 +1,12 @@
-//! Reads the file `KEPT`, in which formats 3 and 4 save log entries before they discard a store. An upgrade
-//! may find one.
+//! Reads the file `KEPT`, in which releases of formats 3 and 4 saved log entries before discarding a store
+//! for a rebuild. A member that was upgraded during such a rebuild may still have the file.
 //!
-//! It has each group's entries after a BASE position, which the new store's raft snapshot (image) must reach.
-//! If the old log has the image's last entry, all entries after it are kept. If not, they were never
-//! committed and never will be.
+//! The file holds each group's entries after a committed BASE position, which the new store's raft snapshot
+//! (image) must reach. If the old log contained the snapshot's last entry, the saved entries after that one
+//! are appended to the new log. Otherwise they are dropped: they were never committed and never will be.
 //!
-//! LAYOUT (little-endian): chunks, by group and then by index. `JOINING` has the length of the file, which
-//! does not exist if that is 0.
+//! LAYOUT (little-endian): chunks, by group and then by index. The marker file `JOINING` records the length
+//! of `KEPT`; a length of 0 means that there is no such file.
 //! ```text
 //! | length u32 | crc u32 of the rest | postcard of (group, index of the first entry, [(term, body)]) |
 //! ```

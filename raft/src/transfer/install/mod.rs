@@ -3,22 +3,26 @@
 //!
 //! The raft snapshot, or IMAGE, of a member that has applied the log up to raft index p is:
 //! * the keys as of the compaction revision, with those that were deleted at exactly that revision;
-//! * the log from the start of the watch history up to p, and the entries of other groups that its cuts name;
-//! * the home state at p, and the compression dictionaries. Values stay compressed.
+//! * the home group's log from the start of the watch history up to p, and the entries of other groups to
+//!   which that log assigns revisions;
+//! * the home group's replicated state at p, and the compression dictionaries. Values stay compressed.
 //!
-//! Only members of the same replica set have it. While a set has no group, its image is the state alone,
-//! which any member has. A source keeps its image readable across compactions, until the copy ends, pauses
-//! for some seconds, or the disk is short of space.
+//! Only members of the same replica set can supply the image. While a set has no raft group, its image is
+//! just the replicated state, which any member can supply. The supplying member keeps the image readable
+//! across compactions until the copy ends, the copy pauses for some seconds, or disk space runs low.
 //!
 //! READING ORDER
-//! 1. `inventory`, `promises`: the members' reports, and the votes and entries that the new store must
-//!    preserve.
-//! 2. `rows`, `search`, `source`, `old_store`: the supplying side, running or not. `sources`, `peers`: the
-//!    requesting side.
-//! 3. `plan`, `files`, `kept`, `io`: the data directory.
-//! 4. `target`, `replay`, `copy`: the image. `tail`: the entries after it, and the votes. `consent`: without
-//!    room for two stores.
-//! 5. `background`, `rebuild`: the steps before and after raft stops. `join`: the entry points.
+//! 1. `inventory` defines each member's report on its logs. From those reports, `promises` derives the votes
+//!    and entries that the new store must preserve.
+//! 2. `source` supplies data from a running member, and `old_store` from one whose raft is stopped. `rows`
+//!    reads pages of keys, and `search` finds values without the index.
+//! 3. `sources` selects the members to fetch from, and `peers` tracks their addresses.
+//! 4. `plan` records the progress in marker files, `files` swaps the old and new stores, `kept` reads entries
+//!    that older releases saved, and `io` runs the disk I/O.
+//! 5. `copy` fetches the image, `target` writes it, and `replay` applies its log entries. `tail` adds the
+//!    later entries and the votes.
+//! 6. `consent` requests permission to discard the old store first, if the disk has no room for both.
+//! 7. `background` runs the steps before raft stops, and `rebuild` those after. `join` has the entry points.
 //!
 //! INVARIANT: the old store is removed only after the new one has been read back, or with the `consent` of a
 //! majority.

@@ -1,5 +1,8 @@
-//! The marker files `REBUILD` and `JOINING`, which make a member begin or resume a rebuild of its store at
-//! startup. Both use `sealed_json`. Together they show how far the rebuild has come:
+//! Reads and writes the marker files `REBUILD` and `JOINING`, which make a member begin or resume a rebuild
+//! of its store at startup. Both are checksummed JSON (`sealed_json`). The field `swap` of `JOINING` is set
+//! once the new store is verified. The new store's file names have a suffix until the stores are swapped.
+//!
+//! Together the markers show how far the rebuild has come:
 //!
 //! | `REBUILD` | `JOINING` | the files without a suffix are |
 //! | --- | --- | --- |
@@ -8,8 +11,8 @@
 //! | yes | with `swap` | the rest of the old store. The new one is verified |
 //! | no | with `swap` | a part of the new store |
 //!
-//! Releases below format 6 ignore `REBUILD`, `floor` and `swap`. They start on the old store, or copy another
-//! one that preserves the same votes and acknowledged entries.
+//! Releases below format 6 ignore `REBUILD`, and the fields `floor` and `swap` of `JOINING`. Such a release
+//! starts on the old store, or copies a new one that preserves the same votes and acknowledged entries.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 //! reach and which vote it must hold, so that the member's earlier acknowledgements and votes stay valid.
 //! They are pure functions, modelled in `simtest/models/src/repair/`.
 //!
-//! Their input is the members' reports (see `inventory`), collected in two rounds that began after this
-//! member's raft stopped.
+//! Their input is the members' reports on their logs (see `inventory`). The members are queried twice, both
+//! times after this member's raft has stopped.
 
 use std::collections::BTreeSet;
 

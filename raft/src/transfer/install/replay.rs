@@ -1,8 +1,8 @@
 //! Rebuilds the history of a new store: fetches log entries from other members and applies them with the
 //! usual code, starting from a minimal state that holds only the log positions.
 //!
-//! The home log drives the replay. When a cut in it covers entries of another group, those are fetched too,
-//! in chunks that serve many cuts.
+//! The home group's log drives the replay. It contains cuts: records that assign revisions to another group's
+//! entries. Those entries are fetched too, in chunks that each cover many cuts.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,7 +1,9 @@
-//! Finds values in a store whose index is corrupt, by scanning its segments and runs.
+//! Finds intact copies of corrupt values without the index, which may be corrupt too. It scans the files that
+//! hold values: log segments and runs.
 //!
-//! A checksum of 32 bits would match somewhere by chance. So a candidate must also follow that checksum, as a value does in a log entry, or
-//! share its first or its second half with the corrupt copy.
+//! A candidate must match the value's length and 32-bit checksum, but in a large scan some bytes would do so
+//! by accident. So the candidate must also be directly preceded by that checksum, as a value is in a log
+//! entry, or have the same first or second half as the corrupt copy.
 
 use std::sync::Arc;
 

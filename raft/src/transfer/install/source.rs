@@ -1,8 +1,9 @@
 //! Serves a running member's raft snapshot (image) to a peer that rebuilds its store. Each part is read on
 //! request.
 //!
-//! A request for the state pins the image. If a restart loses that pin, the rest is read from the current
-//! store, which is the same until the next compaction.
+//! When the peer requests the replicated state, this member pins the snapshot, so that it stays readable
+//! across compactions. If a restart loses the pin, the remaining parts are read from the current store, which
+//! returns the same data until the next compaction.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Replays the logs of the raft groups other than home during a salvage.
 //!
-//! Cuts in the home log order their entries. Without a cut, entries are ordered by the home index that their
-//! leader had applied: a key passes from one log to another only through a home entry, so that keeps the
-//! changes of each key in order.
+//! Their entries are normally ordered by cuts: records in the home group's log that assign revisions to them.
+//! An entry without a surviving cut is ordered by the index up to which its leader had applied the home log.
+//! That keeps the changes of each key in order, because a key passes from one group's log to another's only
+//! through an entry of the home log.
 
 use engine::Revision;
 use engine::batch::{Decoder, Item};

@@ -1,8 +1,11 @@
 //! Builds a new store from the intact parts of one stopped member's store, without a peer. The old store is
 //! only read.
 //!
-//! * `entries`: the intact log entries. `rows`: the newest version of each key.
-//! * `replay`, `groups`: apply the log to the rows of the tables, across gaps. `report`: the losses.
+//! * `entries` reads the intact log entries.
+//! * `rows` tracks the newest known version of each key, starting from the tables.
+//! * `replay` applies the home group's log to those versions, and skips lost entries. `groups` does the same
+//!   for the other groups' logs.
+//! * `report` lists the recovered and the lost data.
 //!
 //! INVARIANTS
 //! * Every value that is written has passed its checksum. A key whose newest value is lost is left out, and

@@ -1,9 +1,12 @@
-//! Replays a home log that may have gaps. Entries carry effects, so those after a gap apply without the lost ones.
+//! Replays the home group's log during a salvage, across the gaps that lost entries leave. An entry holds the
+//! complete new state of each key that it changes, so it can be applied without the lost entries.
 //!
-//! Entries before the flush fill holes in the index. Only the OVERLAP counts: the entries that lead up to the flush without a gap. An
-//! earlier put may belong to a key whose tombstone was compacted. Revisions in the overlap are counted back from the flush.
+//! Entries from before the last flush are used to recover lost parts of the index. Only the OVERLAP is used:
+//! the entries that lead up to the flush without a gap. An earlier put could revive a deleted key whose
+//! tombstone was compacted. Revisions in the overlap are counted back from the revision of the flush.
 //!
-//! After the flush, a gap hides how many revisions it took. Later changes are renumbered far above any that clients have seen.
+//! For a gap after the flush, the number of lost revisions is unknown. So later changes get new revisions,
+//! far above any that clients have seen.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

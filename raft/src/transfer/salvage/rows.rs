@@ -1,5 +1,6 @@
-//! Tracks the newest known version of each key during a salvage, and the lost data that may hide a newer one.
-//! Values stay on disk, except those in the index.
+//! Tracks the newest known version of each key during a salvage, and the lost data that may have contained a
+//! newer version. Only values that are stored inline in the index are held in memory; the others stay on
+//! disk.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,13 @@
-//! Groups a shard's watchers into cohorts: watchers that read from the same replica sets, and share their
-//! requests.
+//! Groups a shard's watchers into cohorts. The watchers of a cohort need events from the same replica sets,
+//! so they share the requests that fetch those events.
+//!
+//! A live cohort holds caught-up watchers of any stream. Lagging watchers are in cohorts that are private to
+//! their stream.
 //!
 //! INVARIANTS
-//! * Every watcher of a stream that merges several sets' events is in one cohort. It counts as lagging if
-//!   that cohort is private to its stream.
-//! * A watcher in a live cohort has been offered all changes up to the cohort's position.
+//! * On a stream that merges the events of several sets, every watcher is in exactly one cohort.
+//! * A watcher in a live cohort has been offered all changes up to the cohort's `position`, the last revision
+//!   that the cohort has fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

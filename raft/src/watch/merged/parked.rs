@@ -1,9 +1,10 @@
 //! Holds long-poll requests for watch events until one of their keys changes, or they time out.
 //!
-//! One task looks each applied change up in an index of their keys, and wakes only the polls that it concerns. It sleeps while there are
-//! none.
+//! One task looks up each applied change in an index of the polls' keys, and wakes only the polls that match.
+//! The task sleeps while no poll is waiting.
 //!
-//! INVARIANT: no change up to `position` concerns a poll that is still waiting.
+//! INVARIANT: a poll that is still waiting needs no change up to `position`, the last revision that the task
+//! has checked.
 
 use std::collections::BTreeMap;
 

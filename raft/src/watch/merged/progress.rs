@@ -1,9 +1,12 @@
 //! Sends progress notifications on watch streams that merge the events of several replica sets.
 //!
-//! A client resumes all watches of a stream after the revision of a requested notification. So that revision must not be above any
-//! watcher's position, nor below an event that was sent. Cohorts (groups of watchers) advance independently, so under load they may never
-//! meet both conditions by chance. Once all have reached the requested revision, which shows that their replica sets are available, the
-//! stream therefore sets a BARRIER at its highest event and waits for the others there.
+//! After a reconnect, a client resumes all watches of a stream after the revision of a requested
+//! notification. So every watcher must have reached that revision, and no event above it may have been sent.
+//!
+//! Cohorts (groups of watchers that read from the same sets) advance independently, so under load both
+//! conditions may never hold at once. The stream therefore first waits until all its cohorts have reached the
+//! requested revision, which shows that their replica sets are available. It then sets a BARRIER at the
+//! revision of its highest event: later events are held back while the slower cohorts catch up to it.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Serves a [`WatchRequest`]: returns the changes of the keys that this member's replica set stored at the
-//! time. Every member of the set returns the same changes.
+//! Serves a [`WatchRequest`], with which a member fetches watch events from this member's replica set. A
+//! change is returned if the set stored its key at the revision of the change. Every member of the set
+//! returns the same changes.
 //!
 //! Recent changes in memory (the tail) are served even below the compaction revision, so a compaction between
 //! two requests does not cancel a watcher that keeps up.

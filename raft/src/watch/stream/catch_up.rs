@@ -1,7 +1,10 @@
-//! Reads history for the watchers of a stream that lag, until they are live.
+//! Reads past events from the log for a stream's lagging watchers, until they have caught up. They are then
+//! live: the shard's watch hub queues new events for them directly.
 //!
-//! A step serves a bounded number of watchers, those furthest behind first. Writes go on between steps, so MANY watchers (more than
-//! [`STEP_SCANS`]) would never be up to date all at once. They read up to the hub's position, and each goes live in the step that gets it there.
+//! Each step serves a bounded number of watchers, those furthest behind first. Writes continue between steps,
+//! so if more than [`STEP_SCANS`] watchers lag, they would never all be caught up at the same moment. In that
+//! case a step reads up to the last revision that the hub has delivered, and each watcher goes live in the
+//! step in which it reaches that revision.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,8 +2,8 @@
 //! responses.
 //!
 //! Requests take effect at once, and responses are pulled one by one with [`WatchStream::next`]. Queued
-//! responses are returned in order. The stream's lagging watchers share their reads of the log, which
-//! alternate with the queue.
+//! responses are returned in order. The stream's lagging watchers share their reads of the log. The stream
+//! alternates between such a read and returning a queued response.
 
 mod catch_up;
 mod prefetch;

@@ -1,11 +1,11 @@
-//! Keeps a stream from blocking its shard on history or previous values that are not in the page cache.
+//! Keeps a watch stream from blocking its shard on history or previous values that are not in the page cache.
 //!
 //! After a miss, a disk reader thread does the same read and discards the result. The stream then repeats it,
 //! and sees any error itself. That second attempt may block, so the stream advances even if the cache keeps
 //! nothing.
 //!
-//! Each prefetch costs the stream a scheduling round of its shard, which takes tens of milliseconds under
-//! load. So previous values are prefetched for many responses at once.
+//! After each prefetch the stream must wait for its shard to schedule it again, which takes tens of
+//! milliseconds under load. So previous values are prefetched for many responses at once.
 
 use std::sync::Arc;
 

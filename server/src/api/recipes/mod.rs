@@ -5,8 +5,8 @@
 //! lock or is the leader. The others wait until all older keys are deleted. If a client dies, its lease
 //! expires and deletes its key.
 //!
-//! READING ORDER: `queue`: the contenders' keys, and waiting; `lock`, `election`: the services; `observe`:
-//! the stream of leaders.
+//! READING ORDER: `queue` manages the contenders' keys and waits on them. `lock` and `election` implement the
+//! two services. `observe` streams the leaders of an election.
 //!
 //! There are no permission checks here: each step is a store request with the caller's identity, and is
 //! authorized as such.

@@ -1,8 +1,8 @@
 //! JWT authentication. A token is signed by a member or another holder of the private key, and is not
 //! recorded in the store.
 //!
-//! READING ORDER: `keys`: loads the key files; `crypto`: signatures with ring; `es512`: the one algorithm
-//! that ring lacks. Here: [`Jwt`], which verifies and issues tokens.
+//! READING ORDER: `keys` loads the key files. `crypto` signs and verifies with the `ring` crate, and `es512`
+//! adds the one algorithm that `ring` lacks. [`Jwt`], in this file, verifies and issues tokens.
 //!
 //! The claims are etcd's: `username`, `revision` (the auth revision at login) and `exp`. So Keelson and etcd
 //! can verify each other's tokens. A member with only a public key issues none.

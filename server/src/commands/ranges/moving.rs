@@ -1,5 +1,5 @@
-//! `keelson ranges move`: moves a key range to another raft group. Within a replica set a move is done when
-//! the request returns; to another set it has only started.
+//! `keelson ranges move`: moves a key range to another raft group. A move within a replica set is complete
+//! when the request returns. A move to another set continues in the background.
 
 use server::client::{Client, ClientOptions};
 use server::pb::keelsonpb::{OwnedRange, RangeListRequest, RangeMove, RangeMoveRequest, SetListResponse};

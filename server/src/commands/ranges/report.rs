@@ -1,4 +1,5 @@
-//! Prints ranges and the plan, as a table or as JSON. Keys are escaped.
+//! Prints the key ranges and the range reconciler's planned actions for `keelson ranges`, as a table or as
+//! JSON. Keys are escaped.
 
 use bytes::Bytes;
 use serde_json::{Value, json};

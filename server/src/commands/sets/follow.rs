@@ -1,6 +1,7 @@
-//! Waits for moves between sets, and reports their progress on stderr.
+//! Waits until key ranges have finished moving between replica sets, and reports the progress on stderr.
 //!
-//! A move is in the replicated state, so it outlives this command, its endpoint and any leader. The wait therefore reconnects.
+//! A move is recorded in the replicated state, so it continues if this command exits, its endpoint fails or
+//! the leader changes. The command therefore reconnects after a lost connection, and keeps waiting.
 
 use std::time::Duration;
 

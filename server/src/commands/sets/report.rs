@@ -1,4 +1,5 @@
-//! Prints sets and moves, as a table or as JSON. Keys and names are escaped.
+//! Prints the replica sets and the moves of ranges between them for `keelson sets`, as a table or as JSON.
+//! Keys and names are escaped.
 
 use bytes::Bytes;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! `keelson top`: shows the cluster's load by client and key, its lagging watchers and its recent events.
 //!
-//! In a terminal it redraws the screen until it is interrupted, and keeps running if its member fails. Otherwise it prints one
-//! report. `text` lays out the tables.
+//! In a terminal it redraws the screen until it is interrupted, even if the member that it queries fails.
+//! Without a terminal it prints one report. `text` lays out the tables.
 
 mod text;
 

@@ -1,9 +1,10 @@
 //! Merges the data directories of stopped members, one from each replica set, into a new store. It needs no
 //! quorum.
 //!
-//! All follow one home log: the newest by term, then by index, as an election would choose. Each is replayed
-//! as far as it has the writes of its set (`survivor`). The result is either the history up to the earliest
-//! of those ends, or each set's keys at its own end.
+//! The reference for all members is the newest log of the home group among them: by term, then by index, as
+//! an election would choose. Each member's store is replayed along that log until it lacks a write of its own
+//! set (`survivor`), so the stores may end at different revisions. The new store holds either the history up
+//! to the lowest of those revisions, or each set's newest keys without history.
 
 mod survivor;
 

@@ -2,8 +2,10 @@
 //! quorum.
 //!
 //! INVARIANTS
-//! * Its home log up to `agreed` is a prefix of the newest survivor's. Nothing after that is applied.
-//! * The replay applies no compaction to the engine: another set may end at an earlier revision.
+//! * Up to raft index `agreed`, this member's home group log is a prefix of the newest such log among all
+//!   survivors. No later entry is applied.
+//! * The replay applies no compaction to the engine. Another replica set's survivor may end at an earlier
+//!   revision, which must stay readable here.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
