@@ -1,4 +1,5 @@
-//! Sends a request to one member of a cluster, with failover, timeouts and login. Knows nothing of transactions.
+//! Sends a request to one member of a cluster, with failover, timeouts and login. Transactions are built on
+//! top of this module.
 //!
 //! INVARIANT: a write is sent again only if every earlier attempt is known to have had no effect.
 

@@ -1,4 +1,5 @@
-//! Builds gRPC channels from endpoints and certificates. Errors are the messages of `ConnectError::Config`.
+//! Builds gRPC channels from endpoints and certificates. Errors are returned as strings, which become the
+//! message of `ConnectError::Config`.
 
 use std::io;
 use std::sync::Arc;

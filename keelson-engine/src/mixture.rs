@@ -1,11 +1,14 @@
-//! Detects a directory into which an older copy of the store was copied.
+//! Detects a data directory that mixes old and new files, because an older copy of the store was copied over
+//! it.
 //!
-//! The copy replaces the manifest and the log, and leaves the tables and manifests that were written after it. The old manifest does
-//! not list those, so they look like the leftovers of a crash, which a start removes. But a table or manifest is written only after
-//! the log that it covers is durable: after a crash none is ahead of the log.
+//! Such a copy replaces the manifest and the log, but leaves newer tables and manifests in place. The old
+//! manifest does not list those files, so they look like the leftovers of a crash, which startup removes. The
+//! log distinguishes the two cases. A table or manifest is written only after the log entries that it covers
+//! are durable, so a crash never leaves one that is ahead of the log.
 //!
-//! An unlisted file that the log covers holds nothing that a replay does not recover. One that is torn proves nothing. Newer segments
-//! are rejected by the log's own recovery, and a copy over an open store is detected by `log::witness`.
+//! An unlisted file whose entries are still in the log is safe to remove, since replaying the log recovers
+//! its contents. A partially written file is no evidence of a copy, and is ignored. Newer segments are
+//! rejected by the log's own recovery, and a copy over an open store is detected by `log::witness`.
 
 use crate::disk::Disk;
 use crate::error::{Error, Result};

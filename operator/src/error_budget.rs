@@ -1,12 +1,14 @@
 //! Circuit breakers for the API server and for each provider.
 //!
-//! An error costs one unit of the budget; a success or a quiet minute returns one. With none left, requests pause, and one probe
-//! is sent after each pause. Any success ends the pause. Work with a deadline does not consult the budget.
+//! Each breaker has an error budget. An error costs one unit, and a success or a minute without errors
+//! restores one. When the budget is empty, requests pause, and one trial request (a probe) is sent after each
+//! pause. Any success ends the pause. Work with a deadline ignores the budget.
 //!
-//! INVARIANT: only a probe extends a pause, so its length depends on the duration of an outage and not on the number of errors.
+//! INVARIANT: only a probe extends a pause, so its length depends on the duration of an outage and not on the
+//! number of errors.
 //!
-//! Nodes and pools have budgets of their own, in what the API server stores: an undone drain pauses, and too many failed ones
-//! stop their pool.
+//! Failures of nodes and pools are limited elsewhere, using state in the API server: a drain that was rolled
+//! back pauses before its retry, and too many failed drains stop new drains in their pool.
 
 use std::collections::BTreeMap;
 use std::fmt;

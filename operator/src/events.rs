@@ -1,7 +1,8 @@
 //! Sends Kubernetes events through kube's recorder, which turns repetitions into a series on one event.
 //!
-//! The recorder ignores the note when it compares events, so it would drop the note about a second pod that blocks the same
-//! node. Each note therefore has a recorder of its own.
+//! The recorder ignores an event's message (its `note` field) when it looks for repetitions, so it would drop
+//! the message about a second pod that blocks the same node. Each distinct message therefore has a recorder
+//! of its own.
 
 use std::collections::VecDeque;
 use std::time::Duration;

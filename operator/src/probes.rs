@@ -1,7 +1,8 @@
-//! The HTTP server for probes and Prometheus.
+//! The HTTP server for Kubernetes' health probes and for Prometheus metrics.
 //!
-//! A replica's state belongs to one task, and axum's handlers must be `Send`, so they pass each path to that task. Connections
-//! are accepted here because `axum::serve` limits neither their number nor their time.
+//! The operator's state belongs to one task, and axum's handlers must be `Send`. So a handler sends the
+//! request's URL path to that task, which returns the response. This module has its own accept loop, because
+//! `axum::serve` limits neither the number of connections nor their duration.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! The Linux-only calls of the server and the operator, with fallbacks for other Unix systems. The engine has its own, for files.
+//! The Linux-only calls of the server and the operator, with fallbacks for other Unix systems. The storage
+//! engine keeps its OS-specific file operations in its own crate.
 //!
-//! `linux` and `portable` have the same items. `cgroup` reads the memory limit, and `nss` restricts glibc's name lookups.
+//! `linux` implements the calls, and `portable` has fallbacks with the same signatures. `cgroup` reads the
+//! memory limit, and `nss` restricts glibc's name lookups.
 
 mod cgroup;
 #[cfg(target_os = "linux")]

@@ -1,4 +1,6 @@
-//! The fallbacks for other Unix systems: tuning is skipped, and a feature that the user requested fails.
+//! Implements the crate's calls for Unix systems other than Linux. Calls that only tune performance, such as
+//! setting a thread's priority, do nothing. Calls for a feature that the user requested, such as locking
+//! memory, return an error.
 
 use std::ffi::c_int;
 use std::io;

@@ -1,7 +1,8 @@
 //! Offline, read-only verification and inspection of a closed store.
 //!
 //! READING ORDER
-//! 1. `sums`: verifies the weights from which key counts are computed. The scrub uses it too.
+//! 1. `sums`: verifies the per-version weights (+1 per creation, −1 per deletion) from which key counts are
+//!    computed. The scrub (the periodic checksum scan) uses it too.
 //! 2. `whole`: [`check`], which reads all live data and reports every corruption, not only the first.
 //! 3. `inventory`: [`inspect`], which lists a store's contents from the data that startup reads.
 //! 4. `files`: verifies one file at a time, for backups.

@@ -1,15 +1,16 @@
 //! Compression of values with zstd, once, before they enter the log.
 //!
-//! A compressed value is one zstd frame. The log, runs and checksums know only those stored bytes. The batch
-//! and the index record the original length and the dictionary ([`Compression`]), so sizes need no read, and
-//! [`crate::Engine::value`] returns the original.
+//! A compressed value is one zstd frame. The log and the value files (runs) store these compressed bytes, and
+//! checksums cover them. The log entry and the index record the original length and the dictionary
+//! ([`Compression`]), so a value's size is known without reading it. [`crate::Engine::value`] returns the
+//! original.
 //!
 //! READING ORDER
-//! 1. `options`, `prefix`: which keys are compressed, and which of them share a dictionary.
-//! 2. `dictionary`, `codec`: a dictionary, and the wrappers around zstd.
-//! 3. `training`: samples of recent values, and a dictionary made from them.
-//! 4. `compressor`: the write side. `registry`: the dictionaries that a store keeps for reading.
-//! 5. `stored`: a value between its read and its decompression.
+//! 1. `options` selects the values to compress, and `prefix` decides which keys share a dictionary.
+//! 2. `dictionary` defines a dictionary and its encoding, and `codec` wraps zstd.
+//! 3. `training` samples recent values, and trains a dictionary from them.
+//! 4. `compressor` compresses new values, and `registry` holds the dictionaries that reads need.
+//! 5. `stored` defines a value that has been read but not yet decompressed.
 //!
 //! DICTIONARY LIFECYCLE. The owner of the engine decides each step but the last.
 //! | stage | new values use it | starts with |
@@ -19,7 +20,7 @@
 //! | retired | no | [`crate::Engine::retire_dictionary`] |
 //! | dropped | | maintenance, once a flush has recorded the retirement and no table refers to it |
 //!
-//! It knows nothing of raft, files or threads.
+//! This module does not depend on raft, files or threads.
 
 mod codec;
 mod compressor;

@@ -1,7 +1,8 @@
 //! Samples the values that are written under one key prefix, and trains a zstd dictionary from them.
 //!
-//! Samples are spread evenly over a PERIOD, which is counted in bytes written. So training needs no clock, and an idle prefix costs nothing.
-//! The older three quarters train the dictionary. The newest quarter decides whether it is better than the current one.
+//! Samples are spread evenly over a PERIOD, which is measured in bytes written. So training needs no clock,
+//! and an idle prefix costs nothing. The older three quarters of the samples train the new dictionary. The
+//! newest quarter is used to test whether it compresses better than the current dictionary.
 
 use bytes::Bytes;
 

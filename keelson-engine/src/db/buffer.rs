@@ -1,7 +1,8 @@
 //! Buffers the uncommitted writes of a transaction.
 //!
-//! A scan must skip the transaction's own deletions. It records a long run of them as a *gap*, and later scans seek past that. Without
-//! gaps, taking the first key again and again would be quadratic.
+//! A scan must skip the transaction's own deletions. It records a long sequence of deleted keys as a *gap*,
+//! and later scans seek past the gap. Without gaps, repeatedly finding and deleting the first key would take
+//! quadratic time.
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;

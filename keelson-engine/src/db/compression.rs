@@ -1,5 +1,6 @@
-//! Trains, activates and retires the compression dictionaries of an embedded store. Its log holds only
-//! transactions, so a dictionary becomes current once the engine has saved it.
+//! Trains, activates and retires the compression dictionaries of an embedded store. That store's log holds
+//! only transactions, so recovery could not restore a dictionary from it. New values therefore use a
+//! dictionary only once the engine has saved it to a file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

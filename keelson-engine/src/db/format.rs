@@ -1,8 +1,9 @@
 //! Defines the marker in the manifest that distinguishes an embedded store from a server's, and gives its
 //! format.
 //!
-//! INVARIANT: the manifest has [`WITH_KEYSPACES`] before the log has a key of a named keyspace. Earlier
-//! releases would put that key into the default keyspace; they reject this marker.
+//! INVARIANT: the marker [`WITH_KEYSPACES`] is in the manifest before any key of a named keyspace is in the
+//! log. Releases that predate keyspaces would put such a key into the default keyspace, but the marker makes
+//! them refuse to open the store.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

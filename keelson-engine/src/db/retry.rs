@@ -1,8 +1,9 @@
 //! Retries a serializable transaction until it commits.
 //!
-//! The first attempts are optimistic. The next ones reserve the keys that earlier ones used (see `reservations`). If they still
-//! conflict, the closure uses other keys each time, and all keys are reserved. Then only the closure's own writes, or a revoked
-//! reservation, can cause a conflict.
+//! The first attempts are optimistic. Later attempts reserve the keys that earlier attempts used, which
+//! blocks other writers of those keys (see `reservations`). If conflicts continue, the caller's closure must
+//! be using different keys each time, so all keys are reserved. After that, only a revoked reservation, or a
+//! write that the closure makes outside the transaction, can cause a conflict.
 
 use std::sync::Arc;
 use std::time::Duration;

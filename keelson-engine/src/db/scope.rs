@@ -1,7 +1,8 @@
 //! Maps the keys of a keyspace to index keys.
 //!
-//! The default keyspace is [`Space::Kv`], with keys as they are. An embedded store has no leases, so all
-//! named keyspaces share the index's second space. A key there is `| name_len u8 | name | key |`.
+//! The index has two key spaces, which a server uses for user keys and for leases. The default keyspace is
+//! stored in the first, [`Space::Kv`], with its keys unchanged. An embedded store has no leases, so all named
+//! keyspaces share the second. A key there is `| name_len u8 | name | key |`.
 
 use std::borrow::Cow;
 use std::ops::{Index, IndexMut};

@@ -11,7 +11,8 @@
 //! * Readers see only durable data.
 //! * The compaction revision is logged like any other change, so it survives a restart.
 //!
-//! LOCKS, in the order in which they nest: `reclaiming`, the turn, `order`, the reservations' or the log's.
+//! LOCKS, in the order in which they nest: `reclaiming`; the right to write the log (see `turn`); `order`;
+//! and last either the lock of the key reservations or the lock of the log.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Automatic compaction and disk space reclamation in the embedded store.
 //!
-//! Space is reclaimed when the store is idle, when it is closed, and on request. An interrupted merge starts
-//! over, so closing completes at least one that is due. Otherwise a program that only runs briefly would
-//! never free anything.
+//! Space is reclaimed when the store is idle, when it is closed, and on request. An interrupted table merge
+//! restarts from the beginning, so if merges are due, closing the store completes at least one. Otherwise a
+//! program that only runs briefly would never free anything.
 
 use super::effects::GROUP;
 use super::sequencer::{STEP_BYTES, Sequencer};

@@ -1,14 +1,16 @@
 //! A process-wide cache of file descriptors, so that a store can have more files than the process may open.
 //!
-//! A [`Handle`] behaves like an open file. When the cache is full, a descriptor that was not used recently is closed (the clock
-//! algorithm), and its handle reopens the file by name on its next use.
+//! A [`Handle`] behaves like an open file. When the cache is full, a descriptor that was not used recently is
+//! closed (the clock algorithm), and its handle reopens the file by name on its next use.
 //!
 //! INVARIANTS
-//! * A descriptor with unsynced writes stays open: a later one might not report their failure.
+//! * A descriptor with unsynced writes stays open: a sync on a reopened descriptor might not report that
+//!   those writes failed.
 //! * A descriptor stays open once its file is removed or renamed; see [`Directory::pin`].
 //! * A handle never switches to another file of the same name.
 //!
-//! LOCKS, in the order in which they nest: a slot's, the cache's. Eviction only tries a slot's lock.
+//! LOCKS, in the order in which they nest: the lock of one handle's descriptor (in its `Slot`), then the lock
+//! of the cache. Eviction skips a descriptor that is locked, and does not wait for it.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};

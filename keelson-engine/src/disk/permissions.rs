@@ -1,11 +1,14 @@
 //! File permissions: data is accessible to its owner only, in 0600 files in a 0700 directory.
 //!
-//! New files and directories are created with these modes. [`restrict`] removes group and other access from existing ones.
+//! New files and directories are created with these modes. [`restrict`] removes group and other access from
+//! existing ones.
 //!
 //! INVARIANTS
 //! * Only files that the caller recognises are changed, and symbolic links to files are never followed.
-//! * A shared directory (sticky, or with other files in it) keeps its mode: it may be `/tmp` or a home directory.
-//! * What another user owns keeps its mode, even for root: this process may have access only through the group.
+//! * A shared directory (sticky, or with other files in it) keeps its mode: it may be `/tmp` or a home
+//!   directory.
+//! * A file or directory of another user keeps its mode, even if this process runs as root: the process may
+//!   have access only through the group.
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 

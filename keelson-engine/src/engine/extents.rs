@@ -1,7 +1,11 @@
 //! Reads many values that are not in the page cache with few requests to the disk.
 //!
-//! A cloud volume limits requests long before bytes: one costs as much as 40 to 200 KiB. So the values are sorted by file and offset, and
-//! read in EXTENTS that span far wider gaps than a read from the cache would. The caller chooses the threads, and holds a [`crate::Pin`].
+//! A cloud volume reaches its IOPS limit long before its throughput limit: one request costs as much as
+//! transferring 40 to 200 KiB. So the values are sorted by file and offset, and read in EXTENTS: byte ranges
+//! that cover several values and the gaps between them. These gaps may be far wider than would pay off in a
+//! read from the page cache.
+//!
+//! The caller chooses the threads that read, and holds a [`crate::Pin`] so that the files are not removed.
 
 use std::ops::Range;
 

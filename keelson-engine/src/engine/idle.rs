@@ -2,8 +2,8 @@
 //! [`Engine::tick`] every second.
 //!
 //! Every idle engine removes its surplus segment files. The embedded store also *shrinks*: it drops all
-//! preallocated files, scales the reserve to its data, and reclaims dead space that would not be worth the
-//! work under load.
+//! preallocated files, scales the file `RESERVE` (space set aside for a full disk) to the size of its data,
+//! and reclaims dead space that would not be worth the work under load.
 
 use std::sync::atomic::Ordering;
 

@@ -1,12 +1,13 @@
-//! Long-lived readers of one revision, which pin only the files that they need. A [`crate::Pin`] keeps every
-//! later file too.
+//! Implements long-lived readers of one revision, which keep only the value files (log segments and runs)
+//! that they need. A [`crate::Pin`], in contrast, also keeps every file that is created later.
 //!
-//! Before maintenance releases a segment or run, it hands a reference to each reader whose view points into
-//! it. A view also has versions that are invisible at the reader's revision. So if a reader pins much space,
-//! maintenance scans its keys once, and releases the files that it cannot reach.
+//! Each reader has a VIEW: the memtables and tables that existed when it was created. Before maintenance
+//! releases a value file, it gives a reference to that file to each reader whose view points into it. A view
+//! also has versions that are invisible at the reader's revision. So if a reader keeps much space,
+//! maintenance scans the reader's keys once, and releases the files that have no value visible to it.
 //!
-//! INVARIANT: a view is taken and registered under one lock. A reader that maintenance does not find
-//! therefore has a view at least as new as the one in which the files were unreferenced.
+//! INVARIANT: a view is taken and registered under one lock. So a reader that is not yet registered when
+//! maintenance releases a file gets a view that no longer points into that file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

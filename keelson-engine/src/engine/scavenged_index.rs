@@ -1,5 +1,5 @@
 //! Scans the tables of a corrupt ([`Scavenged`]) store: returns every intact version, and reports the parts
-//! of the index that are lost. A salvage uses it, since it has no peer to copy from.
+//! of the index that are lost. It is used to salvage a store when no peer has an intact copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

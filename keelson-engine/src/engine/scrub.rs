@@ -1,10 +1,11 @@
 //! The scrub: reads every file that startup needs, in bounded steps, so that corruption is found while peers
 //! can still repair it.
 //!
-//! A round reads `CURRENT`, the manifest and `LOG-END`; then the segments' durable frames; then runs and
-//! tables, block by block. It opens each file by name and bypasses the page cache, so it sees the same bytes
-//! as a restart would. Last it checks the weights of all versions in the tables. Files that appear during a
-//! stage are left to the next round. Only the current file is held between steps.
+//! One pass (a ROUND) reads `CURRENT`, the manifest and `LOG-END`; then the segments' durable frames; then
+//! runs and tables, block by block. It opens each file by name and bypasses the page cache, so it sees the
+//! same bytes as a restart would. Last it checks the weights (+1 per creation, −1 per deletion) of all
+//! versions in the tables. Files that appear during a stage are left to the next round. Only the current file
+//! is held between steps.
 //!
 //! A wrong sum of weights would make key counts wrong. Once one is found, counts are computed by scanning the
 //! keys instead.

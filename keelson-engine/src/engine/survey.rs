@@ -1,9 +1,9 @@
 //! Takes a block-level snapshot of the index of user keys, for estimating space usage from a sample.
 //!
-//! The block indexes are in memory, and hold each block's totals, dead versions included. The caller chooses
-//! blocks by those totals and reads them. Each version in them is then looked up in the newer tables and
-//! memtables, to tell whether it is live, history, or hidden by compaction. The memtables have no totals of
-//! bytes, and are read completely.
+//! The tables' block indexes are in memory, and hold each block's number of versions and bytes, dead versions
+//! included. The caller chooses blocks by those totals and reads them. Each version in them is then looked up
+//! in the newer tables and memtables, to determine whether it is current, superseded but still readable, or
+//! compacted. The memtables have no byte totals to sample by, so they are read completely.
 //!
 //! Choosing blocks and interpreting keys are left to the caller. No value is read.
 //!

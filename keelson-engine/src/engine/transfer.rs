@@ -1,19 +1,20 @@
 //! Implements the engine's side of a transfer: a move of keys between two stores that share one revision
 //! sequence.
 //!
-//! A transfer takes no revision. It happens while the revision is M, and its versions sort after all changes
-//! of M, from [`Revision::FIRST_TRANSFER_SUB`] on. The source *releases* the keys: it gives [`Engine::apply`]
-//! tombstones at such a position. The target *adopts* their live versions, which go on reporting the revision
-//! that wrote them, their *origin*. History does not move.
+//! A transfer does not create a revision. If it happens while the store is at revision M, its versions get
+//! the main revision M and a sub-revision from [`Revision::FIRST_TRANSFER_SUB`] on, so they sort after all
+//! changes of M. The source store *releases* the keys, by passing tombstones with such a revision to
+//! [`Engine::apply`]. The target store *adopts* the keys' live versions. Reads of an adopted version still
+//! report the revision that originally wrote it, its *origin*. Older versions stay in the source store.
 //!
 //! | operation | sees the transfers at M |
 //! | --- | --- |
-//! | get, scan, count | from M on |
-//! | compaction, image, digest | above M: they may be applied after one at M |
-//! | history | never; its pages have an adopted version once compaction has passed it |
+//! | get, scan, count | at revision M or later |
+//! | compaction, raft snapshot, hash | only above M, since a transfer at M may follow such an operation at M |
+//! | history | never; but `mvcc::pages` returns an adopted version once the store is compacted above M |
 //!
-//! This module does not know the other store, or whether a read at M ran during a transfer at M. Such a read
-//! may see a part of it; the engine's owner discards the result.
+//! This module does not communicate with the other store. Nor does it detect a read at M that runs during a
+//! transfer at M. Such a read may see only a part of the transfer, so the engine's owner discards the result.
 
 use super::Engine;
 use crate::error::Result;

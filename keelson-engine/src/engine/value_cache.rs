@@ -1,13 +1,17 @@
-//! Reads short values through pages of their files, which share the block cache and its budget. Only the embedded API reads this way.
+//! Caches short values by keeping 16 KiB pages of their files in the block cache, within that cache's memory
+//! budget. Only the embedded API reads this way.
 //!
-//! A page costs several reads of one value. So once the cache has been filled, few misses load their page: a popular page still gets in
-//! soon, and uniform reads of a large store neither pay for pages nor evict the index.
+//! Loading a page costs as much as several reads of a single value. So once the cache has been filled, only
+//! one miss in 64 loads its page. A popular page is still cached soon, while uniformly random reads of a
+//! large store rarely pay for a page or evict index blocks.
 //!
 //! INVARIANTS
-//! * A returned value has its own allocation. A slice would keep a whole commit, page or read in memory for as long as the caller likes.
-//! * A page is keyed by [`FileId`], which a reused segment file does not keep, and holds only synced bytes.
-//! * A page has no checksum. Each value is verified whenever it is copied out; on a mismatch the page is evicted, and the uncached read
-//!   reports the corruption or finds it repaired.
+//! * A returned value has its own allocation. A slice would keep a whole commit, page or read in memory for
+//!   as long as the caller likes.
+//! * A page is keyed by [`FileId`], which changes when a segment file is reused. A page holds only synced
+//!   bytes.
+//! * A page has no checksum. Each value is verified whenever it is copied out; on a mismatch the page is
+//!   evicted, and the uncached read reports the corruption or finds it repaired.
 
 use std::sync::atomic::Ordering;
 

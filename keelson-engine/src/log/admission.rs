@@ -1,7 +1,10 @@
-//! Checks that a record fits on the disk before it is appended. Afterwards its place is final, and a failed write stops the log.
+//! Checks that a record fits on the disk before it is appended. Once appended, a record cannot be withdrawn,
+//! and a failure to write it stops the log.
 //!
-//! Most records fit into preallocated files, which takes no system call. For the others the free space decides. A quota does not show
-//! there, so an amount that the reserve could not cover is also allocated on trial.
+//! Most records fit into preallocated files, and checking that takes no system call. Other records are
+//! checked against the file system's free space. That figure does not reflect disk quotas. So if a record is
+//! too large for the emergency space in the file `RESERVE` to cover, the space is also allocated as a test,
+//! and freed again.
 //!
 //! Another process can still take the space between the check and the write.
 

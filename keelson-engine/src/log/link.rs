@@ -1,8 +1,8 @@
 //! Clones the log for a checkpoint: full segments are hard-linked, and only the newest one is copied.
 //!
-//! INVARIANT: only a repair writes to a hard-linked file, and it restores the original bytes. So a file gets
-//! its footer and is trimmed before it is linked, and the pool never reuses it. A segment that cannot be
-//! linked is pinned instead, which also prevents its reuse.
+//! INVARIANT: only a repair writes to a hard-linked file, and it restores the original bytes. So a segment
+//! file gets its footer and is truncated to its used length before it is linked, and it is never reused for a
+//! new segment. A segment that cannot be linked is pinned instead, which also prevents its reuse.
 
 use super::Log;
 use super::checkpoint::LogCheckpoint;

@@ -1,7 +1,9 @@
-//! Rewrites corrupt bytes of durable frames in place.
+//! Repairs the log in place: overwrites corrupt bytes in frames (checksummed writes) that are already
+//! durable.
 //!
-//! A body is written only if it matches the checksum in its record's header or in its pointer, so any peer
-//! may supply it. Corrupt record and frame headers cannot be checked that way, and stay as they are.
+//! A replacement for a record's body or for a value is written only if it matches the checksum in the
+//! record's header or in the value's pointer. So any peer may supply the replacement. Corrupt record and
+//! frame headers cannot be checked that way, and stay as they are.
 
 use super::format::{Decoded, FRAME_HEADER, FrameHeader, HEADER_PAGE, RECORD_HEAD, SEAL_AT, SegmentHeader};
 use super::read::Records;

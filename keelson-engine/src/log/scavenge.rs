@@ -7,8 +7,8 @@
 //! INVARIANTS
 //! * A vote or a last entry is reported as known only if no gap follows it, or if the summary in `LOG-END`
 //!   covers every gap.
-//! * An entry before a gap may have been truncated. So entries are served only by term and index, which
-//!   identify them everywhere.
+//! * An entry before a gap may have been truncated. So entries are looked up only by term and index together,
+//!   which identify the same entry on every member.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,6 @@
-//! Frees the preallocated space of an idle log. Until `prepare_after_bytes` more are appended, it then
-//! behaves like a new log: its newest file grows in steps, and it keeps only the small reserve.
+//! Frees the preallocated space of an idle log. Until another `prepare_after_bytes` bytes are appended, the
+//! log then behaves like a new one: its newest file grows in steps, and the file `RESERVE` (space set aside
+//! for a full disk) stays small.
 
 use super::Log;
 use super::commit::GROWTH;

@@ -1,9 +1,11 @@
-//! Truncates the files of sealed segments after their footers. A segment that ended early, as at a checkpoint, would otherwise keep
-//! all the space that was preallocated for it.
+//! Truncates the files of sealed segments after their footers. A segment that ended early, as at a
+//! checkpoint, would otherwise keep all the space that was preallocated for it.
 //!
 //! INVARIANTS
-//! * No record in `LOG-END` names a file that is truncated: recovery would report lost writes.
-//! * A file with another hard link is not truncated, because the other store's `LOG-END` may name it. It is tried again later.
+//! * A file is not truncated while it is named in `LOG-END`, which records how far the log is durable.
+//!   Recovery would otherwise report lost writes.
+//! * A file with another hard link is not truncated, because the `LOG-END` of the store that shares it may
+//!   name it. The truncation is retried later.
 
 use super::Log;
 use super::prepare::Preparation;

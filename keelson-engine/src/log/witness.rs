@@ -1,10 +1,10 @@
 //! The file `LOG-END`, which lets recovery detect that the end of the log was lost.
 //!
 //! A log whose newest file was deleted or truncated looks like a valid, shorter log. So this small file
-//! records how far the log is known to be durable, and in which files. Every record stays true: recovery
-//! learns less from an older one, but nothing wrong.
+//! records how far the log is known to be durable, and in which files. A record in this file never becomes
+//! false: an outdated one only understates how far the log extends.
 //!
-//! WRITES
+//! WRITES. There are three kinds:
 //! * *Promise*, synced: lists a file before it becomes a segment. Preallocated files are listed in the
 //!   background. A commit waits for this write only if no such file is ready, as for a store's first segment.
 //! * *Note*, not synced: records the log's progress at each maintenance step. It survives a process crash,
@@ -19,13 +19,13 @@
 //! | "KEOL" | format u32 | generation u64 | durable_seq u64 | uid u32 | slot u32 | len u64 | count u32 |
 //! | slot u32, 0 u32, len u64: count times | crc u32 |
 //! ```
-//! The intact record with the highest generation is used. The summary (see `positions`) is stored between the
-//! two.
+//! The intact record with the highest generation is used. A summary of each raft group's vote and last entry
+//! (see `positions`) is stored between the two records. A `slot` is the number of a segment file.
 //!
 //! INVARIANTS
 //! * The record that was synced last is not overwritten by the next one: one of the two is always intact.
-//! * A length is recorded only if this process, or one whose record it read, has written and synced that many
-//!   bytes.
+//! * A length is recorded only if this process, or an earlier process whose record it read, has written and
+//!   synced that many bytes.
 //! * A file is not removed or truncated while a record that may be read again names it.
 
 use super::Log;

@@ -5,9 +5,10 @@
 //! lease and the value's checksum. The index has all of these, so one incremental scan suffices, without
 //! reading values, sorting or buffering.
 //!
-//! Transfers of keys between stores (see `engine::transfer`) are included, except those at the last revision,
-//! where more may follow. Once compaction has passed an adopted version, it is hashed as a change at its
-//! original revision, because a store that was built from a raft snapshot has it in that form.
+//! Transfers of keys between stores (see `engine::transfer`) are included, except those at the last hashed
+//! revision, where more may follow. Once a transfer has been compacted, each version that it brought into
+//! this store is hashed as an ordinary change at its original revision, because a store that was built from a
+//! raft snapshot has the version in that form.
 
 use std::sync::Arc;
 

@@ -6,11 +6,13 @@
 //! otherwise in a file ([`super::sort`]). The work is done in bounded steps, so that it does not block other
 //! tasks.
 //!
-//! Transfers of keys between stores are not changes, and are omitted. But once compaction has passed a
-//! transfer, the source store has dropped the key, so the target returns the adopted version at its original
-//! revision. Each change therefore appears in exactly one store's history.
+//! Transfers of keys between stores (see `engine::transfer`) are not changes, and are omitted. But once
+//! compaction has passed a transfer, the source store has dropped the key, so the target store returns the
+//! transferred version at its original revision. Each change therefore appears in exactly one store's
+//! history.
 //!
-//! INVARIANT: all versions come from one view and one compaction revision, whatever merges do meanwhile.
+//! INVARIANT: all versions come from one set of tables and memtables and one compaction revision, whatever
+//! merges do meanwhile.
 
 use std::sync::Arc;
 

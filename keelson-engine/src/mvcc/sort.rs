@@ -4,7 +4,7 @@
 //! end all runs are merged. The file is unlinked right after its creation, so it disappears with its last
 //! reader or with the process. Only the positions and checksums of a run's blocks stay in memory.
 //!
-//! It does not depend on the source or the consumer of the versions.
+//! The sort does not depend on the source or the consumer of the versions.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,4 +1,4 @@
-//! Reads a small run without the manifest, relying on the run's own checksums.
+//! Reads a small run (a value file) without the manifest, relying on the run's own checksums.
 
 use bytes::Bytes;
 

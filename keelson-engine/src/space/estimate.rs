@@ -1,5 +1,6 @@
-//! Estimates the bytes of replaced versions by sampling the index. Ordinary merges go by the number of such versions, and so overlook
-//! a few large values among many small ones.
+//! Estimates the share of the stored bytes that belongs to compacted versions, by sampling the index.
+//! Ordinary table merges are triggered by the number of such versions, not by their size, and so overlook a
+//! few large values among many small ones.
 
 use crate::error::Result;
 use crate::mvcc::view::View;

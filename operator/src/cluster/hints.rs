@@ -1,7 +1,8 @@
 //! Extracts eviction hints, such as opt-outs and safe-to-evict, from a pod's annotations and tolerations.
 //!
-//! Few pods have such hints, so those without a field in [`Pod`] are stored among its labels. Their keys contain a colon, which
-//! Kubernetes rejects in label keys, so no selector matches them.
+//! Few pods have such hints, so not every hint has a field in [`Pod`]. The others are stored as extra labels
+//! of the cached pod. The keys of these labels contain a colon, which Kubernetes rejects in label keys, so no
+//! selector matches them.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Toleration, Volume};

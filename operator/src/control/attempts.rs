@@ -1,7 +1,7 @@
 //! Records the failed requests of each running drain, so that they are reported in its status and retried
 //! without delaying other drains.
 //!
-//! Kept in memory only: a new leader learns the same from its first attempt.
+//! The records are kept in memory only: a new leader sees the same failures on its first attempt.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

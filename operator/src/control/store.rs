@@ -6,9 +6,10 @@
 //! Lists, watch events and the responses to the operator's own requests arrive in any order, and are ordered
 //! by resource version.
 //!
-//! INVARIANT: a kind contains every change up to its `version`, and possibly some newer objects. Anything
-//! older is ignored, so it neither overwrites an object nor restores a deleted one. Only a list from a server
-//! whose versions went back resets that.
+//! INVARIANT: for each resource kind, the cache contains every change up to the resource version recorded for
+//! that kind, and possibly some newer objects. Older updates are ignored, so they neither overwrite an object
+//! nor restore a deleted one. The recorded version decreases only if a list shows that the API server's own
+//! versions went back, as after a restore from a backup.
 
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;

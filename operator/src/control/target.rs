@@ -1,9 +1,11 @@
-//! Records the target of a drain's termination request: the machine's boot ID, the time at which it was locked, and an
-//! idempotency key.
+//! Records the target of a drain's termination request: the machine's boot ID, the time at which it was
+//! locked, and an idempotency key.
 //!
-//! Between two attempts of a drain, its machine may be recreated under the same Node. A provider that got the time or the
-//! idempotency key of the earlier attempt would take the running machine for the replacement, and report the old one as gone.
-//! So both belong to one boot, and are stored in an annotation before the first request: the lock may vanish with its Node.
+//! Between two attempts of a drain, its machine may be recreated under the same Node. A provider that got the
+//! time or the idempotency key of the earlier attempt would take the running machine for the replacement, and
+//! report the old one as gone. So the time and the key are tied to one boot ID. They are stored in an
+//! annotation of the NodeDrain before the first request, because the drain lock is on the Node, which may be
+//! deleted.
 
 use jiff::Timestamp;
 use kube::ResourceExt as _;

@@ -1,9 +1,12 @@
-//! Lists and watches one kind into the store, and records whether that copy is stale.
+//! Lists and watches one resource kind to keep the controller's cache current, and records whether the cached
+//! copy is stale.
 //!
-//! kube's watcher is not used: it reports neither the version of a list, nor a silent connection, nor a recovery.
+//! The `kube` crate's watcher is not used, because it does not report the resource version of a list, a
+//! connection that has gone silent, or the recovery from a failure.
 //!
-//! A quiet watch looks like a dead connection, so watches are short, and the server's ending one is the sign of life. A kind is
-//! stale from any failure until a list succeeds or a watch runs to its end.
+//! A watch without events looks the same as a dead connection. So each watch has a short server-side timeout,
+//! and the connection is known to be alive when the server ends the watch on time. A kind is stale from any
+//! failure until a list succeeds or a watch runs to its end.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -1,9 +1,11 @@
 //! The state machine of one drain: a pure function of the cluster's current state and the drain's stored
 //! progress.
 //!
-//! The driver loops: it reads the cluster, calls [`step`], stores the [`Progress`], and executes the actions.
-//! An action may fail, or succeed with its response lost. The driver may crash between any two actions, and
-//! another can resume. Their effects are visible in the cluster, so they are not recorded separately.
+//! The driver (the controller or the command line) loops: it reads the cluster, calls [`step`], stores the
+//! [`Progress`], and executes the actions. An action may fail, or succeed with its response lost. The driver
+//! may crash between any two actions, and another can resume. The actions' effects are visible in the
+//! cluster, so they are not recorded separately. To *lock* a node is to cordon, taint and annotate it for
+//! this drain.
 //!
 //! ```text
 //! Pending ──its turn──▶ Admitted ──lock──▶ Draining ──▶ Detaching ──┬─▶ Drained ──by hand──▶ Renewed ──unlock──▶ Done
@@ -23,8 +25,8 @@
 //! INVARIANTS
 //! * No pod is evicted before the node is locked, and none is deleted while it could still terminate
 //!   gracefully before the deadline.
-//! * A node whose pods can never be evicted is not locked. If only a PDB blocks them, it is locked for a
-//!   bounded trial.
+//! * A node whose pods can never be evicted is not locked. If only a PodDisruptionBudget blocks them, the
+//!   node is locked for a limited time, to test whether the budget then allows evictions.
 //! * Undoing a drain restores the node's previous state, including an earlier cordon.
 //! * No machine is terminated before its pods are gone, except for pods that are reported as left behind:
 //!   those that return despite the cordon, and those still terminating after a forced deadline.

@@ -1,6 +1,7 @@
 //! Records, for each pod, the last eviction or deletion that the API server rejected.
 //!
-//! The cluster does not show them, so the driver of a drain keeps them in memory. Losing them costs one early retry.
+//! Rejections are not visible in any Kubernetes object, so the code that runs a drain keeps them in memory.
+//! If they are lost in a restart, a request is merely retried early once.
 
 use std::collections::BTreeMap;
 

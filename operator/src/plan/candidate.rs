@@ -1,5 +1,5 @@
-//! One node as a candidate for a drain: its policy, causes, earliest start and priority. Pods and budgets are
-//! checked elsewhere.
+//! Evaluates one node as a candidate for a drain: finds its policy, the causes for draining it, the earliest
+//! start time and its priority. Pods and budgets are checked elsewhere.
 
 use std::collections::BTreeMap;
 

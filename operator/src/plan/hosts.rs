@@ -1,7 +1,8 @@
 //! Prevents the operator from draining the last node that it can run on. If it evicted its last replica and
 //! no node could take it, nothing would finish or undo that drain.
 //!
-//! INVARIANT: no drain starts on the last node that runs a replica or could take one, unless its machine is about to end anyway.
+//! INVARIANT: no drain starts on the last node that runs a replica or could take one, unless its machine is
+//! about to be terminated anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
 //! Computes the earliest and the latest age at which the drain of a preemptible machine starts.
 //!
-//! Normally they are `lifetime.startAfter` and `lifetime.max - deadline.after`. If the deadline does not fit, `startAfter` wins,
-//! and the rest of the lifetime is halved: drains start in the first half, and have the second to finish.
+//! Normally these ages are the policy's `lifetime.startAfter` and `lifetime.max - deadline.after`. If less
+//! than `deadline.after` remains between `startAfter` and `max`, then `startAfter` still applies, and the
+//! remaining lifetime is halved: drains start in the first half, and have the second half to finish.
 
 use jiff::SignedDuration;
 

@@ -1,7 +1,8 @@
 //! Finds removed nodes whose replacements have not joined the cluster in time.
 //!
-//! INVARIANT: a node that a policy or migration chose to remove counts as unavailable until it is replaced, so the operator never
-//! shrinks a pool by more than its budget. The record is the node's NodeDrain, which stays `Settling`.
+//! INVARIANT: a node that a policy or migration chose to remove counts as unavailable until it is replaced,
+//! so the operator never shrinks a pool by more than its budget. The node's NodeDrain records this by staying
+//! in the phase `Settling`. A pool that is annotated as autoscaled may shrink, and is exempt.
 
 use jiff::Timestamp;
 use kube::ResourceExt as _;

@@ -1,7 +1,8 @@
 //! Detects stalled migrations: their replacement nodes do not meet the requirements either, as when a launch
 //! template was not updated.
 //!
-//! The evidence is the history of NodeDrains. Since that expires, a stall is also kept in the migration's status, until its spec changes.
+//! A stall is detected from past NodeDrains. Since those are eventually deleted, the stall is also recorded
+//! in the migration's status, until the migration's spec changes.
 
 use jiff::Timestamp;
 

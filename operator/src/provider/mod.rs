@@ -1,7 +1,8 @@
-//! Providers, which terminate machines.
+//! Defines the providers: the backends that terminate a drained node's machine, for example through a cloud
+//! API, a webhook or an external program.
 //!
-//! A request is repeated with the same key until the provider reports that the machine is gone. So a response may be lost, or
-//! the operator may restart, and each machine is still terminated once.
+//! A request is repeated with the same idempotency key until the provider reports that the machine is gone.
+//! So a response may be lost, or the operator may restart, and each machine is still terminated once.
 
 mod call;
 mod ec2;

@@ -1,7 +1,8 @@
 //! Lists the nodes that have joined a pool, so that each can be counted as the replacement of a removed node.
 //!
-//! A node that a drain has removed still counts, since that drain waits for a replacement in turn. The Node object is gone by then,
-//! so each drain records its node's creation time in the condition `NodeRegistered`.
+//! A new node still counts as a replacement after it has itself been drained and removed, because its own
+//! drain waits for a further replacement. Its Node object is gone by then, so each drain records its node's
+//! creation time in the condition `NodeRegistered`.
 
 use jiff::Timestamp;
 

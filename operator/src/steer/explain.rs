@@ -1,5 +1,5 @@
-//! Explains why a drain is waiting: builds the `Waiting` condition and the message of NodeDrains, from a plan
-//! or from a step.
+//! Explains why a drain is waiting: builds the `Waiting` condition and the message of NodeDrains, from the
+//! cluster-wide plan or from the latest step of the drain's state machine.
 
 use jiff::Timestamp;
 

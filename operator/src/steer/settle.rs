@@ -1,7 +1,8 @@
-//! Matches new nodes to removed ones, one to one, and ends their drains.
+//! Matches each removed node with one new node that replaces it, and then completes the removed node's drain.
 //!
-//! A removed node counts as unavailable while its drain is `Settling`. Without a replacement the drain ends when it is deleted, or
-//! after the policy's `settle` period unless [`replacement`] requires one.
+//! A removed node counts as unavailable while its drain is `Settling`. If no replacement joins, the drain
+//! ends when its NodeDrain is deleted. It also ends after the policy's `settle` period, unless
+//! [`replacement`] decides that the pool must not shrink.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;

@@ -1,17 +1,20 @@
-//! Accounts for the requests that this member receives, by key and by client, in bounded memory.
+//! Samples the requests that this member receives, in bounded memory, to report the load by key and by
+//! client.
 //!
-//! * `recorder`: decides which requests are sampled, and owns everything that is kept.
-//! * `origins`: the client of each connection. `trace`: a sampled request while it runs.
-//! * `window`: the samples of the last seconds, and the slowest requests. `resources`: totals by Kubernetes
-//!   resource.
-//! * `prefix`: the prefix that a key is shown under. `tables`: sums samples into rows, and the rows of
-//!   members into one report.
+//! * `recorder` decides which requests are sampled, and owns the collected data.
+//! * `origins` maps each connection to its client.
+//! * `trace` measures a sampled request while it runs.
+//! * `window` keeps the samples of the last ten seconds, and the slowest requests.
+//! * `resources` keeps write totals by Kubernetes resource.
+//! * `prefix` maps a key to the prefix under which it is reported.
+//! * `tables` sums samples into rows, and merges the rows of all members into one report.
 //!
-//! Samples are summed only on request, so a query can choose its own prefix and depth, and a million distinct
-//! keys or clients cost no more than one. A request counts only on the member that received it, whichever
-//! members apply it.
+//! Samples are summed only when a report is requested, so each query can choose its own key prefix and
+//! grouping depth, and a million distinct keys or clients cost no more than one. A request counts only on the
+//! member that received it, whichever members apply it.
 //!
-//! It knows neither raft nor watches; `cluster::activity` adds watchers, events and the other members.
+//! This module depends on neither raft nor watches. `cluster::activity` adds the statistics of watchers and
+//! events, and the data of the other members.
 //!
 //! INVARIANT: a sample's weight is the inverse of the probability that it was kept, so every sum of weights
 //! is an unbiased estimate.

@@ -1,8 +1,9 @@
 //! Decides which requests are sampled, and keeps the samples.
 //!
-//! A small request is sampled with a probability of 1 in `stride`, which follows the load. One that is not sampled costs a random
-//! number from its shard's [`Dice`]: no clock, lock or allocation. A costly request, such as a list, is always sampled, since a single
-//! one can matter.
+//! A small request is sampled with a probability of 1 in `stride`, and `stride` grows with the load. A
+//! request that is not sampled costs only one number from its shard's random generator ([`Dice`]): it needs
+//! no clock, lock or allocation. A costly request, such as a list, is always sampled, since a single one can
+//! matter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};

@@ -1,5 +1,5 @@
 //! Keeps running totals of writes by Kubernetes resource, for metrics. The first [`RESOURCES_MAX`] resources
-//! keep their name.
+//! are counted by name, and all further ones together as `other`.
 
 use std::collections::BTreeMap;
 

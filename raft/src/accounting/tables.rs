@@ -1,8 +1,12 @@
-//! Sums one member's samples into rows, and the rows of all members into one report.
+//! Builds the tables of an activity report: sums one member's request samples into rows, such as one per key
+//! prefix or client, and merges the rows of all members.
 //!
-//! The error of a rate is two standard deviations of the Horvitz-Thompson estimator, to whose variance a sample of weight w adds
-//! w(w - 1). Members sample independently, so their errors add in quadrature. A member sends only its highest rows; a row that it
-//! does not send may have had as many requests as the busiest that it left out, which is added to the error.
+//! Each request rate is an estimate. Its margin of error is two standard deviations of the Horvitz-Thompson
+//! estimator: a sample that stands for w requests adds w(w - 1) to the variance. Members sample
+//! independently, so their variances add up.
+//!
+//! A member sends only its top rows. If it omits a row, that row's margin grows by the highest request rate
+//! among the rows that the member omitted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! Measures one sampled request: the time that it spends in each phase, the size of its response, and its
 //! outcome.
 //!
-//! It is recorded when its last holder drops it, so a request that the client abandons is recorded too.
+//! The measurement is recorded when the last reference to it is dropped, so a request that the client
+//! abandons is recorded too.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,10 @@
-//! Keeps a sliding window of request samples for activity reports: those of the last ten ticks, and the slowest requests of the last
-//! sixty.
+//! Keeps a sliding window of request samples for activity reports: the samples of the last ten ticks, and the
+//! slowest requests of the last sixty. A tick is one second.
 //!
-//! A tick that gets too many samples is thinned by threshold sampling: a sample whose importance is below the threshold stays with a
-//! probability of importance / threshold, and its weight grows by the inverse. Importance rises with bytes, so one huge list outlasts a
-//! flood of small ones.
+//! A tick that gets too many samples is thinned by threshold sampling: a sample whose importance is below the
+//! threshold stays with a probability of importance / threshold, and its weight (the number of requests that
+//! it stands for) is divided by that probability. Importance rises with a request's size in bytes, so the
+//! sample of one huge list survives a flood of small requests.
 //!
 //! INVARIANT: a tick holds at most [`SAMPLES_MAX`] samples and [`SLOWEST_MAX`] slow requests.
 

@@ -1,4 +1,5 @@
-//! Counts the keys under quotas by reading the index, and logs when a soft limit is crossed.
+//! Measures the usage of each key prefix that has a quota, by scanning the index. It also logs when the usage
+//! crosses a quota's soft limit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,9 +1,12 @@
-//! A hierarchical fair queue: classes share by weight, the sources in a class equally, and the connections of a source equally. The
-//! items of one connection and class keep their order.
+//! A fair queue with three levels. Request classes share the service in proportion to their weights. Within a
+//! class, the sources (users or hosts) get equal shares, and so do the connections within a source. The items
+//! of one connection and class keep their order.
 //!
-//! Each level is self-clocked fair queueing. A child has a TAG, the virtual time at which its next item is due; it grows by cost over
-//! weight. The child with the lowest tag is served, and its tag becomes the level's time. A child that was idle restarts from there, so
-//! it saves up nothing; and time always advances, so no child starves.
+//! Each level uses self-clocked fair queueing. Each child (a class, source or connection) has a TAG, the
+//! virtual time at which its next item is due. Each item advances the tag by the item's cost divided by the
+//! child's weight. The child with the lowest tag is served, and its tag becomes the level's virtual time. A
+//! child that was idle restarts from that time, so it earns no credit while idle. Virtual time always
+//! advances, so no child starves.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

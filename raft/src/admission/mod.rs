@@ -1,17 +1,21 @@
 //! Admission control: decides, on the member that receives a request, whether it runs now, waits or is shed.
 //! The rules are in [`crate::policy`].
 //!
-//! Requests wait here and nowhere else for long: with the writes in flight bounded, the queues behind this
-//! layer (forwarding, evaluator, log) stay short, so the order of the fair queue is the order of service.
+//! This is the only layer in which requests wait for long. It bounds the writes in flight, so the later
+//! queues stay short: those for forwarding, for the log, and for the evaluator (the leader's task that turns
+//! writes into log entries). Requests are therefore served in the order of the fair queue.
 //!
-//! * `profile`: the method, keys and cost of a request. `gate`: classifies it, and applies the following.
-//! * `fair_queue`: weighted fairness among classes, sources and connections.
-//! * `window`: bytes of writes in flight; `window_size`: its adaptive limit. `turns`: a shard's time for long
-//!   reads. `rate`: token buckets.
-//! * `memory`: the requests' part of the memory limit.
-//! * `pressure`: whether writes and live watches are late for lack of CPU, which the window and the turns
-//!   react to.
-//! * `stats`: counters by class. `count`: counts the keys under a quota, which the evaluators enforce.
+//! * `profile` describes a request by its method, keys and cost.
+//! * `gate` is the entry point: it assigns each request a class, and applies the limits below.
+//! * `fair_queue` orders waiting requests fairly among classes, users or hosts, and connections.
+//! * `window` limits the bytes of writes in flight, and `window_size` adapts that limit.
+//! * `turns` limits the time that each shard spends on long reads.
+//! * `rate` enforces rate limits with token buckets.
+//! * `memory` limits the memory that requests occupy.
+//! * `pressure` detects that writes or live watches are late for lack of CPU. `window` and `turns` react to
+//!   it.
+//! * `stats` counts admitted, delayed and shed requests by class.
+//! * `count` measures the usage of the quotas on key prefixes, which the evaluators enforce.
 //!
 //! INVARIANT: a request is shed only before it is sent to an evaluator, so a shed request has no effect.
 

@@ -1,10 +1,13 @@
-//! Detects that writes or live watches are late for lack of CPU.
+//! Detects that writes or live watches are late for lack of CPU, so that long reads such as lists can be
+//! throttled.
 //!
-//! Late work alone does not show that: it may wait for the disk, the network or a client, and then holding lists back gains nothing. So
-//! while work is late, each shard measures its SCHEDULING DELAY: how long a task that is due waits for other tasks, and for a core.
+//! Lateness alone does not prove a lack of CPU: the work may be waiting for the disk, the network or a
+//! client, and then throttling lists gains nothing. So while work is late, each shard measures its SCHEDULING
+//! DELAY: how long a task that is due waits for other tasks, and for a core.
 //!
-//! A step of a list costs more than its own time: sending, reads on other threads, and evicted CPU caches. So no fixed share leaves the
-//! writes enough, and the share of long reads follows how late the work is.
+//! A list costs more CPU than its measured steps: it also sends data, reads on other threads, and evicts CPU
+//! caches. So no fixed share of time for long reads would always leave enough for writes. Instead, that share
+//! shrinks as the lateness grows.
 
 use std::time::Duration;
 

@@ -1,19 +1,19 @@
 //! Schedules the long reads on a shard: lists, watches that catch up, and snapshots. A TURN is the permission
 //! to run one step of such a read.
 //!
-//! In each ROUND the steps get one slice of time; then every other task and socket of the shard runs. However
-//! many long reads there are, a short request therefore waits about one slice at each hop. Steps that do not
-//! fit into the round wait in the fair queue, at the cost of their reader's last step, and are charged their
-//! actual time afterwards.
+//! The shard works in ROUNDS: it runs such steps for one time slice (0.5 ms), and then serves all its other
+//! tasks and sockets. However many long reads there are, a short request therefore waits about one slice each
+//! time it needs the shard. Steps that do not fit into the round wait in the fair queue. A queued step's cost
+//! is estimated from the previous step of the same read, and corrected once it has run.
 //!
-//! Under [`Pressure`], a slice per round is too much where rounds are short, and too little where they are
-//! long. The steps then get a SHARE of the elapsed time, by their class's weight against that of writes: they
-//! leave the rest, also to other threads, and still finish. The share of long reads shrinks further as the
-//! writes get later.
+//! When CPU is scarce ([`Pressure`]), one slice per round is too much if rounds are short, and too little if
+//! they are long. The steps then get a SHARE of the elapsed time instead, set by the weight of their request
+//! class relative to that of writes. This leaves the remaining time to other tasks and threads, and the reads
+//! still finish. The share shrinks further as the delay of writes grows.
 //!
-//! WATCHES must outrun the writes, so they have their own queue, which always gets its share. Split evenly
-//! among many streams, that would let none of them catch up. So half of it goes to the FAVORITE: the waiting
-//! stream that has the least left to read.
+//! A watch that is catching up must read changes faster than they are written. So watches have their own
+//! queue, which always gets its full share. If that share were split evenly among many streams, none of them
+//! would catch up. So half of it goes to the FAVORITE: the waiting stream that has the least left to read.
 //!
 //! A turn need not be released, so a reader that is not polled (its client has stopped reading) blocks no
 //! other.

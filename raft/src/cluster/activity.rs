@@ -1,7 +1,7 @@
-//! Gathers the requests, watchers and events of all members into one report.
+//! Collects every member's statistics on requests, watchers and watch events into one activity report.
 //!
-//! Every member is asked directly and at once, so no leader is needed. One that does not respond in time is listed with the reason, and
-//! the report is made of the others.
+//! All members are queried directly and in parallel, so no leader is needed. A member that does not respond
+//! in time is listed with the reason, and the report covers the remaining members.
 
 use std::sync::Arc;
 use std::time::Duration;

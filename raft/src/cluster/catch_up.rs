@@ -1,12 +1,17 @@
 //! Brings this member up to date before a snapshot or a backup.
 //!
-//! It waits as a linearizable read does. Unlike a read, a copy must not fail for lack of a quorum: the last member's data is then all that
-//! is left. So if the wait fails, the voters are asked directly:
+//! The member waits as it does for a linearizable read. Unlike a read, a snapshot or backup must not fail for
+//! lack of a quorum, because this member's data may then be all that is left. So if the wait fails, the
+//! member queries the voters directly:
 //!
-//! * A majority of each of this member's groups responds, and one of them is ahead: the request fails, since that one has a better copy.
-//! * Otherwise the member serves what it has, and logs a warning. It cannot tell lost peers from a partition.
+//! * If a majority of each of its raft groups responds, and some voter has applied more than this member, the
+//!   request fails, since that voter can provide a newer copy.
+//! * Otherwise the member serves its local data, and logs a warning. It cannot distinguish lost peers from a
+//!   network partition.
 //!
-//! A missing leader or a silent peer does not end the wait early: the cause may be an election or a slow link. Refused connections do.
+//! A missing leader or a silent peer does not end the wait early: the cause may be an election or a slow
+//! link. The wait ends early only if there is no leader, and too many voters refuse connections for one to be
+//! elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,12 +1,13 @@
 //! Checks periodically that all members of a replica set have the same data.
 //!
-//! The leader hashes its history ([`digest`]) and has the others hash theirs, up to the same revision. A member that differs from the
-//! majority is notified, sets its store aside and rebuilds it (`transfer::install`). Without a majority it is unknown which member is
-//! right: the CORRUPT alarm then stops all writes, as in etcd.
+//! The leader hashes its history ([`digest`]) and has the others hash theirs, up to the same revision. A
+//! member that differs from the majority is notified, sets its store aside and rebuilds it
+//! (`transfer::install`). Without a majority it is unknown which member is right: the CORRUPT alarm then
+//! stops all writes, as in etcd.
 //!
-//! Outside the first set, the leader of the set's first group does it.
+//! In each replica set, the leader of the set's first raft group runs the check.
 //!
-//! Hashes after different compactions cannot be compared; the next round tries again.
+//! Hashes cannot be compared if the members have different compaction revisions. The next check tries again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

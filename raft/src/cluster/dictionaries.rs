@@ -1,4 +1,6 @@
-//! Proposes the compression dictionaries that this member has trained. The home leader also removes those that are not wanted any more.
+//! Proposes the compression dictionaries that this member has trained, so that raft replicates them. The
+//! leader of the home group (group 0) also removes a dictionary once its key prefix has no keys left, or the
+//! compression settings no longer allow it.
 
 use std::sync::Arc;
 use std::time::Duration;

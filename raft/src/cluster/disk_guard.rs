@@ -1,11 +1,12 @@
 //! Keeps one member's full disk from stopping the cluster.
 //!
-//! The member asks the other voters of its replica set whether they have space. If a majority has, it hands over its leadership and ignores
-//! raft until it has space again; it then catches up like a member that was down. Otherwise the cluster needs it: it keeps replicating,
-//! using the disk space that was preallocated in the file `RESERVE`, and `space` raises the NOSPACE alarm, so that deletions and
-//! compactions can still be committed.
+//! A member whose disk is full checks whether the other voters of its replica set have space. If a majority
+//! does, the member suspends itself: it hands over its leadership, and ignores raft until it has space again.
+//! It then catches up like a member that was down. Otherwise the cluster needs it: it keeps replicating,
+//! using the disk space that was preallocated in the file `RESERVE`, and `space` raises the NOSPACE alarm, so
+//! that deletions and compactions can still be committed.
 //!
-//! INVARIANT: to raft a suspended member is a crashed one, so no decision here can affect safety.
+//! INVARIANT: to raft, a suspended member looks like a crashed one, so no decision here can affect safety.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

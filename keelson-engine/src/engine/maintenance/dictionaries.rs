@@ -1,5 +1,6 @@
-//! Persists compression dictionaries, and decides when one can be dropped. Each is stored as the only value of a run file, which the
-//! manifest lists. So checkpoints, the scrub and the removal of orphans treat it like any other file.
+//! Persists compression dictionaries, and decides when one can be dropped. Each dictionary is stored as the
+//! only value of a run (a value file), which the manifest lists. So checkpoints, checksum scans and the
+//! cleanup of unlisted files need no special case for dictionaries.
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,15 @@
 //! Erases all compacted values from the store's files, however little space that frees.
 //!
-//! 1. The newest segment ends. Segment files that were ever used are deleted instead of reused.
-//! 2. Once the compaction revision is flushed, every table with a version up to it is merged into the lowest level. That drops inline
-//!    values, and all pointers to compacted ones.
-//! 3. The live values move out of every older segment, and out of every run with a dead byte.
+//! 1. The log switches to a new segment. Segment files that were ever used are deleted instead of reused.
+//! 2. Once the compaction revision is flushed, every table with a version at or below that revision is merged
+//!    into the lowest level. That drops the compacted values that are stored inline in tables, and all
+//!    pointers to the other compacted values.
+//! 3. The live values are moved out of every older segment, and out of every run (value file) that contains
+//!    any dead data.
 //!
-//! It ends under any load, because each step has a fixed bound: a revision, a segment and a run. Files are deleted, never overwritten:
-//! a checkpoint may have a link to them. A segment that is still needed as log stays, and its [`Holder`] is reported.
+//! An erasure finishes under any write load, because it only covers data up to a fixed revision, segment and
+//! run. Files are deleted, never overwritten, since a checkpoint may have a hard link to them. A segment
+//! whose log entries are still needed is kept, and the reason is reported as a [`Holder`].
 
 use std::collections::BTreeSet;
 

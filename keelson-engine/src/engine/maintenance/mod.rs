@@ -1,22 +1,27 @@
-//! Schedules the engine's background maintenance (flushes, table merges and space reclamation), one bounded step at a time.
+//! Schedules the engine's background maintenance (flushes, table merges and space reclamation), one bounded
+//! step at a time.
 //!
-//! READING ORDER: `dictionaries`, `flush`, `merge` (which also moves values out of files to be emptied), `reclaim`, `erase`.
+//! READING ORDER: `dictionaries`, `flush`, `merge` (which also moves values out of files to be emptied),
+//! `reclaim`, `erase`.
 //!
-//! A step does the first of these that is due:
-//! 1. Release unused segments and runs: remove them from the manifest, then release their files.
-//! 2. Save new dictionaries, and flush the frozen memtables: write their table, then record the table, the flush boundary and the log
-//!    checkpoint in one manifest edit.
+//! A step does the first of these tasks that is due:
+//! 1. Release unused log segments and runs (value files): remove them from the manifest, then release their
+//!    files.
+//! 2. Save new dictionaries, and flush the frozen memtables: write their table, then record the table, the
+//!    last flushed log indexes and the list of live segments in one manifest edit.
 //! 3. Merge the tables that [`crate::table::choice`] selects, and replace them in one edit.
-//! 4. Garbage-collect the value files that [`crate::space`] selects: move their live values to new runs, rewrite the tables that point
-//!    to them, and record both in one edit.
+//! 4. Garbage-collect the value files that [`crate::space`] selects: move their live values to new runs,
+//!    rewrite the tables that point to them, and record both in one edit.
 //! 5. Maintain the log's files: remove surplus ones, seal full ones, and preallocate the next.
 //!
-//! Under load a merge is always due, so 1 comes first, and 5 runs after each step of 2 to 4. After the disk was full, 5 loses that
-//! priority until 1 has freed some space.
+//! Under load a merge is always due, and would starve the tasks after it. So task 1 comes first, and task 5
+//! also runs after each step of tasks 2 to 4. After the disk was full, task 5 loses that priority until task
+//! 1 has freed some space.
 //!
-//! On a full disk a step of 2 to 4 fails: its output files are removed, and the space reserved for this case is released. Until space
-//! is free again, the engine reports the shortage, reclaims all dead space, and preallocates only the next segments. A corrupt table
-//! or value file is skipped from then on, while other work continues. After any other error a later step retries.
+//! On a full disk a step of tasks 2 to 4 fails: its output files are removed, and the space reserved for this
+//! case is released. Until space is free again, the engine reports the shortage, reclaims all dead space, and
+//! preallocates only the next segments. A corrupt table or value file is skipped from then on, while other
+//! work continues. After any other error a later step retries.
 
 mod dictionaries;
 mod erase;

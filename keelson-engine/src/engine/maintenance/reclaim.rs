@@ -1,13 +1,14 @@
 //! Releases the log segments and value runs that are no longer needed.
 //!
 //! A segment is released once it is sealed, no table or memtable points to a value in it, and every entry in
-//! it, of every group, is:
+//! it, of every raft group, is:
 //! * at or below the flushed index, so recovery does not replay it;
-//! * at or below the purge mark, so no follower needs it;
-//! * below the history floor, so no watch can start there. This applies to the current floor, and to that of
-//!   each live [`super::super::Image`].
+//! * at or below the index up to which raft has purged its log, so no follower needs it;
+//! * below the history floor, the lowest index at which a watch can start. This applies to the current floor,
+//!   and to the floor of each retained raft snapshot ([`super::super::Image`]).
 //!
-//! A retired group counts as flushed and purged. A run is needed only for its values or its dictionary.
+//! The entries of a retired raft group all count as flushed and purged. A run is released once its values, or
+//! the compression dictionary that it stores, are no longer needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

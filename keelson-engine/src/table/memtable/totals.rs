@@ -1,9 +1,9 @@
-//! Maintains the running total of the weights in a part of a memtable, by revision, for key counts at past
-//! revisions. A creation weighs +1, and a deletion −1.
+//! Maintains the running total of the weights in a leaf or branch of a memtable's tree, by revision, for key
+//! counts at past revisions. A creation weighs +1, and a deletion −1.
 //!
 //! Writes normally arrive in revision order, so the totals are an append-only list. A bulk load writes in key
-//! order instead. The totals at earlier revisions are then unknown, and the caller must sum the smaller
-//! parts.
+//! order instead. The totals at earlier revisions are then unknown, and the caller must sum the branch's
+//! leaves or the leaf's keys instead.
 
 /// Running totals of weights.
 #[derive(Debug, Default)]

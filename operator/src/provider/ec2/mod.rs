@@ -1,12 +1,14 @@
 //! Amazon EC2: terminates the instance of a node.
 //!
-//! An instance of an Auto Scaling group is terminated through the group, so that its lifecycle hooks run; the lifecycle state
-//! shows whether that has been requested. Any other instance gets `TerminateInstances`, which is idempotent and returns its state.
-//! So does an instance that is to be replaced if the role may not use Auto Scaling, with a warning.
+//! An instance of an Auto Scaling group is terminated through the group, so that its lifecycle hooks run; the
+//! lifecycle state shows whether that has been requested. Any other instance gets `TerminateInstances`, which
+//! is idempotent and returns its state. If the operator's IAM role may not use Auto Scaling, an instance that
+//! is to be replaced also gets `TerminateInstances`, and a warning is reported.
 //!
-//! About an hour after its termination an instance disappears from the API. It then looks like one in another account or
-//! region: not found, or, under a policy that is scoped by tags, not authorized. So an invisible instance counts as gone only if
-//! its node is not ready and the same credentials see other machines of the cluster.
+//! About an hour after its termination an instance disappears from the API. It then looks like one in another
+//! account or region: not found, or, under a policy that is scoped by tags, not authorized. So an invisible
+//! instance counts as gone only if its node is not ready and the same credentials see other machines of the
+//! cluster.
 
 mod api;
 mod credentials;

@@ -1,7 +1,8 @@
 //! Obtains access tokens for Compute Engine: from the key file in `GOOGLE_APPLICATION_CREDENTIALS`, or else
 //! from the metadata server.
 //!
-//! `gcp_auth`'s own chain is not used: its metadata address is fixed, and it goes on to a user's login and to running `gcloud`.
+//! The default credential chain of `gcp_auth` is not used: its metadata server address cannot be configured,
+//! and it falls back to a user's login and to running `gcloud`.
 
 use gcp_auth::{CustomServiceAccount, TokenProvider as _};
 use http::StatusCode;

@@ -6,11 +6,13 @@
 //! | in a managed group | no | the group's `deleteInstances`, which shrinks it |
 //! | in no group | either | `instances.delete` |
 //!
-//! Each returns an operation, which is polled once per call. A group's operation is done as soon as the work is scheduled, so
-//! only the instance shows that the machine is gone: it is missing, or a newer one has its name.
+//! Each request returns a long-running operation, which is polled once each time the controller calls this
+//! provider. A group's operation is done as soon as the work is scheduled, so only the instance shows that
+//! the machine is gone: it is missing, or a newer one has its name.
 //!
-//! The first request ID is the drain's key, and the API runs each ID once: after a restart the same request finds the same
-//! operation. That also holds for a failed one, so a retry after a failure takes the next ID of a fixed sequence.
+//! The first request ID is the drain's idempotency key, and the API executes each ID only once. So after the
+//! operator restarts, the repeated request returns the same operation. A failed operation would be returned
+//! again too, so a retry after a failure uses the next ID of a fixed sequence.
 
 mod api;
 mod credentials;
