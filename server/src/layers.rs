@@ -1,4 +1,5 @@
-//! Checks that every file of this crate is in a layer, and that imports go downward only, in tests too.
+//! Tests the layering of this crate: every file must belong to a layer, and must not import from a higher
+//! one. The rule applies to test code too.
 
 use std::path::{Path, PathBuf};
 

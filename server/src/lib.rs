@@ -1,19 +1,23 @@
 //! The `keelson` binary: etcd's API on Keelson's store.
 //!
 //! READING ORDER (each imports only those before it, which the test in `layers` checks)
-//! 1. `util`: wall time, a shutdown signal, redaction; `errors`: why the binary exits; `values`: parsers of flag values.
+//! 1. `util`: wall time, a shutdown signal, redaction; `errors`: fatal errors; `values`: parsers of flag
+//!    values.
 //! 2. `runtime`: threads and executors; [`logging`]: log lines and traces.
-//! 3. `net`: outgoing connections; `descriptors`: the budget of accepted ones; `data_dir`: checks, creates and locks the data directory.
+//! 3. `net`: outgoing connections; `descriptors`: the file descriptor budget for accepted connections;
+//!    `data_dir`: checks, creates and locks the data directory.
 //! 4. [`tls`]: certificates; `protocol`: messages, status codes and limits; `bolt`: etcd's database format.
 //! 5. [`auth`]: authentication; [`client`]: a client of etcd's API; [`discovery`]: finds the initial members.
 //! 6. [`config`]: flags, environment and file; `peers`: connections to other members.
-//! 7. `metrics`; [`api`]: the gRPC services; `gateway`: the same as JSON; [`http`]: health, version and the status page.
-//! 8. `settings`: what a member is started with.
-//! 9. `tools`: the offline tools [`backup`], [`import`], [`migrate`], [`mirror`], [`salvage`], [`diff`], and [`follow`] under them.
+//! 7. `metrics`; [`api`]: the gRPC services; `gateway`: their JSON gateway; [`http`]: health, version and the
+//!    status page.
+//! 8. `settings`: the validated configuration that a member starts with.
+//! 9. `tools`: the offline tools [`backup`], [`import`], [`migrate`], [`mirror`], [`salvage`] and [`diff`].
+//!    [`follow`] streams another cluster's changes for the tools.
 //! 10. [`serve`]: start-up, requests, connections, the member and its background work.
 //!
-//! A request goes: socket → `serve::connection` → `serve::request` → `api` → [`raft::Store`], and back. Every rule of etcd about keys,
-//! revisions, leases and watches is behind [`raft::Store`].
+//! A request goes: socket → `serve::connection` → `serve::request` → `api` → [`raft::Store`], and back. Every
+//! rule of etcd about keys, revisions, leases and watches is implemented by [`raft::Store`].
 
 pub mod api;
 pub mod auth;

@@ -3,8 +3,9 @@
 //! An item is *dirty* from `add` until a worker gets it, and *processing* while a worker has it. If it is
 //! both, the worker may have read stale state, so the item is queued again when the worker is done.
 //!
-//! Delayed items have no tasks or timers. The next operation adds those that are due, as of their due time,
-//! and a waiting worker gets the next deadline.
+//! Delayed items have no tasks or timers. Instead, the next operation on the queue adds the items that are
+//! due, as if each had been added on time. A worker that must wait receives the time at which the next item
+//! is due.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

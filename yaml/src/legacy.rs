@@ -1,4 +1,5 @@
-//! Rewrites syntax that libyaml accepts, and with it etcd and kubectl, but YAML 1.2 does not.
+//! Rewrites syntax that libyaml accepts but YAML 1.2 does not, so that files which work with etcd and kubectl
+//! also parse here.
 
 use std::borrow::Cow;
 use std::ops::Range;

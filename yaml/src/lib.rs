@@ -1,9 +1,10 @@
 //! Reads YAML with serde-saphyr, in one dialect and within one set of limits.
 //!
-//! The dialect is YAML 1.2: `yes`, `010` and `1_000` are text, `<<` is an ordinary key, and repeated keys reach the caller. The callers
-//! add what etcd or kubectl make of those.
+//! The dialect is YAML 1.2: `yes`, `010` and `1_000` are text, `<<` is an ordinary key, and repeated keys
+//! reach the caller. Each caller interprets these cases as etcd or kubectl would.
 //!
-//! READING ORDER: `legacy` (older syntax), `split` (a text as documents), `node` (a document without a type), then [`documents`].
+//! READING ORDER: `legacy` rewrites older syntax, `split` divides a text into documents, and `node` defines
+//! an untyped tree of values. [`documents`] is the entry point.
 //!
 //! INVARIANT: time and memory are linear in the length of the text, whatever its nesting and aliases.
 

@@ -1,7 +1,10 @@
 //! Splits a text into its documents with serde-saphyr's event parser, without expanding aliases.
 //!
-//! serde-saphyr's own iteration skips empty documents, but etcd reads the first one whatever it is, and errors name one by its number.
-//! Two scalars are respelled, because Go's libraries read them otherwise and serde-saphyr has no option for that:
+//! serde-saphyr's own iterator is unsuitable because it skips empty documents: etcd reads the first document
+//! even if it is empty, and error messages identify a document by its number.
+//!
+//! Two kinds of scalars are rewritten so that they parse as in Go's libraries, since serde-saphyr has no
+//! option for that:
 //! * `12e4567`, usually a hash, is text and not infinity.
 //! * A block scalar that ends the file without a newline does not get one.
 

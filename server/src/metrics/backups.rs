@@ -1,5 +1,5 @@
-//! Exports the time of this member's last backup as a metric. It is not stored: alerts take the maximum over
-//! time and over all members.
+//! Exports the time of this member's last backup as a metric. The value resets to 0 when the process
+//! restarts, so alerts take the maximum over time and over all members.
 
 use prometheus::{IntGauge, Registry};
 

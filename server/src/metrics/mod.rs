@@ -7,10 +7,11 @@
 //! * [`store`]: the store's state, read at each scrape; `peers`: traffic between members.
 //! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource.
 //!   `logging`: lost log lines.
-//! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
-//! * `sets`: replica sets and the moves between them.
-//! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`:
-//!   when they expire.
+//! * `groups`: the work of raft groups; `ranges`: the size and load of key ranges, and their automatic
+//!   splits, merges and moves.
+//! * `sets`: replica sets and the moves of key ranges between them.
+//! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last backup; `certificates`:
+//!   the expiry times of certificates.
 //! * `engine`: the storage engine; `compression`: value compression; `versions`: the release and the cluster
 //!   version.
 //! * [`process`]: process statistics, read at each scrape. `family`: helpers for collectors.

@@ -1,5 +1,8 @@
-//! Metrics of replica sets and the moves between them. They come from the replicated state, so all members
-//! export the same values, except for their own set and the outages that they see.
+//! Exports metrics of replica sets (members that store the same key ranges), and of ranges that move between
+//! sets.
+//!
+//! Most values come from the replicated state, and are the same on all members. The exceptions describe the
+//! exporting member's own set, and the sets that have stopped responding to that member.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType};

@@ -1,4 +1,5 @@
-//! Metrics of writes by Kubernetes resource, from the store's accounting.
+//! Exports metrics of writes by Kubernetes resource. The numbers come from the `accounting` module of the
+//! `raft` crate.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};

@@ -1,4 +1,5 @@
-//! Opens outgoing TCP connections to a host that may have several addresses. Deadlines are the caller's.
+//! Opens outgoing TCP connections to a host that may have several addresses. The caller must apply its own
+//! timeout.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,8 @@
-//! Name resolution through the system's resolver, and direct DNS queries for the lookups that it lacks.
+//! Resolves names through the system's resolver, and queries DNS directly for lookups that the resolver does
+//! not support.
 //!
-//! INVARIANT: no lookup delays the end of the process. tokio waits for its blocking tasks, so lookups have
-//! their own threads.
+//! INVARIANT: no lookup delays the exit of the process. A tokio runtime waits for its blocking tasks at
+//! shutdown, so lookups run on their own threads instead.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};

@@ -1,7 +1,8 @@
 //! Opens TCP connections to peers, and selects their source address and forward proxy.
 //!
-//! The proxy variables are read as in etcd, but a direct connection is preferred: they are often set for another purpose, such as
-//! backups, and a cluster that needs no proxy must not depend on one.
+//! The proxy environment variables are read as in etcd, but a direct connection is preferred. The variables
+//! are often set for another purpose, such as backups, and a cluster that needs no proxy must not depend on
+//! one.
 //!
 //! INVARIANT: a proxy's password appears in no error and no log line.
 

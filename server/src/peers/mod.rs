@@ -1,9 +1,9 @@
-//! Peer connections. An HTTP/1.1 request to the peer port, over TLS if the URL requires it, upgrades the
-//! connection to a byte stream. [`raft`] defines the protocol on that stream.
+//! Establishes the connections between members. An HTTP/1.1 request to the peer port, over TLS if the URL
+//! requires it, upgrades the connection to a byte stream. [`raft`] defines the protocol on that stream.
 //!
 //! Before its first start, a member fetches the member list from its peers. It checks that the cluster
-//! matches its configuration, and that it has not been bootstrapped before. A member that has, and returns
-//! without its data, is rejected.
+//! matches its configuration, and that it has not been bootstrapped before. A member that was bootstrapped
+//! earlier and has since lost its data is rejected.
 
 pub(crate) mod egress;
 

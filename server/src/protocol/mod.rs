@@ -1,11 +1,12 @@
 //! The client protocol: messages, status codes and limits. It has no handlers and no connections.
 //!
-//! * [`pb`]: the protobuf messages and service traits; [`codec`]: their encoding; `traffic`: counts their
-//!   bytes.
-//! * [`error`]: the one table of status codes and texts; `limits`: limits on requests that etcd does not
-//!   have;
-//! * `version`: the versions of etcd's API; `members`: members as etcd's JSON; [`space`]: space usage as
-//!   messages and JSON.
+//! * [`pb`] has the protobuf messages and service traits. [`codec`] encodes and decodes the messages, and
+//!   `traffic` counts their bytes.
+//! * [`error`] maps all errors to gRPC status codes and messages.
+//! * `limits` defines the request limits that Keelson adds to etcd's.
+//! * `version` defines the etcd versions that Keelson reports.
+//! * `members` serializes cluster members in etcd's JSON format.
+//! * [`space`] converts reports of space usage to protobuf and JSON.
 
 pub mod codec;
 pub mod error;

@@ -1,11 +1,13 @@
-//! Runs the tasks of a shard on the thread that `placement` selects: the shard's own, or that of the home shard.
+//! Runs the tasks of one shard (a subset of the client connections). `placement` selects the thread: either
+//! the shard's own, or that of shard 0, the home shard. Each thread has its own tokio runtime.
 //!
-//! A task moves when it is next woken: its future becomes a new task of the other runtime. Its socket registers with
-//! the new runtime (`stream`). Its timers stay with the old one, and still wake it.
+//! After the placement changes, a task moves when it is next woken: its future is spawned on the other
+//! runtime. Its socket registers with the new runtime (see `stream`). Its timers stay with the old runtime,
+//! and still wake the task.
 //!
 //! INVARIANTS
-//! * No two tasks of an executor run at once, not even while some have moved and others not. The shard's watch hub counts on that,
-//!   and so do the tasks of a raft group.
+//! * No two tasks of an executor run at once, not even while some have moved and others not. The tasks of a
+//!   raft group rely on this, and so does the shard's watch hub, which passes events to watchers.
 //! * After [`Executor::end`] no task is polled again, so none polls a timer whose runtime has shut down.
 
 use std::future::poll_fn;

@@ -1,9 +1,11 @@
-//! Decides whether shards have threads of their own, or all share that of the home shard.
+//! Decides whether each shard (a subset of the client connections) runs on its own thread, or all share the
+//! thread of shard 0, the home shard.
 //!
-//! A write on another shard wakes the home shard's thread, which wakes that shard's and those of all shards
-//! with watchers. Under load these wake-ups are shared by many requests. A quiet server pays them for each,
-//! with cold caches on every core. So shards are *packed* on one thread while it has time to spare, and
-//! *spread* as soon as it has not.
+//! With separate threads, a write that arrives on another shard wakes the home shard's thread. That thread
+//! then wakes the writer's shard and every shard with watchers. Under load, many requests share each wake-up.
+//! A quiet server pays for the wake-ups on every request, with cold caches on every core. So shards are
+//! *packed* on one thread while that thread has spare time, and *spread* over their own threads once it is
+//! busy.
 //!
 //! There is no timer: the load is sampled when a task checks its placement.
 //!

@@ -1,7 +1,7 @@
-//! Starts and stops a thread with a tokio runtime for each shard other than the home shard.
+//! Starts and stops a thread with a tokio runtime for each shard other than the home shard (shard 0).
 //!
-//! They start before the store opens and end after it has shut down, since raft groups run on them. All of them end before the home shard's
-//! runtime does, whose timers their tasks may hold.
+//! These threads start before the store opens and end after it has shut down, since raft groups run on them.
+//! They all end before the home shard's runtime does, because their tasks may hold timers of that runtime.
 
 use std::convert::Infallible;
 use std::sync::Arc;

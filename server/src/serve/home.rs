@@ -1,4 +1,5 @@
-//! The home shard: opens the store, accepts connections for all shards, and coordinates the shutdown.
+//! Runs shard 0, the home shard. Every shard serves a subset of the client connections. This one also opens
+//! the store, accepts the connections for all shards, and coordinates the shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

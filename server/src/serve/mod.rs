@@ -6,16 +6,17 @@
 //! 3. `connection`: listeners, sockets, HTTP/2, and a connection's share of its thread.
 //! 4. `member`: the store, its services and its background work. [`Member`] and [`live`] need no socket and
 //!    no thread.
-//! 5. `shard`: a share of the connections; `home`: the shard that opens the store and accepts for all.
+//! 5. `shard`: serves one shard, a subset of the connections; `home`: runs shard 0, which also opens the
+//!    store and accepts the connections for all shards.
 //! 6. [`Server`]: starts and stops an embedded server; [`run`]: runs one until it gets a signal.
 //!
-//! [`Settings`], [`ServeError`] and the data directory are defined below this module, because the offline
-//! tools use them too.
+//! [`Settings`], [`ServeError`] and the data directory are defined in lower layers of the crate, because the
+//! offline tools use them too.
 //!
 //! THREADS
 //! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home
-//!   shard; while it has time to spare, its thread runs the others too. The raft groups other than home run
-//!   on the other shards.
+//!   shard; while it has time to spare, its thread runs the others too. The raft groups other than group 0
+//!   run on the other shards.
 //! * `keelson-log`: writes and syncs the log, with group commit.
 //! * `keelson-reads`: reads log entries that are no longer in memory, at startup and for lagging followers.
 //! * `keelson-disk`: several; they read for lists and watches that miss the page cache.

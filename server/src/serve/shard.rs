@@ -1,5 +1,5 @@
-//! Distributes accepted connections among the shards, and serves those of one shard. There is at most one
-//! shard per core.
+//! Distributes accepted connections among the shards, and serves those of one shard. A shard is a subset of
+//! the client connections whose tasks run one at a time. There is at most one shard per core.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -6,17 +6,17 @@
 //! 2. `files`: reads the files; `own`: self-signed certificates; `key`, `pem`, `revocation`: parsers.
 //! 3. `x509`: chain verification; `names`: a certificate's CN and SANs; `verify`: accepts or rejects the
 //!    remote certificate; `origin`: checks a peer's address against its SANs.
-//! 4. `material`: the parsed state for handshakes; `words`: etcd's messages for failed ones; `client`: TLS
-//!    for the subcommands.
+//! 4. `material`: the parsed certificates and keys that handshakes share; `words`: etcd's error messages for
+//!    failed handshakes; `client`: TLS for the subcommands.
 //! 5. This file: [`Tls`], one for each kind of port.
 //!
-//! It knows nothing of sockets, HTTP or authorization.
+//! Sockets, HTTP and authorization are left to the callers.
 //!
 //! INVARIANTS
 //! * The last valid version of each key pair, CA file and revocation file stays in use. An invalid one does
 //!   not delay reloading the others.
-//! * A replaced file admits no new connection: session resumption is disabled, so each handshake is fully
-//!   verified.
+//! * Once a file is replaced, no new connection is accepted on the basis of its old content: session
+//!   resumption is disabled, so each handshake is fully verified.
 //! * Private keys never leave this module, and are never logged.
 
 mod client;

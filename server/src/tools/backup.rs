@@ -1,20 +1,25 @@
 //! Backup and restore: the implementation of `keelson backup` and `keelson restore`.
 //!
-//! A backup is a checkpoint of a running member, copied file by file. Immutable files are shared between
-//! backups, so each copies only new ones. A backup has the whole history since the last compaction, so any
-//! revision or time in it can be restored. With several replica sets, a backup consists of one checkpoint of
-//! each.
+//! A backup is a *checkpoint* (a consistent copy of a running member's storage files), transferred file by
+//! file. Immutable files are shared between backups, so each copies only new ones. A backup has the whole
+//! history since the last compaction, so any revision or time in it can be restored. If the keys are divided
+//! among several replica sets, a backup has one checkpoint of each set.
 //!
-//! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
-//! * `catalogue`: the backups in a location; `entry`: one backup there; `names`: which file names are valid
-//!   there.
-//! * `save`: takes a backup; `source`: a member's checkpoint; `sets`: takes a checkpoint of each replica set; `meter`:
-//!   progress and rate.
-//! * `sharing`: the files that need no copy; `copy`: the others; `checkpoints`: opening and verifying them.
-//! * `keys`, `encryption`: encryption with age; `remote`: verifies a member's checkpoint over the network; `clean`: backups without remains of compacted values; `staging`, `spool`: temporary files.
-//! * `offline`: a backup from data directories.
-//! * `restore`: builds a data directory from a backup; `times`: maps a time to a revision.
-//! * [`undo`]: restores selected keys into a running cluster; `put_back`, `compare`: restore or diff one prefix.
+//! * `location` opens a *location*, the directory or S3 prefix that holds backups. `storage` is the interface
+//!   to its files, and `s3` implements that interface for a bucket.
+//! * `catalogue` lists, adds and prunes the backups in a location. `entry` defines the metadata of one
+//!   backup, and `names` validates file names.
+//! * `save` takes a backup. `sets` opens a checkpoint of each replica set, `source` is the handle to one
+//!   checkpoint, and `meter` reports progress and limits the transfer rate.
+//! * `sharing` finds the files that the location already has, and `copy` transfers the rest.
+//! * `checkpoints` opens and verifies checkpoints. `remote` does so over the network, before they are copied.
+//! * `keys` and `encryption` encrypt backups in the `age` format. `staging` and `spool` provide temporary
+//!   files.
+//! * `clean` takes a backup that contains no remains of compacted values. `offline` takes a backup from the
+//!   data directories of stopped members.
+//! * `restore` builds a data directory from a backup, and `times` maps a time to a revision.
+//! * [`undo`] restores selected keys into a running cluster. `put_back` restores one prefix, and `compare`
+//!   diffs one.
 
 mod catalogue;
 mod checkpoints;

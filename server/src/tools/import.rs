@@ -5,9 +5,12 @@
 //! remaining TTLs, users and roles. The next write gets the next revision, so watches can resume and clients'
 //! caches stay valid. Membership comes from the flags: each member of a new cluster imports the same source.
 //!
-//! READING ORDER: `source`: opens the source; `compressed`: zip and gzip; `database`: reads its buckets;
-//! `logged`, `membership`, `tail`: replay the WAL; `in_place`: the import by a server that is started on
-//! etcd's directory.
+//! READING ORDER
+//! 1. `source` opens the source, `compressed` unpacks zip and gzip files, and `database` reads the bbolt
+//!    buckets.
+//! 2. `logged` decodes the requests in etcd's WAL, `membership` reconstructs the member list, and `tail`
+//!    replays the WAL entries that the database lacks.
+//! 3. `in_place` runs the import when a server is started on etcd's data directory.
 //!
 //! INVARIANT: the source is never modified, and a failed import leaves nothing behind.
 

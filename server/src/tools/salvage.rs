@@ -1,4 +1,5 @@
-//! Creates a data directory from the intact parts of a corrupt one. [`raft::Salvage`] has the rules.
+//! Creates a data directory from the intact parts of a corrupt one. [`raft::Salvage`] decides which data can
+//! be recovered.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

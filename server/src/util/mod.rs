@@ -1,8 +1,10 @@
 //! Small utilities that depend on nothing else in the crate.
 //!
-//! * `clock`: wall time. [`flag`]: signals shutdown to many tasks. [`redact`]: masks credentials in output.
-//! * `mutate`: runs the modules named `fuzz` as seeded tests. Each has `seeds`, valid inputs, and `check`, which returns whether an input
-//!   was accepted and panics if a property does not hold. The targets in `fuzz/` include them and their parsers by path.
+//! * `clock` reads the wall time, [`flag`] signals shutdown to many tasks, and [`redact`] masks credentials
+//!   in output.
+//! * `mutate` runs this crate's `fuzz` modules as seeded tests. Each such module has two functions: `seeds`
+//!   returns valid inputs, and `check` returns whether an input was accepted and panics if a property does
+//!   not hold. The targets in `fuzz/` include the same modules, and the parsers that they test, by path.
 
 pub(crate) mod clock;
 pub mod flag;

@@ -1,14 +1,19 @@
-//! The status page: static files, and the JSON that their script polls. Served at `--listen-status-urls` only.
+//! The status page: static files, and the JSON that their script polls. Served at `--listen-status-urls`
+//! only.
 //!
-//! * `access`: host names, the root check, logging in, and the headers that confine the page.
-//! * `cluster`: members, classes, quotas, groups and ranges. `samples`: the last hour of this member. `space`: `du`, cached.
-//! * `assets/`: the page.
+//! * `access` checks the host name and the root role, handles logins, and sets the security headers.
+//! * `cluster` reports members, request classes, quotas, raft groups and key ranges.
+//! * `samples` keeps this member's request rates and latencies for the last hour.
+//! * `space` reports space usage by key prefix, and caches the result.
+//! * `assets/` holds the static files.
 //!
 //! INVARIANTS
-//! * The files contain no data. Everything under `/api/` but the login needs root while authentication is on.
-//! * No value is read, and nothing is written but the session of a login.
-//! * Keys and names leave as printable text, and the script inserts them as text nodes only.
-//! * Each response has a bounded number of rows, and needs no leader.
+//! * The static files contain no cluster data. While authentication is on, every path under `/api/` except
+//!   the login requires the root role.
+//! * The page never reads a key's value. Its only write is the session that a login creates.
+//! * Keys and names are sent as printable text, and the script inserts them only as text nodes, never as
+//!   HTML.
+//! * Each response has a bounded number of rows, and is available even if the cluster has no leader.
 
 mod access;
 mod cluster;

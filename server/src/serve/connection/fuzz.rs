@@ -1,11 +1,14 @@
 //! Fuzzes the layers between a socket and hyper, which parse HTTP/2's frame headers.
 //!
-//! INPUT: steps of two bytes, `op` and `n`. The client sends the next `n` bytes of the input; the server reads into a buffer of `n + 1`
-//! bytes; the server writes a frame; or time passes.
+//! INPUT: steps of two bytes, `op` and `n`. `op` selects one of four actions: the client sends the next `n`
+//! bytes of the input; the server reads into a buffer of `n + 1` bytes; the server writes a frame; or time
+//! passes.
 //!
 //! PROPERTIES
-//! * The server reads what the client sent. Only bandwidth probes move, never into a frame or a header block, and none is lost.
-//! * The client reads what the server wrote. If the server's writes fail, a GOAWAY follows the last complete frame.
+//! * The server reads what the client sent. Only grpc-go's bandwidth probes (pings that `probe` delays) may
+//!   be reordered. A probe is never lost, and never lands inside a frame or a header block.
+//! * The client reads what the server wrote. If the server's writes fail, a GOAWAY follows the last complete
+//!   frame.
 
 use std::time::Duration;
 

@@ -1,7 +1,10 @@
-//! Responds to a probe that closes its sending side after the request, as `nc` and `socat` do.
+//! Lets a health probe receive its response even if it closes its sending side after the request, as `nc` and
+//! `socat` do.
 //!
-//! hyper drops an HTTP/1 request when the input ends. Its option `half_close` would also keep the watches and lock requests of
-//! clients that are gone. So the end of input is withheld only for a request that completes by itself, until its response is flushed.
+//! hyper drops an HTTP/1 request when it reads EOF. Its option `half_close` prevents that, but would also
+//! keep the watches and lock requests of disconnected clients running. So this module hides EOF from hyper
+//! only during a short request, until the response is flushed. A request counts as short if it has no body
+//! and its path is not under `/v3` or `/debug/pprof`.
 
 use std::io;
 use std::pin::Pin;

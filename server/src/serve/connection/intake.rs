@@ -1,15 +1,16 @@
 //! Limits how much is read from an HTTP/2 connection before other tasks run.
 //!
-//! hyper reads and accepts streams for as long as the socket has data. So reading pauses after a bounded number of frames in one *turn* (one
-//! poll of the connection's task), and while many accepted requests have not started. A client that sends faster than it is served fills
-//! its own socket buffer, and no queue that other clients wait in.
+//! hyper reads and accepts streams for as long as the socket has data. So reading pauses after a bounded
+//! number of frames in one *turn* (one poll of the connection's task), and while many accepted requests have
+//! not started. A client that sends faster than it is served fills its own socket buffer, rather than a queue
+//! that other clients wait in.
 //!
-//! hyper polls a request once before it checks whether its stream was reset. So after a reset, queued requests yield once before they
-//! start, and the cancelled ones are dropped without being executed.
+//! hyper polls a request once before it checks whether its stream was reset. So after a reset, queued
+//! requests yield once before they start, and the cancelled ones are dropped without being executed.
 //!
-//! Does not know: how requests share the thread once they have started, which is in `streams`.
+//! Once requests have started, `streams` controls how they share the thread.
 //!
-//! INVARIANT: a request starts without any further read, so a pause always ends.
+//! INVARIANT: an accepted request can start without any further read from the socket, so a pause always ends.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,13 +1,15 @@
-//! Serves one accepted connection: performs the TLS handshake if the listener requires it, and then speaks HTTP/1.1 or HTTP/2,
-//! whichever the client starts.
+//! Serves one accepted connection: performs the TLS handshake if the listener requires it, and then speaks
+//! HTTP/1.1 or HTTP/2, whichever the client starts.
 //!
 //! READING ORDER
-//! 1. `listener`: accepts connections; `socket`: an accepted one.
+//! 1. `listener`: accepts connections; `socket`: wraps an accepted socket.
 //! 2. This file: serves one connection.
-//! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays responses to bandwidth probes.
+//! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays the acknowledgement
+//!    of the pings with which grpc-go measures bandwidth.
 //! 4. `intake` and `streams`: limit a connection's share of its thread.
-//! 5. `authority`: repairs requests that h2 would reject; `half_close`: keeps those that hyper would drop; `shed`: sends clients
-//!    to other members. All three read through `filtered`.
+//! 5. `authority`: replaces an invalid `:authority` header; `half_close`: keeps a request running after its
+//!    client has closed the sending side; `shed`: closes gRPC connections while this member lags, so that
+//!    clients fail over. All three intercept the socket's reads with the wrapper in `filtered`.
 
 mod authority;
 mod filtered;

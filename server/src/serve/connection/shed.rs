@@ -1,14 +1,17 @@
-//! Closes gRPC connections while this member cannot keep up with the raft log, so that clients fail over to other members. This is called
-//! shedding.
+//! Closes gRPC connections while this member cannot keep up with the raft log, so that clients fail over to
+//! other members. This is called shedding.
 //!
-//! A gRPC client uses every endpoint that completes the HTTP/2 handshake, whatever its responses or its health service say. So while the
-//! member sheds, open connections get GOAWAY, and new ones must fail before the server's SETTINGS.
+//! A gRPC client uses every endpoint that completes the HTTP/2 handshake, whatever its responses or its
+//! health service say. So while the member sheds, open connections get GOAWAY, and new ones must fail before
+//! the server's SETTINGS.
 //!
-//! Probes and metrics share the port, and may use HTTP/2 too. But an HTTP client sends its request at once, whereas a gRPC client waits for
-//! SETTINGS. So the member sends nothing until a request has arrived, and closes a connection on which none does. If that request is one
-//! that the member rejects, GOAWAY follows.
+//! Health probes and metrics share the port, and may use HTTP/2 too. But an HTTP client sends its request at
+//! once, whereas a gRPC client waits for SETTINGS. So the member sends nothing until a request has arrived,
+//! and closes a connection that sends no request in time. If that request is one that the member rejects,
+//! GOAWAY follows.
 //!
-//! Does not know: why the member sheds. `request::front` rejects calls, and the services end their streams.
+//! This module only follows a flag, and does not decide when to shed. While the flag is set, `request::front`
+//! also rejects calls, and the gRPC services end their streams.
 
 use std::io;
 use std::pin::Pin;

@@ -1,6 +1,7 @@
 //! The storage engine's background loops, called *keepers*. One writes and syncs the log, one reads log
-//! entries that are no longer in memory, several serve cold reads for lists and watches, and one does
-//! maintenance. Another is in `scrubber`.
+//! entries that are no longer in memory, several serve the reads of lists and watches that miss the page
+//! cache, and one flushes memtables, merges tables and reclaims space. The loop that verifies stored data is
+//! in `scrubber`.
 //!
 //! The server and the simulator run the same loops. [`Host`] abstracts the differences.
 

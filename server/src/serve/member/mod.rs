@@ -6,9 +6,10 @@
 //! READING ORDER
 //! 1. `open`: opens the store, or rebuilds it first. This file: builds its services.
 //! 2. `compactor`: auto-compaction; `leader`: tracks whether the cluster has a leader.
-//! 3. `keepers`: write the log and maintain the tables; `scrubber`: verifies stored data; `storage`: starts
-//!    and stops them on a host; `threads`: the host of a real process.
-//! 4. `life`: the member from opening to shutdown.
+//! 3. `keepers`: the background loops that write the log and maintain the tables; `scrubber`: the loop that
+//!    verifies stored data; `storage`: starts and stops these loops; `threads`: gives each loop a thread in
+//!    the real server.
+//! 4. `life`: drives the member's lifecycle, from opening to shutdown.
 
 mod compactor;
 mod keepers;

@@ -1,4 +1,5 @@
-//! Opens a member's store. One that is new, outdated or corrupt is rebuilt first, and the member serves only its peers meanwhile.
+//! Opens a member's store. If the member is joining a cluster, or its store is marked as outdated or corrupt,
+//! the store is first rebuilt from a peer. During the rebuild, the member serves its peers but no clients.
 
 use std::sync::Arc;
 

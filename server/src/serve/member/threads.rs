@@ -1,5 +1,5 @@
-//! The [`Host`] of a real process: one thread for each background loop (*keeper*), with its scheduling
-//! priority.
+//! Implements [`Host`] for the real server, as opposed to the simulator. Each background loop of the storage
+//! (a *keeper*) gets its own thread and scheduling priority.
 
 use raft::Spawner;
 use tokio::runtime::Builder;

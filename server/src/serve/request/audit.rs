@@ -1,6 +1,6 @@
-//! The audit log: one line for each administrative call, with its user, subject, remote address and outcome.
-//! Rejected and cancelled calls are logged too. A call that is rejected for its caller's identity has no
-//! subject, since its body is not read.
+//! The audit log: one line for each administrative call, with its user, subject (what the call acts on),
+//! remote address and outcome. Rejected and cancelled calls are logged too. A call that is rejected for its
+//! caller's identity has no subject, since its body is not read.
 //!
 //! INVARIANT: only the request fields that this file selects are logged, never a password or its hash.
 

@@ -1,8 +1,11 @@
-//! Fuzzes what the gRPC front parses by itself: message prefixes, nested transactions, the rows of a range, `grpc-timeout`.
+//! Fuzzes the server's own parsers of gRPC data: those for message length prefixes, nested transactions, the
+//! key count of a Range response, and the `grpc-timeout` header.
 //!
-//! INPUT: `| parser u8 | n u8 | bytes |`. `n` is the size of the chunks, or the levels of transactions around the bytes.
+//! INPUT: `| parser u8 | n u8 | bytes |`. `n` sets the size of the chunks in which the bytes arrive. For the
+//! transaction parser, it is the number of transactions that are nested around the bytes.
 //!
-//! PROPERTY: each agrees with a plain reading of the same bytes, by prost where they are protobuf.
+//! PROPERTY: each parser agrees with a simple reference parser on the same bytes. For protobuf, the reference
+//! is prost.
 
 use std::time::Duration;
 

@@ -1,10 +1,14 @@
-//! Handles one request, from its headers to the end of its response. It knows no sockets.
+//! Handles one request, from its headers to the end of its response. Sockets are handled by
+//! `serve::connection`.
 //!
 //! READING ORDER
-//! 1. `front`: routes the request to a gRPC service or an HTTP handler; `needs`: who may call each method.
-//! 2. `clients`: identifies the sender for fair queueing; `metadata`: which headers are kept; `unread` and `linger`: drain the
-//!    rest of a body before and after an early response; `charged`: applies the memory budget.
-//! 3. `tap`: observes bodies as they pass; `rows`: counts the keys of a range response; `describe`: requests and responses as log text.
+//! 1. `front`: routes the request to a gRPC service or an HTTP handler; `needs`: defines the privilege that
+//!    each method requires.
+//! 2. `clients`: identifies the sender for fair queueing; `metadata`: drops unused headers; `unread`: drains
+//!    the unread part of a request body before the response is sent; `linger`: drains it afterwards;
+//!    `charged`: applies the memory budget.
+//! 3. `tap`: observes bodies as they pass; `rows`: counts the keys of a range response; `describe`:
+//!    summarizes requests and responses for the log.
 //! 4. `slow`: logs slow requests; `traced`: tracing spans; `audit`: logs administrative requests.
 
 mod audit;

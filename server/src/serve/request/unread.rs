@@ -4,9 +4,10 @@
 //! waiting for `100 Continue`, the response has `Connection: close` instead. Go's server does the same, and
 //! etcd's gateway reads the whole body.
 //!
-//! Over HTTP/2 it is read for as long as it keeps coming: curl cuts its upload short when it sees an error
-//! status, which makes the request malformed and resets the stream. What comes after the response is left to
-//! `linger`.
+//! Over HTTP/2 the response is held back while the body keeps arriving, up to a size limit, and for at most a
+//! second if the body has no declared length. Without that wait, curl would stop its upload on seeing an
+//! error status, which makes the request malformed and resets the stream. `linger` handles data that arrives
+//! after the response.
 
 use std::convert::Infallible;
 use std::pin::Pin;

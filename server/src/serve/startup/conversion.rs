@@ -1,4 +1,5 @@
-//! Converts a data directory of format 1 before the store opens: see [`raft::format1`].
+//! Converts a data directory from format 1, the on-disk format of an early Keelson release, to the current
+//! format before the store opens. [`raft::format1`] implements the conversion.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,14 +1,15 @@
-//! Checks, at the first start on restored or imported data, that the flags describe the cluster that the data was created for.
+//! Checks, at the first start on restored or imported data, that the flags describe the cluster that the data
+//! was created for.
 //!
 //! | the data was created for | the flags describe | result |
 //! | --- | --- | --- |
-//! | any members | the same peer URLs, or no cluster at all | it starts as created |
-//! | one member, which is the default | another new cluster | it takes its identity from the flags |
-//! | several members | another cluster, or another of its members | rejected |
+//! | any members | the same peer URLs, or no cluster at all | the member keeps its stored identity |
+//! | one member, which is the default | another new cluster | the member takes its identity from the flags |
+//! | several members | another cluster, or another member of the same cluster | rejected |
 //! | any members | joining another cluster, or nothing valid | rejected |
 //!
-//! Later starts ignore these flags, as etcd does. So does the first start of a member that has already run as etcd under the same peer
-//! URLs: its `--initial-cluster` is outdated if members were added or removed since.
+//! Later starts ignore these flags, as etcd does. So does the first start of a member that has already run as
+//! etcd under the same peer URLs: its `--initial-cluster` is outdated if members were added or removed since.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
-//! Prepares the process and the data directory before the store opens. It knows no client connections.
+//! Prepares the process and the data directory before the store opens. It handles no client connections.
 //!
-//! * `mlock`: keeps memory out of swap; `notify`: reports progress and readiness to the service manager.
-//! * `conversion`: converts a data directory of format 1.
-//! * `first_start`: which cluster restored or imported data starts as.
-//! * `sets`: the replica sets of a new cluster.
-//! * `polling`: requests to peers before there is a store.
-//! * `switch`: whose log the members of a stopped etcd cluster import.
-//! * `auto_join`: whether an empty member founds a cluster or joins one.
+//! * `mlock` keeps memory out of swap. `notify` reports progress and readiness to systemd.
+//! * `conversion` converts a data directory from the old on-disk format 1.
+//! * `first_start` checks the cluster flags at the first start on restored or imported data.
+//! * `sets` checks `--replication-factor` and `--raft-groups` against existing data.
+//! * `polling` sends requests to peers before this member has a store.
+//! * `switch` lets the members of a stopped etcd cluster vote on which member's log to import.
+//! * `auto_join` decides whether a member without data founds a cluster or joins one.
 
 pub(super) mod auto_join;
 pub(super) mod conversion;

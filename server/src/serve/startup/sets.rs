@@ -1,6 +1,8 @@
-//! `--replication-factor` and `--raft-groups` divide a new cluster. A founder that has data must not contradict them.
+//! Checks `--replication-factor` and `--raft-groups` against a member's existing data.
 //!
-//! A member that joins learns its set and groups from the cluster, and ignores the flags.
+//! These flags divide a new cluster into replica sets and raft groups. A founding member refuses to start if
+//! they contradict the values that its data was created with. A member that joins later learns its set and
+//! groups from the cluster, and ignores the flags.
 
 use raft::sets::SET_SIZES;
 use raft::{Identity, Origin};

@@ -1,7 +1,9 @@
-//! Verifies a certificate chain: it must lead to a trusted root, and be valid for the current time, the usage and the host.
+//! Verifies a certificate chain: it must lead to a trusted root, and be valid for the current time, the usage
+//! and the host.
 //!
-//! webpki finds the paths, and checks their signatures, the validity and basic constraints of intermediates, and constraints on DNS
-//! names and IP addresses. Here are the rules that Go has beyond those. Most concern the root, which Go checks like any other CA.
+//! webpki finds the paths, and checks their signatures, the validity and basic constraints of intermediates,
+//! and constraints on DNS names and IP addresses. This module adds the remaining rules of Go's `crypto/x509`.
+//! Most concern the root, which Go checks like any other CA.
 
 use parking_lot::Mutex;
 use tokio_rustls::rustls::DistinguishedName;

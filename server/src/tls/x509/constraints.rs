@@ -1,7 +1,8 @@
-//! Parses and checks the name constraints of a CA. webpki checks DNS names and IP addresses; mailboxes and
-//! URIs, which it lacks, are checked here.
+//! Parses and checks the name constraints of a CA. webpki checks DNS names and IP addresses; it does not
+//! support email addresses and URIs, so those are checked here.
 //!
-//! As in Go, other forms are ignored unless the extension is critical, and a subject is not constrained.
+//! As in Go, constraints on other kinds of names are ignored unless the extension is critical, and no
+//! constraint applies to a certificate's subject field.
 
 use std::net::IpAddr;
 

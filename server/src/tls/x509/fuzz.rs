@@ -5,8 +5,9 @@
 //! | flags u8 | and for the root, the leaf and each intermediate: | len u16 | DER |
 //! ```
 //! PROPERTIES
-//! * An accepted leaf is valid at that time, for that usage and host.
-//! * No forgery: below the key of a test CA, only a leaf that the test data has is accepted.
+//! * An accepted leaf is valid for the time, usage and host that it was verified for.
+//! * No forgery is accepted: if the root has the key of a test CA, an accepted leaf must be one of the
+//!   certificates in the test data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;

@@ -1,17 +1,22 @@
 //! Verifies X.509 certificates by the rules of Go's `crypto/x509`, which etcd uses.
 //!
-//! webpki builds and validates paths, but by the rules of the public web. It rejects certificates that private CAs issue every day
-//! (version 1, `CA:TRUE` on a leaf), and does not check a root at all. So it works on normalized copies, and each path that it finds
-//! is then checked for the rest of Go's rules.
+//! webpki builds and validates paths, but by the rules of the public web. It rejects certificates that
+//! private CAs issue every day (version 1, `CA:TRUE` on a leaf), and does not check a root at all. So webpki
+//! is given copies of the certificates in a form that it accepts, and each path that it finds is then checked
+//! for the rest of Go's rules.
 //!
-//! READING ORDER: `der`: encoding rules; `signature`: public keys and algorithms; `syntax`: host names, URIs and mailboxes;
-//! `constraints`: name constraints; `policies`: certificate policies; `certificate`: one parsed certificate; `rejection`: why one
-//! is rejected; `normalized`: the copies for webpki; `chain`: the verdict.
+//! READING ORDER
+//! 1. `der` checks encodings, `signature` verifies signatures, and `syntax` parses host names, URIs and email
+//!    addresses.
+//! 2. `constraints` checks name constraints, and `policies` checks certificate policies.
+//! 3. `certificate` parses one certificate, and `rejection` defines the error for a rejected one.
+//! 4. `normalized` builds the copies for webpki, and `chain` accepts or rejects a chain.
 //!
-//! WHAT IT DOES NOT KNOW: files, TLS, revocation, and which names are allowed.
+//! The parent module `tls` handles files, handshakes, revocation and the lists of allowed names.
 //!
 //! INVARIANTS
-//! * What Go rejects is rejected. `server/testdata/certificates/verdicts.txt` has etcd's verdicts.
+//! * Every certificate that Go rejects is rejected here too. `server/testdata/certificates/verdicts.txt`
+//!   records which test certificates etcd accepts.
 //! * A signature is always verified over the bytes that were signed, never over a copy.
 
 mod certificate;

@@ -1,10 +1,13 @@
-//! Builds copies of certificates in the one form that webpki accepts, so that it can build and validate their paths.
+//! Builds copies of certificates in the one form that webpki accepts, so that it can build and validate their
+//! paths.
 //!
-//! A copy is of version 3, and has the issuer, subject, key, validity, DNS names, IP addresses and name constraints of its original.
-//! Only a CA that is not the leaf keeps its basic constraints. What is left out is checked by `chain`.
+//! A copy is of version 3, and has the issuer, subject, key, validity, DNS names, IP addresses and name
+//! constraints of its original. Only a CA that is not the leaf keeps its basic constraints. `chain` checks
+//! the omitted fields on the originals.
 //!
-//! A copy has no signature. When webpki verifies one, [`Verifier`] verifies the original's signature over the original's bytes, with
-//! the issuer's key that webpki chose. Each copy has its position as its serial number, so no two originals share a copy.
+//! A copy has no signature. When webpki verifies a copy, [`Verifier`] verifies the original's signature over
+//! the original's bytes, with the issuer's key that webpki chose. A copy's serial number is its position
+//! among the presented certificates, so different originals never yield identical copies.
 
 use std::net::IpAddr;
 

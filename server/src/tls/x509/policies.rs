@@ -1,7 +1,8 @@
 //! Validates certificate policies (RFC 5280, 6.1), which webpki ignores.
 //!
-//! No particular policy is asked for, so they matter only where a CA requires an explicit one: then some policy must be valid for
-//! the whole path. For that the policies expected of the next certificate are enough; no tree is kept.
+//! Keelson requires no particular policy, so policies matter only if a CA sets `requireExplicitPolicy`. At
+//! least one policy must then be valid for the entire path. To decide that, it is enough to track the set of
+//! policies expected of the next certificate, so the RFC's policy tree is not built.
 
 use std::collections::BTreeSet;
 

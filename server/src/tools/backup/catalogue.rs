@@ -1,8 +1,9 @@
-//! The catalogue of a backup location: lists, adds and prunes its backups.
+//! Lists, adds and prunes the backups in a location (a directory or an S3 prefix).
 //!
-//! LAYOUT: `TIME.backup` is the entry of one backup, a line of JSON and its checksum. It lists the backup's
-//! files: `TIME-NAME` belongs to it alone, while `CONTENT` is named by its content and may be shared. A file
-//! that ends in `.part` is incomplete.
+//! LAYOUT: each backup has an *entry*, the file `TIME.backup`, which holds a line of JSON and its checksum.
+//! The entry lists the backup's data files. A file named `TIME-NAME` belongs to that backup alone. The other
+//! files are named after their content, and several backups may share them. A file that ends in `.part` is
+//! incomplete.
 //!
 //! INVARIANT: an entry is written last and deleted first, so every listed backup is complete, even after an
 //! interruption.

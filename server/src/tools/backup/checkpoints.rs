@@ -1,7 +1,9 @@
-//! Opens the checkpoints of one backup as a store, and verifies their files against the store's own checksums. It does not know where
-//! the files are.
+//! Opens the checkpoints (consistent copies of members' storage files) of one backup as a store, and verifies
+//! the files against the storage engine's checksums. The caller supplies open files, which may be local or
+//! remote.
 //!
-//! INVARIANT: a read that fails is reported as [`Unusable::Unreadable`], however the engine describes its consequences.
+//! INVARIANT: a failed read is reported as [`Unusable::Unreadable`], even if the engine turns it into another
+//! error, such as corruption.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};

@@ -1,8 +1,9 @@
-//! `keelson backup --clean`: takes a backup that contains no remains of compacted values. The checkpoints are
-//! restored to a temporary store, whose files are saved instead.
+//! `keelson backup --clean`: takes a backup that contains no remains of compacted values. A member's files
+//! may still hold such values, so the data is first restored to a temporary store, whose files are saved
+//! instead.
 //!
-//! Its values are not compressed: that needs a dictionary, and only the members know which prefixes must be
-//! excluded from one.
+//! The values in such a backup are not compressed. Compression needs a dictionary built from values, and only
+//! the members know which key prefixes must be kept out of a dictionary.
 
 use std::io;
 use std::ops::RangeInclusive;

@@ -1,8 +1,12 @@
-//! Copies open checkpoints into a location, as the files of one backup. Those of several replica sets are copied side by side.
+//! Copies the files of members' checkpoints (consistent copies of their storage files) to the backup
+//! location, as one backup. The checkpoints of several replica sets are copied concurrently.
 //!
-//! INVARIANT: the result was opened as a store, and each file has passed the store's own checksums, or is corrupt only where no restore
-//! reads. Members verify their files before they send them. The files that a member cannot vouch for are verified here: those of a plain
-//! backup at the destination, and those of an encrypted one before any is written.
+//! INVARIANT: a copy succeeds only if its files open as a store, and each file either passes the storage
+//! engine's checksums or is corrupt only in parts that no restore reads.
+//!
+//! Members verify their files before they send them. Any file that a member does not confirm as intact is
+//! verified here: for a plain backup at the destination, and for an encrypted backup before any file is
+//! written.
 
 use std::collections::{BTreeMap, BTreeSet};
 

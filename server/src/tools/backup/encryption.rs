@@ -1,8 +1,10 @@
-//! Encrypts and decrypts backup files in the `age` format. Each file is encrypted separately on its way to the destination, and decrypted in
-//! memory as it is read.
+//! Encrypts and decrypts backup files in the `age` format. Each file is encrypted separately on its way to
+//! the destination, and decrypted in memory as it is read.
 //!
-//! INVARIANT: no checksum of plaintext is stored in clear, since it would confirm a guess. A table's content name has one, and so has the ID
-//! of a restored cluster: see [`content_id`] and [`Backup::concealed`](super::Backup::concealed).
+//! INVARIANT: no checksum of plaintext is stored unencrypted, since it would let an attacker confirm a guess
+//! of the data. The content-based name of a table file contains such a checksum, and so does the ID of a
+//! restored cluster. Both are therefore masked: see [`content_id`] and
+//! [`Backup::concealed`](super::Backup::concealed).
 
 use std::io::{self, BufReader, BufWriter, IoSlice, Read, Seek, SeekFrom, Write as _};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Parses the public and private keys for backup encryption, in the text formats of `age`: X25519 (`age1…`)
 //! and post-quantum (`age1pq1…`).
 //!
-//! INVARIANTS: a set of keys is never empty. No error repeats a key or a line of a file, which may be a private key in the wrong place.
+//! INVARIANTS: a set of keys is never empty. No error message quotes a key or a line of a key file, since
+//! that text may be a private key that was passed by mistake.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;

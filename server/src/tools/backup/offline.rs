@@ -1,8 +1,8 @@
-//! Takes a backup from the data directories of stopped members. It is stored as by `--clean`, and marked so
-//! that a restore bumps the revision.
+//! Takes a backup from the data directories of stopped members. As with `--clean`, the data is written to a
+//! temporary store, whose files are saved. The backup is marked so that a restore bumps the revision.
 //!
-//! INVARIANT: the directories are opened read-only, under a shared lock that keeps members out. What the
-//! replay writes stays in memory.
+//! INVARIANT: the directories are opened read-only, under a shared lock that prevents a member from starting
+//! on them. Writes that result from replaying their logs stay in memory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Opens one checkpoint of each replica set for a backup.
+//! Selects one member of each replica set for a backup, and opens a checkpoint (a consistent copy of the
+//! storage files) on it.
 //!
-//! Backups of the same member share their files, so each set's member is chosen in a fixed order: the
-//! endpoints as listed, then the advertised client URLs by member id. One that knows a leader is preferred,
-//! since it catches up before its checkpoint.
+//! Backups of the same member share their files, so members are tried in a fixed order: the endpoints as
+//! listed, then the advertised client URLs by member ID. A member that has a leader is preferred, since it
+//! catches up before it creates the checkpoint.
 
 use futures_util::future::{join_all, try_join_all};
 use raft::sets::SetId;

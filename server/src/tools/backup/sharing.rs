@@ -1,8 +1,10 @@
-//! Decides which files of a checkpoint the location has already, and names the others.
+//! Finds the files that the backup location already holds, so that a new backup can share them instead of
+//! copying them again. It also chooses the names under which the remaining files are stored.
 //!
 //! INVARIANTS
-//! * A copy is shared only if it has passed the store's own checksums. Releases up to 26ac069 did not verify their copies.
-//! * A copy that an older backup can use is replaced only by a verified one.
+//! * A stored file is shared only if it has passed the storage engine's checksums. Releases up to 26ac069 did
+//!   not verify the files that they stored.
+//! * A stored file that an older backup can use is replaced only by a verified copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;

@@ -1,4 +1,5 @@
-//! The backup client's handle to a checkpoint on a running member.
+//! The backup client's handle to a checkpoint: a consistent copy of the storage files that a running member
+//! keeps while the client downloads them.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Maps a time to a backup and a revision, even if the clock of the leader or of the backup host has been
 //! stepped.
 //!
-//! Each catalogue entry records both clocks and the lease time, which is monotonic. A backup is a candidate
-//! if either clock may have shown the requested time between the previous backup and it. The time resolves to
-//! a revision only if the logs of all candidates agree.
+//! Each catalogue entry records both clocks and the *lease time*, the cluster's monotonic clock for lease
+//! deadlines. A backup is a candidate if either wall clock may have shown the requested time in the interval
+//! since the previous backup. The time resolves to a revision only if the logs of all candidates agree.
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;

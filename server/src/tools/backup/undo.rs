@@ -1,13 +1,18 @@
-//! Restores selected keys into a running cluster, from its own history or from backups, and compares two points of either.
+//! Restores selected keys into a running cluster, from its own history or from backups. It also compares the
+//! keys at two points in time from either source.
 //!
-//! A restore has two phases. [`Plan::read`] reads the whole selection and writes nothing; [`Plan::apply`] needs no history, so a compaction
-//! cannot interrupt it. Values come back as new revisions, without their past.
+//! A restore has two phases. [`Plan::read`] reads the whole selection and writes nothing; [`Plan::apply`]
+//! needs no history, so a compaction cannot interrupt it. Restored values are written as new revisions; their
+//! earlier history is not restored.
 //!
 //! READING ORDER
-//! 1. `view`: the keys at one revision of a source; `selection`: which keys.
-//! 2. `history`: deletions and times in a running cluster; `source`: the revision of a point.
-//! 3. `changes`: buffered changes; `order`: the order of writes; `checks`: what Kubernetes rules out or has lost.
-//! 4. `write`: transactions and leases; `plan`: the two phases.
+//! 1. `view` reads the keys at one revision of a cluster or a backup. `selection` defines the keys to
+//!    restore.
+//! 2. `history` finds deletions and the times of revisions in a running cluster. `source` resolves a restore
+//!    point, such as a time, to a revision.
+//! 3. `changes` buffers the planned writes, and `order` sorts them. `checks` rejects Kubernetes namespaces
+//!    that cannot be restored, and finds losses that the restore cannot undo.
+//! 4. `write` sends the transactions and handles leases. `plan` runs the two phases.
 
 mod changes;
 mod checks;

@@ -5,8 +5,8 @@
 //!
 //! A TORN WRITE is an invalid record with a whole sector of zeros, in the last file only. It was never
 //! acknowledged, and ends the log. But if two records with chained checksums follow it, data in the middle
-//! was lost, which is corruption. So is a frame that extends beyond its file. etcd treats both as the end of
-//! the log.
+//! was lost, which is corruption. So is a frame that extends beyond its file. This is stricter than etcd,
+//! which treats both cases as the end of the log.
 
 use std::sync::Arc;
 

@@ -4,7 +4,8 @@
 //! ```text
 //! | flags u8 | term u8 | after u64 | and for each file: | number u64 | first index u64 | len u16 | bytes |
 //! ```
-//! PROPERTY: a log that opens has its committed entries, and each entry is read as it was checked.
+//! PROPERTY: if a log opens, it contains all entries up to its commit index, and reading an entry returns the
+//! same bytes that were verified on opening.
 
 use std::io::IoSlice;
 

@@ -3,7 +3,8 @@
 //! The log consists of 64 MiB files, named by sequence number and first raft index. Each is a sequence of
 //! frames in write order. An entry whose index was written before replaces that entry and all later ones.
 //!
-//! READING ORDER: `frames`: the records of one file; `record`: their content; here: which entries are valid.
+//! READING ORDER: `frames` reads the records of one file, `record` defines their content, and this file
+//! determines which entries are valid.
 //!
 //! The input is not trusted: each record is verified against the running checksum, and again when its entry
 //! is read. A torn tail was never acknowledged, and is ignored. Corruption before it is an error with file

@@ -1,7 +1,8 @@
-//! Decodes a header block, and encodes it with a valid authority.
+//! Decodes an HTTP/2 header block, and encodes it again with a valid `:authority`.
 //!
-//! The HPACK library cannot stop within a block, and its Huffman decoder is slow and builds a table for each string. So a block is given
-//! to it one field at a time, each after its cost was checked.
+//! The HPACK library cannot stop within a block, and its Huffman decoder is slow and builds a table for each
+//! string. So this module passes a block to the library one field at a time, and first checks each field
+//! against a limit on decoding work.
 
 use std::io;
 

@@ -1,7 +1,7 @@
-//! The cluster's side of `--auto-join`: a running member adds an empty peer to the cluster, and first removes
-//! the peer's former member ID if it has lost its data.
+//! The cluster's side of `--auto-join`: a running member adds an empty peer (one without data) to the
+//! cluster, and first removes the peer's former member ID if it has lost its data.
 //!
-//! The changes are made with this member's own authority, so they work with authentication on. That grants
+//! The changes are made with this member's own privileges, so they work with authentication on. That grants
 //! nothing new: a client that passes the peer port's TLS can act as a member already. The leader applies the
 //! same rules as to `etcdctl member`.
 //!

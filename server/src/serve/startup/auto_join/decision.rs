@@ -1,5 +1,5 @@
-//! Decides whether a member with `--auto-join` founds a cluster, joins one or waits, given one round of its
-//! peers' responses. No I/O.
+//! Decides whether a member with `--auto-join` founds a cluster, joins one or waits. The input is one
+//! *round*: the responses from querying every peer once. This module does no I/O.
 //!
 //! One round cannot prove that no peer has data, because the responses arrive at different times: A may
 //! report that it is empty, then copy B's data, and B may lose its data before it responds. So founding takes

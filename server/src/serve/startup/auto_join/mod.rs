@@ -1,17 +1,20 @@
 //! `--auto-join`: a member without data finds out from its peers whether to found a cluster or to join one.
 //!
-//! Only the first member of `--initial-cluster` founds, alone. All others join it as learners, as does every member that is added or has
-//! lost its data later. So there is no second founder to race with, and no member id follows from the flags.
+//! Only the first member of `--initial-cluster` may found the cluster, and it starts as the only member. All
+//! others join it as learners, as does every member that is added or has lost its data later. So there is no
+//! second founder to race with, and member IDs are not derived from the flags.
 //!
 //! READING ORDER
-//! 1. `protocol`: the requests on the peer port.
-//! 2. `decision`: what follows from the peers' responses. Pure; `simtest/models/src/founding.rs` checks the rule exhaustively.
-//! 3. `start`: the member that starts. `admission`: the member that admits it.
-//! 4. `sets`: the replica set that it is admitted to, with `--replication-factor`.
+//! 1. `protocol` defines the requests on the peer port.
+//! 2. `decision` chooses between founding, joining and waiting, from the peers' responses. It does no I/O,
+//!    and `simtest/models/src/founding.rs` checks its rule exhaustively.
+//! 3. `start` runs on the joining member, and `admission` on the member that adds it to the cluster.
+//! 4. `sets` selects the new member's replica set if `--replication-factor` is set.
 //!
 //! INVARIANTS
-//! * A cluster is founded only if, at one moment, every other listed member was running and empty.
-//! * Each process without data draws a new member id, so a lost vote or log entry is never attributed to it.
+//! * A cluster is founded only if, at one moment, every other listed member was running and had no data.
+//! * Each process without data generates a new member ID, so a lost vote or log entry is never attributed to
+//!   it.
 //! * Nothing here deletes data.
 
 mod admission;

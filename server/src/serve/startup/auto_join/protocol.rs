@@ -4,9 +4,10 @@
 //! | --- | --- |
 //! | `GET /keelson/join` | [`Status`] |
 //! | `POST /keelson/join` with a [`JoinRequest`] | [`Admitted`], or an error status with the reason as text |
-//! | `POST /keelson/join-set` with one that has a [`ListedSet`] | The same. Release 26b16b3, which would ignore the set, lacks this path |
+//! | `POST /keelson/join-set` with a `JoinRequest` that has a [`ListedSet`] | The same. Release 26b16b3, which would ignore the set, lacks this path |
 //!
-//! Older members, and those without the flag, respond with 404. Unknown fields are ignored; an unknown state is an error.
+//! Older members, and those without the flag, respond with 404. Unknown fields are ignored; an unknown state
+//! is an error.
 
 use std::sync::Arc;
 use std::time::Duration;

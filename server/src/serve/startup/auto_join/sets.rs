@@ -1,10 +1,12 @@
-//! Determines which replica set an empty member joins. With `--replication-factor`, the listed members form sets in the order listed.
+//! Determines which replica set (members that store the same key ranges) a member without data joins. With
+//! `--replication-factor=N`, every N consecutive members of `--initial-cluster` form a set.
 //!
-//! The first set grows from the founder, one member at a time. Each further set is added as a whole, as by `keelson sets add`, once the
-//! set before it is complete. A set is recognized by its members and not by its position, since set numbers are never reused.
+//! The first set grows from the founder, one member at a time. Each further set is added with all its members
+//! at once, as by `keelson sets add`, once the set before it is complete. A set is recognized by its members
+//! and not by its position in the list, since set numbers are never reused.
 //!
-//! INVARIANT: a set is added only if the cluster knows none of its members. So one that has lost its data is never replaced by an
-//! empty one.
+//! INVARIANT: a set is added only if the cluster knows none of its members. So a set that has lost its data
+//! is never replaced by an empty one.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The joining side of `--auto-join`: a starting member reports its status, queries its peers until there is
-//! a decision, and later promotes itself.
+//! The joining side of `--auto-join`: a starting member reports its status, queries its peers until it can
+//! found or join a cluster, and after joining promotes itself from learner to voter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,13 +1,18 @@
-//! `--import-etcd-data`: the members of a stopped etcd cluster choose one log. Its member imports it, and the others copy its store.
+//! Switches a stopped etcd cluster to Keelson with `--import-etcd-data`. The members vote on which member's
+//! etcd log to keep. The chosen member imports its data, and the others copy the resulting store.
 //!
-//! Their logs differ, since leases expire while the members stop. So each votes once, for the newest log among a majority, by raft's
-//! election rule. A vote for a member that has voted passes on to that one's candidate, so votes cannot split. A member votes for itself
-//! only to complete a majority, and is then chosen. `simtest/models/src/switch.rs` checks the rule exhaustively.
+//! The logs differ, since leases keep expiring while the etcd members stop one by one. Each member votes
+//! once, for the member with the newest log among a majority, compared as in a raft election. If A votes for
+//! B and B votes for C, both votes count for C, so votes cannot split. A member votes for itself only if that
+//! completes a majority, and is then chosen. `simtest/models/src/switch.rs` checks the rule exhaustively.
 //!
-//! READING ORDER: `protocol`: what members report; `peers`: polling it; `decision`: what follows from it; here: the files, and the loop.
+//! READING ORDER
+//! 1. `protocol` defines the status that each member reports, and `peers` polls those statuses.
+//! 2. `decision` derives this member's next step from them.
+//! 3. This file opens etcd's files, stores the vote and runs the voting loop.
 //!
 //! INVARIANTS
-//! * A vote is durable before any peer sees it, and holds only for the log that it was cast with.
+//! * A vote is durable before any peer sees it, and is valid only while the voter's etcd log is unchanged.
 //! * At most one log is chosen, and it has every entry that etcd has committed.
 //! * etcd's files are only read, and stay locked until the member has a store.
 

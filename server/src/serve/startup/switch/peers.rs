@@ -1,6 +1,6 @@
-//! Polls the other members' statuses during the vote on which etcd log to import. A slow peer's request goes
-//! on across rounds, and its last response counts meanwhile: votes never change, so an outdated status is
-//! safe.
+//! Polls the other members' statuses during the vote on which etcd log to import. A request to a slow peer
+//! stays in flight from one poll to the next, and that peer's previous response is used meanwhile. Votes
+//! never change, so an outdated status is safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,10 +1,15 @@
-//! Decides whether a backup may be added to a location, where it will displace the others.
+//! Decides whether a new backup may be added to a location. Old backups are pruned as new ones arrive, so
+//! backups of a cluster that has lost its data could otherwise replace all the good ones.
 //!
-//! A cluster that lost all its data and started again with the same flags has the same ID, and may reach any revision. But its members
-//! have other store IDs. So do those of a restored cluster, whose state therefore records the import.
+//! A cluster that lost all its data and started again with the same flags has the same cluster ID, and may
+//! reach any revision. But its members have new store IDs, the random numbers that identify data directories.
+//! A restored or imported cluster has new store IDs too, so it records its origin in its replicated state.
 //!
-//! INVARIANT: a backup is added, and older ones are deleted for it, only if it continues the data of one of them, if its cluster began
-//! with a restore or an import, or if the operator accepts the FRESH START. A forced cluster keeps its store IDs, and so continues.
+//! INVARIANT: a backup is added, and older ones are pruned for it, only in one of these cases:
+//! * It continues the data of an existing backup. That includes a cluster after `--force-new-cluster`, which
+//!   keeps its store IDs.
+//! * Its cluster began with a restore or an import.
+//! * The operator passes `--accept-fresh-start`. A *fresh start* is a backup that fits neither case above.
 
 use raft::has_same_flags;
 

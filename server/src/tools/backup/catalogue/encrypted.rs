@@ -1,9 +1,13 @@
 //! Enforces the backup catalogue's rules for encrypted backups. The cryptography itself is in `encryption`.
 //!
 //! INVARIANTS
-//! * A location has only plain backups or only encrypted ones. Anything else is an error, so neither is taken for the other.
-//! * A file is shared only with the checksum that was computed when it was encrypted: from an entry, or from its receipt.
-//! * A shared file is never overwritten. Its replacement has another name, which the entries then get.
+//! * A location has only plain backups or only encrypted ones. Anything else is an error, so neither is taken
+//!   for the other.
+//! * A new backup reuses an encrypted file only with the checksum that was computed when the file was
+//!   encrypted. That checksum comes from a catalogue entry or from a *receipt*, an empty file whose name
+//!   records the checksum until an entry does.
+//! * A file that backups share is never overwritten. A replacement gets a new name, and the catalogue entries
+//!   are updated to refer to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! Orders a location's backups by their data, from the entries alone.
+//! Determines which backup in a location has the newest data, which is not always the one taken last. It
+//! reads only the catalogue entries.
 //!
-//! A HISTORY is one sequence of revisions. A restore, a fresh start and `--force-new-cluster` each start a new one. A backup is STALE if an
-//! earlier one has newer data: later changes of the same history, or a history that has replaced its own.
+//! A *history* is one sequence of revisions. A new history begins with a restore, with `--force-new-cluster`,
+//! or when a cluster starts again without its data. A backup is *stale* if a backup taken earlier has newer
+//! data: either later changes of the same history, or a history that has replaced the stale backup's history.
 //!
-//! INVARIANT: the first backup is not stale, and the last one that is not has the newest data.
+//! INVARIANT: the first backup is never stale, and the last non-stale backup has the newest data.
 
 use super::super::entry::Backup;
 use super::super::{BackupError, Result};

@@ -1,8 +1,10 @@
-//! Selects the source of credentials, in the order of the AWS CLI.
+//! Selects the source of AWS credentials, in the same order as the AWS CLI.
 //!
-//! `object_store` fetches them, but it skips a source whose variables it finds incomplete, and ends up at the node's role.
+//! The `object_store` crate fetches the credentials. On its own, it would skip a source whose environment
+//! variables are incomplete, and fall back to the machine's IAM role from instance metadata.
 //!
-//! INVARIANT: a source that is configured is used, or is an error. Instance metadata is used only if no other source is configured.
+//! INVARIANT: a configured source is either used or reported as an error, never skipped. Instance metadata is
+//! used only if no other source is configured.
 
 use std::io;
 use std::net::IpAddr;

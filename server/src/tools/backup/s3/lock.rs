@@ -1,10 +1,12 @@
-//! Locks an S3 prefix, so that only one backup process writes to it at a time. A second one could prune the files that the first is about
-//! to name in its catalogue entry.
+//! Locks an S3 prefix, so that only one backup process writes to it at a time. A second one could prune the
+//! files that the first is about to name in its catalogue entry.
 //!
-//! PROTOCOL: a writer puts `LOCK-RANDOM`, then lists. If there is another lock, it removes its own and fails. Of two writers at least one
-//! sees the other. The holder puts its lock again every [`REFRESH`]. A lock that is [`STALE`] older than the new one, both by the
-//! storage's clock, belongs to a dead process and is removed. Before each change the holder checks that its lock is still there, and
-//! that it was refreshed in time.
+//! PROTOCOL
+//! * A writer creates an object named `LOCK-` plus a random suffix, and then lists the prefix. If it finds
+//!   another lock, it removes its own and fails. Of two concurrent writers, at least one sees the other.
+//! * The lock's owner rewrites the object every [`REFRESH`]. A lock that is older than a new writer's lock by
+//!   at least [`STALE`], going by the storage's timestamps, belongs to a dead process and is removed.
+//! * Before each change, the owner checks that its lock still exists and was refreshed in time.
 
 use std::io;
 use std::sync::Arc;

@@ -1,10 +1,14 @@
 //! Stores backups in S3-compatible storage, through `object_store`: one object for each file, all directly
 //! below one prefix.
 //!
-//! * `variables`, `credentials`, `settings`: the configuration. `transport`: timeouts. `client`: requests from synchronous code.
-//! * `lock`: one writer at a time. `object`: reading and writing one object. `secrets`: errors without credentials.
+//! * `variables` reads the AWS environment and profile, `credentials` selects the source of credentials, and
+//!   `settings` configures the client.
+//! * `transport` gives each request a timeout, and `client` lets synchronous code make requests.
+//! * `lock` admits one writer at a time, and `object` reads and writes one object.
+//! * `secrets` removes credentials from error messages.
 //!
-//! It needs put, multipart upload, get, list and delete, and a list that shows every finished put. It uses no conditional request.
+//! The storage must support put, multipart upload, get, list and delete, and a listing must include every
+//! completed put. Conditional requests are not needed.
 
 mod client;
 mod credentials;

@@ -1,7 +1,8 @@
 //! Wraps the HTTP client of `object_store`, to give each S3 request attempt a timeout that fits the request.
 //!
-//! The library has one timeout, which must suffice for a part of an upload on a slow link. A small request that stalled for so long would
-//! outlast the lock.
+//! The library has a single timeout, which must be long enough to upload one part of a multipart upload over
+//! a slow link. If a small request stalled for that long, the backup's lock on the S3 prefix (see `lock`)
+//! would expire.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Holds the changes of a restore between its two phases: keys and owners in memory, values in a buffer that spills to disk.
+//! Buffers the changes of a key restore after they are read and until they are written. Keys and Kubernetes
+//! metadata, such as owner references, stay in memory. Values go to a buffer that spills to disk.
 
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 

@@ -1,4 +1,6 @@
-//! Checks a restore against the state of Kubernetes: namespaces that cannot be restored, and losses outside the selected keys.
+//! Checks a key restore against the Kubernetes objects in the cluster. It rejects a namespace that is
+//! terminating, has been recreated, or was not intact at the restore point. It also reports losses that
+//! restoring the selected keys cannot undo.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

@@ -1,6 +1,8 @@
-//! Searches the uncompacted history of a running cluster.
+//! Searches the uncompacted history of a running cluster for the revision to restore, given a deletion or a
+//! time.
 //!
-//! Deletions come from a watch, which needs only read permission for the keys and works on etcd too. Times come from Keelson's `KeyHistory`.
+//! Deletions are found with a watch, which needs only read permission for the keys and works on etcd too. The
+//! times of revisions come from Keelson's `KeyHistory` call.
 
 use std::time::Duration;
 

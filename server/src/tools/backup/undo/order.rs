@@ -1,13 +1,17 @@
-//! Orders the writes of a restore so that running Kubernetes controllers do not undo it. Other keys stay in key order.
+//! Orders the writes of a restore so that running Kubernetes controllers do not undo it. Keys that are not
+//! Kubernetes objects stay in key order.
 //!
 //! INVARIANTS
-//! * An owner precedes its dependents, which the garbage collector would otherwise delete.
-//! * A Namespace follows its content, except what it owns. Until then kube-apiserver rejects creations in it, so no controller can take a
-//!   name with a new UID.
+//! * An owner is written before its dependents, which the garbage collector would otherwise delete.
+//! * A Namespace is written after the objects in it, except those that have it as their owner. While the
+//!   Namespace is missing, kube-apiserver rejects creations in it, so no controller can recreate an object
+//!   under the same name with a new UID.
 //!
-//! Controllers watch each resource separately, and may see writes out of order. So a step [waits](Step::waits) where that does harm: before
-//! a Namespace, and before the dependent of an owner that has an owner itself. A garbage collector that sees such a dependent first checks
-//! the middle object against its cache of deleted owners, and deletes it.
+//! Controllers watch each resource separately, and may see writes out of order. So the restore
+//! [waits](Step::waits) for them in two places: before a Namespace, and before an object whose owner has an
+//! owner itself, such as a Pod of a Deployment's ReplicaSet. A garbage collector that saw the Pod first would
+//! check the ReplicaSet against its cache of deleted owners, find the Deployment there, and delete the
+//! ReplicaSet.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,8 +1,10 @@
-//! Writes changes in transactions that compare each key's revision with the one that was read. That protects concurrent writes, and makes
-//! a transaction safe to repeat after its response was lost.
+//! Writes the changes of a key restore, in transactions that succeed only if each key still has the revision
+//! that was read during planning. That avoids overwriting concurrent writes, and makes a transaction safe to
+//! repeat after its response was lost.
 //!
-//! LEASES: a key that exists keeps its current lease; a deleted key is attached to the lease that it had. If that lease no longer exists, the
-//! key is skipped in both cases: a lock or a registration of a dead client must not come back for good. See [`ExpiredKeys`].
+//! LEASES: a key that exists keeps its current lease; a deleted key is attached to the lease that it had. If
+//! that lease no longer exists, the key is skipped in both cases: a lock or a registration of a dead client
+//! must not come back as a key that never expires. See [`ExpiredKeys`].
 
 use std::collections::BTreeMap;
 
