@@ -1,7 +1,8 @@
-//! The body of the fuzz target `peer` in `fuzz/`: hellos, frames and the messages in them. Not part of the crate's API.
+//! Implements the fuzz target `peer` in `fuzz/`, which decodes arbitrary bytes as a peer connection: its
+//! handshake, its frames and the messages in them. This module is not part of the crate's API.
 //!
-//! INPUT: `| flags u8 | chunk size u8 | the bytes of a connection |`. Bit 0 of `flags` keeps the checksums, which are otherwise
-//! recomputed; bit 1 sends the bytes to the dialling end.
+//! INPUT: `| flags u8 | chunk size u8 | the bytes of a connection |`. Bit 0 of `flags` keeps the checksums,
+//! which are otherwise recomputed; bit 1 sends the bytes to the dialling end.
 
 use bytes::Bytes;
 use engine::log::GroupId;

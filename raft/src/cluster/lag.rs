@@ -1,16 +1,18 @@
 //! Detects that this member has fallen behind a working majority, so that its clients should use another
 //! member.
 //!
-//! It measures the effect, so it covers every cause: a stalled or slow disk, an unconfirmed log, entries that
-//! do not arrive, a long catch-up. The member asks the other voters how far they have applied the home log.
-//! The MARK is the highest index that a majority of each of its groups has applied, not counting itself. A
-//! member is LEFT BEHIND if it takes too long to reach a mark, or has withdrawn (see `disk_guard`).
+//! The check measures the lag itself, so it covers every cause: a stalled or slow disk, a log tail that is
+//! not known to be committed, entries that do not arrive, a long catch-up. The member asks the other voters
+//! how far they have applied the home log. The MARK is the highest index that a majority of the voters of
+//! each of its groups has applied, not counting the member itself. The member is LEFT BEHIND if it takes too
+//! long to reach a mark, or has stopped replicating because its disk is full (see `disk_guard`).
 //!
-//! Without such a majority there is no mark. So a sole, required or last member is never left behind; nor is
-//! one that is cut off from its peers, since it cannot tell that from being the last.
+//! Without such a majority there is no mark. So a member is never left behind if it is the only one, is
+//! needed for a quorum, or is the last one running. Neither is a partitioned member, which cannot know
+//! whether its peers still run.
 //!
-//! Outside the first replica set only the home group counts: its voters serve every key that can be served,
-//! whatever this member's set lacks.
+//! For a member outside the first replica set, only the home group's majority counts. Those voters can serve
+//! every available key, whatever the state of this member's own set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,20 +1,22 @@
 //! Request routing, and the background tasks that manage the cluster.
 //!
-//! * `activity`: gathers client request statistics from all members. `events`: recent elections, alarms and
-//!   other changes. `set_events`: those of replica sets and moves.
-//! * `peers`: peer addresses and identities, for the transport. `router`: takes a request to the leader that
-//!   evaluates it. `peer_service`: serves the connections of other members.
-//! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
-//! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full disks.
-//! * `leaders`: places the leaders of all groups.
-//! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the
-//!   range policy.
-//! * `retirement`: stops a retired group. `dictionaries`: proposes compression dictionaries.
-//! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that it has
-//!   fallen behind the majority.
-//! * `outages`: finds the replica sets that do not respond.
+//! * `router` sends a request to the leader that evaluates it.
+//! * `peers` gives the transport the peers' addresses and identities. `peer_service` serves their
+//!   connections.
+//! * `members` reconciles raft's membership with the member list. `version` raises the cluster version.
+//! * `leaders` decides which member leads each raft group. `retirement` stops a group that was removed.
+//! * `ranges` splits, merges and moves key ranges according to the range policy.
+//! * `space` raises and clears the NOSPACE alarm. `reclaim` flushes and defragments on request. `disk_guard`
+//!   handles a full disk.
+//! * `compare` checks that all members have the same data. `dictionaries` proposes compression dictionaries.
+//! * `catch_up` brings this member up to date before a snapshot or a backup.
+//! * `lag` detects that this member has fallen behind the majority. `outages` finds unresponsive replica
+//!   sets.
+//! * `activity` gathers client request statistics from all members.
+//! * `events` records recent elections, alarms and other changes. `set_events` adds the changes of replica
+//!   sets and the range moves between them.
 //!
-//! It knows nothing of the API: the store checks requests before they get here.
+//! This layer does not depend on the public API: `store` validates requests before they get here.
 
 mod activity;
 mod catch_up;

@@ -1,9 +1,9 @@
-//! Finds the groups that do not respond, in a cluster with several replica sets. `remote::outages` defines
-//! the terms.
+//! Finds the groups that do not respond, in a cluster with several replica sets. The results are published in
+//! `remote::outages`.
 //!
-//! A group is probed only on suspicion, and then until it responds: a request that needs it is slow, most of
-//! its set is disconnected, or this member's replica knows no leader. So a healthy cluster sends no probes.
-//! Every member does this, so a new home leader knows at once.
+//! Probing of a group starts when a request that needs it is slow, most of its set is disconnected, or this
+//! member's replica knows no leader. It continues until the group responds. So a healthy cluster sends no
+//! probes. Every member probes, so a new home leader already knows which groups are down.
 //!
 //! A missing response counts only while the home group has a leader. Without one no revisions are assigned,
 //! so even a healthy group takes no requests.

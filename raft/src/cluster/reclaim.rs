@@ -1,7 +1,7 @@
-//! Flushes this member's memtable, and defragments it, on request.
+//! Flushes this member's memtable or defragments its storage, on request.
 //!
-//! A defragmentation frees unused space and erases compacted values. It succeeds also if some must stay, as etcd's clients expect, and
-//! logs each reason.
+//! A defragmentation frees unused space and erases compacted values. If some of those values cannot be erased
+//! yet, it logs each reason and still succeeds, as etcd's clients expect.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

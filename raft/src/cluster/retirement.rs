@@ -1,11 +1,12 @@
-//! Stops a retired raft group on this member, and then lets the engine free its log.
+//! Stops a retired (removed) raft group on this member, and then lets the engine free its log.
 //!
-//! A group is retired only once every member has acknowledged its log. A member that has lost entries since
-//! then blocks on a cut that refers to them, and the group no longer has a leader that could detect the loss.
-//! It therefore asks its peers, and replaces its store if the group has ended.
+//! A group is retired only once every member has acknowledged its log. If a member loses some of those
+//! entries afterwards, it blocks on the cut (the home log record that assigns their revisions), and the group
+//! has no leader left to detect the loss. The blocked member therefore queries its peers, and replaces its
+//! store with a peer's copy if they have retired the group.
 //!
-//! INVARIANT: the log and the vote of a retired group are kept until the flushed state has the retirement.
-//! Until then a restart opens the group again.
+//! INVARIANT: the log and the vote of a retired group are kept until the retirement is part of the flushed
+//! state. Until then a restart opens the group again.
 
 use std::sync::Arc;
 use std::time::Duration;

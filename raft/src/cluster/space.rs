@@ -1,12 +1,14 @@
 //! Raises and clears the NOSPACE alarm of this member.
 //!
-//! A leader raises the alarm when it rejects a write (see `leader::admission`). Beside that, each member checks its own space: a follower
-//! that exceeds its quota raises the alarm in its own name. A full disk raises it only if the cluster cannot go on without the member
-//! (see `disk_guard`).
+//! A leader raises the alarm when it rejects a write (see `leader::admission`). Beside that, each member
+//! checks its own space: a follower that exceeds its quota raises the alarm in its own name. A full disk
+//! raises it only if the cluster cannot go on without the member (see `disk_guard`).
 //!
-//! While its alarm is on, a member ends its log segment and memtable early after a compaction, so that even a small quota comes free. It
-//! clears the alarm once a tenth of the quota has been free for some seconds. An alarm that an operator raised stays until it is disarmed.
-//! With several replica sets, all members of its set free space likewise: the fullest one decides whether the set receives ranges.
+//! While its alarm is on, a member closes its log segment and flushes its memtable early after a compaction,
+//! so that space is freed even if the quota is small. It clears the alarm once a tenth of the quota has been
+//! free for some seconds. An alarm that an operator raised stays until it is disarmed. With several replica
+//! sets, all members of the alarmed member's set free space in this way, because a set can receive ranges
+//! only if its fullest member has room.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

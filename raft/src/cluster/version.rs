@@ -1,14 +1,15 @@
 //! Raises the cluster version to the highest format version that all members support. The home group's leader
 //! does it.
 //!
-//! 1. Every member, learners included, must be connected and have announced a higher maximum. One that is not
-//!    counts as too old.
+//! 1. Every member, learners included, must be connected and have announced a higher maximum. A disconnected
+//!    member counts as too old.
 //! 2. Each is asked to record the new version in its data directory ([`kinds::PREPARE_VERSION`]). An
 //!    announcement alone is not enough: the member could be restarted with an older binary a moment later.
-//! 3. The evaluator proposes the note, unless a member was added meanwhile.
+//! 3. The evaluator proposes the new version, unless a member was added meanwhile.
 //!
-//! Every step can be repeated, so a new leader simply starts over. If an attempt ends between 2 and 3, the
-//! cluster goes on at its old version, with any binary on the members that are not marked.
+//! Every step can be repeated, so a new leader simply starts over. If an attempt ends between steps 2 and 3,
+//! the cluster stays at its old version, and the members that have not recorded the new one can still run an
+//! older binary.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

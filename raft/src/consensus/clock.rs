@@ -1,17 +1,21 @@
-//! Implements the clock of one raft instance. It slows down while peers respond slowly, which stretches openraft's timeouts.
+//! Implements the clock of one raft instance. It slows down while peers respond slowly, which stretches
+//! openraft's timeouts.
 //!
-//! A follower detects a failed leader within one election timeout. For that, openraft's leader lease and its election rounds must be
-//! fractions of it, and they are fixed at the start. On a slow link or disk a candidate would give up before its votes arrive, and a leader
+//! A follower should detect a failed leader within one election timeout. So openraft's leader lease and
+//! election timers are set to fractions of that timeout, and they cannot change after startup. If they
+//! followed real time, a candidate on a slow link or disk would give up before its votes arrive, and a leader
 //! would reject every write.
 //!
-//! So a slow response to a heartbeat or vote slows this clock for a while if a quorum needed it, and so does the sync of the member's own
-//! vote. A message from a leader restores its speed, so failures are detected as early as ever.
+//! So this clock slows for a while after a slow response to a heartbeat or vote request, if a quorum needed
+//! that response. It also slows after a slow sync of the member's own vote. A message from a leader restores
+//! its speed, so failure detection is not delayed.
 //!
-//! On a slow link most elections split the vote, since a request takes about as long as the candidates' timers differ. One of two rivals
-//! therefore stops its clock for a round.
+//! On a slow link most elections split the vote, since a vote request takes about as long as the difference
+//! between the candidates' timers. One of two competing candidates therefore stops its clock for one election
+//! round.
 //!
-//! INVARIANT: the clock never goes back, and never runs faster than real time. Only liveness depends on it: reads are confirmed by a
-//! quorum, and lease time follows real time.
+//! INVARIANT: the clock never goes back, and never runs faster than real time. Only liveness depends on it:
+//! reads are confirmed by a quorum, and lease time follows real time.
 
 use std::cmp::Ordering;
 use std::ops::{Add, AddAssign, Sub, SubAssign};

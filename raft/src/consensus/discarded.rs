@@ -1,8 +1,9 @@
 //! Reports the log entries that `--force-new-cluster` discards.
 //!
-//! The survivor keeps the longest prefix of the history for which it has every entry, with the original
-//! revisions. It ends before the first cut that names an entry which the survivor lacks, or else at the end
-//! of the home log. All later entries are discarded:
+//! The surviving member keeps the longest prefix of the history for which it has every entry, with the
+//! original revisions. A cut is a record in the home log that assigns revisions to other groups' entries. The
+//! prefix ends before the first cut that covers an entry which the survivor lacks, or else at the end of the
+//! home log. All later entries are discarded:
 //! * those of the home log were evaluated on top of the missing ones, and their revisions would shift;
 //! * those of other groups have no revisions. A client may have sent one after a write that is lost, and its
 //!   effects may depend on a move, a lease or a transaction in the part of the home log that is lost.

@@ -1,4 +1,5 @@
-//! Decodes raft's requests as [`super::Group`] does, for [`crate::fuzz`].
+//! Lets the fuzz target in [`crate::fuzz`] decode raft requests from peers in the same way as
+//! [`super::Group`].
 
 use bytes::Bytes;
 use engine::batch::KIND_BATCH;

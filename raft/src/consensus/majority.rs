@@ -1,15 +1,15 @@
 //! Determines how far a majority of the voters has applied the logs of all groups.
 //!
 //! Raft guarantees that a committed entry is on a majority, but that majority differs by group, and may
-//! include a member that is about to replace its store. A member that has applied a position has the entries
-//! of ALL groups up to it, durably. So entries that a majority has applied survive if a lagging member
-//! discards its store.
+//! include a member that is about to replace its store. A member that has applied a position of the home log
+//! has the entries of ALL groups up to it, durably. So entries that a majority has applied survive if a
+//! lagging member discards its store.
 //!
 //! With several replica sets, the voters are those of this member's set. The home log is needed by all sets,
 //! so purging it also waits for a majority of every other set that has a group: otherwise that set would have
 //! no member to copy from.
 //!
-//! The voters are polled on demand, and only while a member lags too far. Only for cluster version 3.
+//! The voters are polled on demand, and only while a member lags too far. Polling requires cluster version 3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Tracks the applied raft membership (voters and learners) of each group. A removed member stays in it until
 //! a configuration without it is committed.
 //!
-//! INVARIANT: it changes only while the home state is ahead of the engine's index, so
-//! [`crate::replica::AppliedState::read_consistent`] sees the memberships that belong to the state. It is
-//! locked after the state.
+//! INVARIANT: a membership changes only while entries are being applied, when the home state is ahead of the
+//! engine's index. So [`crate::replica::AppliedState::read_consistent`] sees memberships that match the
+//! state. Code that needs both locks takes the state's lock first.
 
 use std::collections::BTreeMap;
 

@@ -2,15 +2,15 @@
 //!
 //! An entry is known to be committed if
 //! * the member was the only voter up to it, so that no other entry can have taken its place;
-//! * a later batch of the home group names it as applied by its leader: by log matching (Raft, 5.3) it is the
-//!   same entry here; or
-//! * it is at or before the position that the caller knows.
+//! * a later batch of the home group records that its leader had applied that index: by log matching (Raft,
+//!   5.3) the local entry is the same one; or
+//! * it is at or before a commit position that the caller supplies.
 //!
 //! The rest is the TAIL. A member applies only entries that it has synced, so all that it ever served is in
 //! the replayed log or in the tail. If the tail changes anything that clients can see, the member must not
 //! serve until a leader has committed or replaced it.
 //!
-//! While one chunk is applied, the next is read.
+//! While one chunk of entries is applied, the next is read.
 
 use std::collections::VecDeque;
 use std::io;

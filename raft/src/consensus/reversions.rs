@@ -1,11 +1,13 @@
-//! Detects followers that have lost acknowledged log entries, because their data directory was replaced by an older copy.
+//! Detects followers that have lost acknowledged log entries, because their data directory was replaced by an
+//! older copy.
 //!
-//! Such a follower may have forgotten its vote for a newer leader too, so the leader first quarantines it: to openraft it is unreachable,
-//! and it confirms no read. It is readmitted after a round of heartbeats that shows that no newer leader exists (see `group::quorum`). Its
-//! conflict then reaches openraft, which replicates the missing entries again.
+//! Such a follower may have forgotten its vote for a newer leader too, so the leader first quarantines it: to
+//! openraft it is unreachable, and it confirms no read. It is readmitted after a round of heartbeats that
+//! shows that no newer leader exists (see `group::quorum`). The follower's log conflict response then reaches
+//! openraft, which replicates the missing entries again.
 //!
-//! A copy that has every acknowledged entry cannot be told from a restart, even if it lacks a vote. `simtest/models/src/read_index/` is
-//! the model of these rules.
+//! A copy that has every acknowledged entry cannot be distinguished from a restart, even if it lacks a vote.
+//! `simtest/models/src/read_index/` is the model of these rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,9 @@
-//! openraft's runtime: tokio's, except that the tasks of a raft instance start on its group's shard, and share its `clock`.
+//! Implements openraft's async runtime. It is tokio's, except that all tasks of a raft instance run on the
+//! shard (per-core executor) of its group, and read time from the instance's `clock`.
 //!
-//! openraft spawns through a function without a receiver, so the shard is a task-local value: set while the instance is created
-//! ([`on_shard`]), and inherited by every task that it starts. Without one, a task is a plain tokio task.
+//! openraft's spawn function takes no `self`, so the shard is a task-local value: set while the instance is
+//! created ([`on_shard`]), and inherited by every task that it starts. If no shard is set, a task is a plain
+//! tokio task.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! Limits the size of a response that is built entirely in memory.
 //!
-//! The quota counts compressed bytes, so it does not bound a response. Rows are charged with their original
-//! lengths, which the index has, before their values are read.
+//! The database quota counts compressed bytes, so it does not bound a response. Each key-value pair is
+//! counted against the limit before its value is read, using the uncompressed length from the index.
 
 use super::view::{Row, View};
 use crate::types::request::KeyValue;

@@ -1,10 +1,11 @@
 //! Decides whether a leader accepts a request, in any group. It checks, in order: the CORRUPT alarm, the
 //! NOSPACE alarm, the free disk, the quota, and the engine's back-pressure. A request that adds no data is
-//! subject to the first alone, so deletions and compactions always work.
+//! subject to the CORRUPT check alone, so deletions and compactions always work.
 //!
-//! THE RESERVE. Class `system` may write beyond the quota and under its alarm, so that a control plane stays
-//! up while an operator cleans up. There is no reserve on a full disk, this member's or a peer's: its last
-//! free blocks are needed for deletions. Nor is there one under an alarm that an operator raised.
+//! THE RESERVE. Requests of the admission class `system` may use some space beyond the quota, even during the
+//! resulting NOSPACE alarm, so that a control plane stays up while an operator cleans up. There is no reserve
+//! on a full disk, this member's or a peer's: its last free blocks are needed for deletions. Nor is there one
+//! under an alarm that an operator raised.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,12 +1,16 @@
 //! The leader's write path. An EVALUATOR task executes requests in sequence, and proposes their effects to
 //! raft in batches.
 //!
-//! * `inbox`: an evaluator's queue. `terms`: the loop over the terms in which this member leads. `admission`:
-//!   alarms, quota and back-pressure. `quotas`: hard limits by prefix. `pipeline`: how many batches are in
-//!   flight. Both evaluators use these five.
-//! * `home`: the home group's evaluator. `member_rules`: which changes of members it rejects.
-//! * `group`: the evaluator of any other group.
-//! * `messages`: one-way commands between the two kinds of evaluator.
+//! * `home` is the home group's evaluator. `member_rules` validates membership changes for it.
+//! * `group` is the evaluator of any other group.
+//! * `messages` sends one-way commands between the two kinds of evaluator.
+//!
+//! Both kinds use these modules:
+//! * `inbox` queues the requests.
+//! * `terms` runs the evaluator in each term in which this member leads.
+//! * `admission` checks alarms, the database quota and back-pressure. `quotas` enforces hard limits by key
+//!   prefix.
+//! * `pipeline` decides when a batch may be proposed while others are in flight.
 //!
 //! Routing a request to the leader is left to `cluster::router`.
 

@@ -2,9 +2,10 @@
 //! committed.
 //!
 //! Each batch records its leader's applied index, so the log itself proves all but its last entries
-//! committed. This file covers those. Maintenance overwrites it without a sync; a clean stop syncs it. Its
-//! content stays true for ever, so an old, torn or missing file only leaves more of the log unconfirmed (see
-//! `availability`). The only voter of a cluster needs none.
+//! committed. This file covers those last entries. Background maintenance overwrites it without a sync; a
+//! clean stop syncs it. A committed entry stays committed, so an old, torn or missing file only means that a
+//! leader must confirm more of the log after a restart (see `replica::availability`). A cluster's only voter
+//! does not need the file.
 //!
 //! LAYOUT (little-endian)
 //! ```text

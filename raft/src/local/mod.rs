@@ -1,12 +1,14 @@
 //! A member's local, unreplicated state: its configuration, and the metadata files that it keeps beside the
 //! engine's.
 //!
-//! * `config`: the settings of the store. `identity`: the member's and the cluster's ids.
-//! * `founding`: the replica sets of a new cluster.
-//! * `versions`: the format versions of this member, its cluster and its peers. `met`: the store ids of
-//!   peers.
-//! * `commit_file`: the last known commit position. `member_files`: verifies and repairs the metadata files.
-//! * [`sealed_json`]: the format of most of these files. `files`: the names of all files of a store.
+//! * `config` defines the store's settings. `identity` holds the member's and the cluster's IDs.
+//! * `founding` computes the replica sets of a new cluster.
+//! * `versions` tracks the format versions of this member, its cluster and its peers.
+//! * `met` records the store ID (the ID of the data directory) that each peer had on first contact.
+//! * `commit_file` records the last known commit position.
+//! * `member_files` verifies and repairs the metadata files. Most of them have the checksummed format of
+//!   [`sealed_json`].
+//! * `files` recognizes the store's files by name.
 
 mod commit_file;
 mod config;

@@ -1,8 +1,9 @@
 //! Read-ahead for a range read (list) that has missed the page cache. It runs on the disk reader threads.
 //!
-//! Values are stored in write order, so a list in key order would take one request to the disk for each. A
-//! load looks thousands of keys ahead, and reads their values in file order. It keeps them in memory: the
-//! page cache may be too small for the gaps between them.
+//! Values are stored in write order, so a list in key order would take one request to the disk for each
+//! value. Instead, a read-ahead task (a LOAD) looks thousands of keys ahead, and reads their values in file
+//! order. It keeps the values in its own memory, because the page cache may be too small to also hold the
+//! data between them.
 //!
 //! A coalesced read (extent) is far longer than a value, so each value is first tried in the page cache. A
 //! miss costs a disk request, so a load stops trying once misses are frequent.

@@ -1,9 +1,9 @@
 //! Lists the uncompacted versions of one key with their timestamps, for `keelson history`.
 //!
-//! The index has the versions, but no times. Those are in the headers of the home log's batches, which is
-//! scanned from the nearest earlier point of the sparse revision index, counting revisions as the state
-//! machine does. The log is kept only from the compaction revision on, or from where the member got a
-//! snapshot, so an older version has no time.
+//! The index has the versions, but no times. The times are in the headers of the home log's batches. To find
+//! one, the log is scanned from the nearest earlier position in the sparse revision index (`state::history`),
+//! counting revisions as the state machine does. The log is kept only from the compaction revision on, or
+//! from where the member got a snapshot, so an older version has no time.
 
 use engine::batch::{Decoder, Item, Malformed};
 use engine::{Engine, KeyRange};

@@ -1,15 +1,15 @@
 //! Incremental reads of ranges and history, which never hold a whole response or all its keys in memory.
 //!
-//! * `cursor`: the remaining keys of a range read, at one revision, in one direction.
-//! * `pieces`: a range in chunks of a target size, whose total length is known before the first is sent.
-//! * `cold`: loads the next rows of a range that missed the page cache.
-//! * `chunks`: the first release's interface to `pieces`; deprecated.
-//! * `stored`: rows whose values are still compressed.
-//! * `history`: all uncompacted changes, oldest first, for hashes and snapshots.
-//! * `sets`: the same over several replica sets.
-//! * `space`: keys and bytes by prefix, from a sample of the index. `key_history`: the versions of one key,
-//!   with their times.
-//! * `whole`: a consistent view of the history and all other state, for a snapshot.
+//! * `pieces` reads a range in chunks, and can compute the total length before the first is sent. `chunks` is
+//!   its deprecated interface.
+//! * `cursor` tracks the keys that a range read has yet to scan.
+//! * `cold` reads ahead for a range read that has missed the page cache.
+//! * `stored` holds key-value pairs whose values are still compressed.
+//! * `history` streams all uncompacted changes, oldest first, for hashes and snapshots. `sets` merges the
+//!   histories of several replica sets.
+//! * `space` estimates keys and bytes by prefix, from a sample of the index.
+//! * `key_history` lists the versions of one key, with their times.
+//! * `whole` provides a consistent view of the history and all other state, for a snapshot.
 //!
 //! INVARIANT: a range read pins no files between steps. Each step checks the compaction revision, and a read
 //! whose revision was compacted meanwhile ends with [`crate::Error::Compacted`].

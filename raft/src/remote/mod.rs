@@ -1,13 +1,12 @@
 //! Sends requests to other replica sets (docs/internals/sets.md). The set that stores a key is its HOLDER.
 //! This layer locates holders, and knows nothing of client requests.
 //!
-//! * `calls`: reaching some member of a set, or the leader of one of its groups.
-//! * `query`: the reads that a holder serves. `holder`: how it serves them.
-//! * `gather`: reads of any keys, put together from their holders.
-//! * `outages`: the groups and sets that do not respond.
-//! * `member_state`: one member's progress and disk usage. `room`: how much more all members of a set can
-//!   store.
-//! * `shares`: the other sets' usage of quotas by prefix.
+//! * `calls` sends a request to any member of a set, or to the leader of one of its groups.
+//! * `query` defines the read requests between sets, and `holder` serves them.
+//! * `gather` reads arbitrary keys by combining the responses of their holders.
+//! * `outages` records which groups and sets do not respond.
+//! * `member_state` fetches a member's applied index and disk usage. `room` computes a set's free capacity.
+//! * `shares` fetches the other sets' usage of prefix quotas.
 //!
 //! This member's own set is a holder like any other, but is called directly.
 

@@ -1,9 +1,9 @@
 //! Fetches the other replica sets' usage (share) of each prefix quota into this member's
 //! [`crate::replica::Usage`].
 //!
-//! Every member fetches all shares once per election timeout. A leader also fetches those that limit its
-//! writes, whenever it has applied an entry. Each set has a loop of its own, and no write waits for one, so
-//! an unavailable set delays nothing. Its last reported usage stays in effect.
+//! Every member fetches all shares once per election timeout. A leader also fetches the shares of the quotas
+//! that limit its writes, whenever it has applied an entry. Each set is polled by a separate loop, and no
+//! write waits for a fetch, so an unavailable set delays nothing. Its last reported usage stays in effect.
 
 use std::time::Duration;
 

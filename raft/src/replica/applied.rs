@@ -1,10 +1,12 @@
 //! Shares the replicated state, as this member has applied it, between the state machine and all other tasks.
 //!
-//! The state machine owns the one [`StateWriter`]. Every other task reads through [`AppliedState`]. Most of its methods return a
-//! copy. `policy`, `ranges` and `locks` return lock guards, which must be dropped before an await.
+//! The state machine owns the one [`StateWriter`]. Every other task reads through [`AppliedState`]. Most of
+//! its methods return a copy. `policy`, `ranges` and `locks` return lock guards, which must be dropped before
+//! an await.
 //!
-//! INVARIANT: `index() <= position().1`. While entries are being applied the state is ahead of the engine's index; the two are equal
-//! again once the entries are visible.
+//! INVARIANT: `index() <= position().1`: the raft index that is visible to readers never exceeds that of the
+//! last entry in the state. The state is ahead while entries are being applied; the two are equal again once
+//! the entries are visible in the engine's index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Moves the steps of long reads that miss the page cache to threads that serve no requests.
 //!
-//! The owner of the store provides the threads. Until it does, such a step blocks its caller. The queue holds a few jobs for each long
-//! read, and admission limits those.
+//! The owner of the store provides the threads. Until it does, such a step blocks its caller. The queue holds
+//! a few jobs for each long read, and admission control limits the number of long reads.
 
 use std::sync::{Arc, OnceLock};
 

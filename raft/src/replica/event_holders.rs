@@ -1,8 +1,9 @@
 //! Finds the replica set that has a key's watch events. For revision R, that is the set that stored the key
 //! at R − 1.
 //!
-//! The replicated state forgets a move once a compaction has passed it. A watcher that keeps up may still be
-//! just below it then, so this copy remembers the newest of those moves too.
+//! The replicated state forgets a move of keys between sets once its revision is compacted. Even a watcher
+//! that keeps up may still be just below that revision, so this module also remembers the most recently
+//! forgotten moves.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
-//! Implements the leader's clock for lease time. It runs while the leader applies batches, and stops during an OUTAGE: when the next one
-//! is overdue.
+//! Implements the leader's clock for lease time, against which lease deadlines are measured. The clock runs
+//! while the leader keeps applying batches, and stops when the next batch is overdue (an OUTAGE).
 //!
-//! While leases exist, the leader proposes a batch at least every [`LEASE_TIME_EVERY`]. So this one rule covers a lost quorum, a stalled
-//! disk and a paused process. Slow commits are expected to recur, and stop the clock only the first time.
+//! While leases exist, the leader proposes a batch at least every [`LEASE_TIME_EVERY`]. So this one rule
+//! covers a lost quorum, a stalled disk and a paused process. After a slow commit, the following batches are
+//! allowed more time, so repeated slow commits stop the clock only once.
 //!
 //! INVARIANT: lease time never goes back, and never runs faster than real time.
 

@@ -1,8 +1,9 @@
 //! Keeps a random sample of the keys that are written, from which the write load of any range is estimated.
 //!
-//! Every member applies every write, so each has the load of the whole cluster. A period starts by keeping every write. Whenever the
-//! sample is full, half of it is dropped and half as many writes are kept from then on: a low load is counted exactly, and a high one
-//! costs no more memory. A cluster with one group takes no samples.
+//! Every member applies every write, so each has the load of the whole cluster. Each sampling period starts
+//! by keeping every write. Whenever the sample is full, half of it is dropped and half as many writes are
+//! kept from then on: a low load is counted exactly, and a high one costs no more memory. A cluster with one
+//! group takes no samples.
 //!
 //! INVARIANT: each write of the period is in the sample with a probability of 1 in `stride`.
 

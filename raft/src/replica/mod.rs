@@ -23,7 +23,7 @@
 //! | `corruption` | files to be repaired | readers, repair |
 //! | `availability`, `lifecycle` | whether the member serves; whether it stops | several |
 //!
-//! It knows neither raft nor other members' connections.
+//! This layer depends neither on raft nor on peer connections.
 
 mod applied;
 mod auth;

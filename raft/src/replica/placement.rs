@@ -1,8 +1,8 @@
 //! Publishes the placement of keys among replica sets, as this member has applied it.
 //!
 //! With a single replica set, a read uses only the local index. It compares [`AppliedState::division`] before
-//! and after, to detect that a set was added meanwhile. That suffices because a second set is published
-//! before any key can leave the index.
+//! and after reading, to detect that a set was added meanwhile. That suffices because a second set is
+//! published before any key can leave the index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

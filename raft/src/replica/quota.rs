@@ -1,5 +1,5 @@
-//! Computes the size that counts against `--quota-backend-bytes`. Space that a member reclaims by itself
-//! raises no alarm.
+//! Computes the size that counts against `--quota-backend-bytes`. It excludes dead space that background
+//! maintenance will reclaim, so that such space does not raise the NOSPACE alarm.
 
 use engine::Engine;
 

@@ -1,8 +1,9 @@
-//! Holds the home leader's record of other groups' logs, from which it builds cuts: the commit positions that
-//! groups of other replica sets report, and the raft indexes of committed locks.
+//! Holds the home leader's knowledge of other groups' logs: the commit positions that groups of other replica
+//! sets report, and the raft indexes of the committed locks of cross-group transactions. From these it builds
+//! cuts, the home log records that assign revisions to those groups' entries.
 //!
-//! INVARIANT: when a commit position is known, so is every lock up to that position that no applied cut
-//! covers.
+//! INVARIANT: when a commit position is recorded here, so is every lock up to that position, unless an
+//! applied cut already covers the lock.
 
 use std::collections::BTreeMap;
 

@@ -1,14 +1,14 @@
-//! Tracks the live bytes and keys under each quota of the policy, as applied.
+//! Tracks the live bytes and keys under each prefix quota of the admission policy, as applied.
 //!
-//! Usage is not persisted. A member counts a prefix by reading the index in steps, at a start and when a
-//! quota is added; a CURSOR says how far it has come. The state machine adds the changes of keys before the
+//! Usage is not persisted. A member counts a prefix by scanning the index in steps, at startup and when a
+//! quota is added. A CURSOR marks the scan's progress. The state machine adds the changes of keys before the
 //! cursor, which costs a lookup for each update or deletion under a quota. Keys from the cursor on are left
-//! to the count.
+//! to the scan.
 //!
 //! Each other replica set that owns a part of a prefix contributes a SHARE: the usage that it last reported.
 //!
-//! INVARIANT: a quota's size is exactly that of this set's keys before the cursor, in the engine's newest
-//! revision.
+//! INVARIANT: a quota's locally counted usage is exactly the size of this set's keys before the cursor, in
+//! the engine's newest revision.
 
 use std::collections::BTreeMap;
 use std::ops::{Add, Sub};

@@ -4,8 +4,8 @@
 //! read of the index. Every replica that applies the same log has the same state.
 //!
 //! A LARGE DELETION arrives in parts, each in a batch of its own, with other batches between them. Parts are
-//! invisible until a final batch makes them one transaction at one revision. A new fence voids the parts of
-//! an unfinished deletion.
+//! invisible until a final batch makes them one transaction at one revision. A new fence (a leader's first
+//! batch, see `order`) voids the parts of an unfinished deletion.
 
 use bytes::Bytes;
 use engine::Revision;

@@ -1,17 +1,18 @@
 //! Tracks, in the replicated state, which compression dictionaries new log entries may use. The engine keeps
 //! their content.
 //!
-//! A dictionary is CURRENT once the note that adds it is applied. Every member has it by the time it applies
-//! an entry that uses it: a group's leader learns of it from the home log, so the cut of that entry comes
-//! later.
+//! A dictionary is CURRENT once the home log record (note) that adds it is applied. Every member has the
+//! dictionary before it applies an entry that uses it: a group's leader learns of the dictionary from the
+//! home log, so the entry gets its revisions later in that log.
 //!
 //! Another note makes it SUPERSEDED. The home leader stops using it at that note, but the leader of another
-//! group may lag by any time. So each batch of a group says how far its leader had applied the home log
-//! before compressing ([`engine::batch::Header::s0_seen`]). Once every group of this set has a batch that was
-//! built after the note and has its revisions, the dictionary is RETIRED, and the engine may drop it.
+//! group may lag arbitrarily. So each batch of a group records how far its leader had applied the home log
+//! before compressing ([`engine::batch::Header::s0_seen`]). Once every group of this replica set has a batch
+//! that was built after the note and has been assigned revisions, the dictionary is RETIRED, and the engine
+//! may drop it.
 //!
-//! A group's later batches are safe too. A new leader evaluates nothing until it has applied the cut of its
-//! fence, which follows that batch.
+//! A later leader of the group cannot use the dictionary either. It evaluates nothing until it has applied
+//! its own first batch (its fence), and by then it has applied the note.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

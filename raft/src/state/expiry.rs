@@ -1,12 +1,14 @@
 //! Finds expired leases, in the leader's copy of the lease table. Times are milliseconds of lease time.
 //!
-//! Most leases are renewed or revoked long before their deadline, so only those that are about to expire are kept in order. For the others,
-//! each shard of the map has a lower bound of its deadlines, and is scanned shortly before that. A grant, a renewal and a change of leader
-//! thus cost the same with any number of leases.
+//! Most leases are renewed or revoked long before their deadline, so only those that are about to expire are
+//! kept sorted, in `soon`. For the others, `bounds` holds a lower bound of the deadlines in each shard of the
+//! lease map, and a shard is scanned shortly before that time. A grant, a renewal and a change of leader thus
+//! cost the same with any number of leases.
 //!
 //! INVARIANTS
 //! * Each pair in `soon` is a lease's deadline and id.
-//! * Every other lease has a deadline at or above its shard's entry in `bounds`, and `lowest_bound` is the least of those entries.
+//! * Every other lease has a deadline at or above its shard's entry in `bounds`, and `lowest_bound` is the
+//!   least of those entries.
 
 use std::collections::BTreeSet;
 

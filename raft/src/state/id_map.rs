@@ -1,8 +1,8 @@
-//! Implements a copy-on-write hash map, keyed by lease ID, that is cloned in O(1). Ids are scattered, so a lookup in an
-//! ordered map misses the cache at every level.
+//! Implements a copy-on-write hash map, keyed by lease ID, that is cloned in O(1). An ordered map would be
+//! slower: IDs are scattered, so a lookup would miss the CPU cache at every level.
 //!
-//! Copies share their shards; a change copies the shard that it touches. The order within a shard is random, and no result may
-//! depend on it.
+//! The map is divided into shards by hash. Clones share the shards, and a change copies the shard that it
+//! touches. The order within a shard is random, and no result may depend on it.
 
 use std::collections::HashMap;
 use std::sync::Arc;

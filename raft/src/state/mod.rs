@@ -1,12 +1,15 @@
-//! The replicated state, a pure function of the log. It knows no I/O, no clock and no raft.
+//! Defines the replicated state, a pure function of the log. This layer uses no I/O, clock or raft code.
 //!
-//! * `note`: the changes in a batch that are not keys. `order`: which batches are valid.
-//! * `lease`, `auth`, `groups`, `sets`, `history`, `dictionaries`, `forks`: the parts of the state. `home`:
-//!   all of them together.
-//! * `expiry`: the leader's copy of the leases, which finds the expired ones. `cow_map`, `id_map`:
-//!   copy-on-write maps.
-//! * `apply`, `apply_note`, `apply_cut`: applying a log entry. `retire`: removing a raft group.
-//! * `effects`, `attachments`, `change`: the resulting engine writes and watch events.
+//! * `home` defines the complete state. Its parts are in `lease`, `auth`, `groups`, `sets`, `history`,
+//!   `dictionaries` and `forks`.
+//! * `note` defines notes: logged changes of state other than keys, such as leases and users.
+//! * `order` decides whether a committed batch is valid.
+//! * `apply` applies a home log entry. It uses `apply_note` for notes, and `apply_cut` to assign revisions to
+//!   other groups' writes.
+//! * `effects` and `change` define the resulting engine writes and watch events.
+//! * `attachments` defines the index from leases to their keys. `expiry` finds expired leases on the leader.
+//! * `retire` defines the stages of removing a raft group.
+//! * `cow_map` and `id_map` are copy-on-write maps, which make the state cheap to clone.
 
 mod apply;
 mod apply_cut;

@@ -1,7 +1,9 @@
-//! Defines the stages of removing a raft group. It is DRAINING while its ranges move away, RETIRED after its
-//! last cut, and DROPPED once no watch can reach that cut.
+//! Defines the stages of removing a raft group. The group is DRAINING while its ranges move away, RETIRED
+//! after its last entries have been assigned revisions, and DROPPED once no watch can read those entries any
+//! more.
 //!
-//! The first two stages start with a note. The last follows from the history, so it needs none.
+//! Each of the first two stages starts with a record (note) in the home log. The last needs no record: it
+//! starts when compaction has moved the start of the history past the retirement.
 //!
 //! INVARIANTS
 //! * A group is in at most one of `groups` and `retired`.

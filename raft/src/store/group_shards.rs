@@ -1,5 +1,6 @@
-//! Finds the shard that runs a raft group other than home. On first use it registers that shard for response
-//! delivery, since forwarded requests wait there.
+//! Finds the shard (per-core executor) that runs a raft group other than home. On first use it registers that
+//! shard for response delivery, since requests that peers forward to the group wait for their responses
+//! there.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,7 +1,9 @@
-//! Places the leaders of all raft groups. Every transfer that no operator has requested starts here.
+//! Decides which member should lead each raft group. Every leadership transfer that no operator has requested
+//! starts here.
 //!
-//! `fitness` assesses this member, `probe` exchanges that assessment with peers, and `place` decides. This file builds the view for it, and
-//! starts the transfers. A healthy member that leads only the groups that it should sends no requests.
+//! `fitness` assesses this member's disk and connections, `probe` exchanges such assessments with peers, and
+//! `place` chooses the new leaders. This file collects the input for `place`, and starts the transfers. A
+//! healthy member that leads only the groups that it should sends no requests.
 //!
 //! INVARIANT: every action is a leadership transfer, so no decision here can affect safety.
 

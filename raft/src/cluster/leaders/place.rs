@@ -1,6 +1,8 @@
-//! Decides which groups this member hands over, and to which voters. A pure function of one [`View`].
+//! Decides for which groups this member transfers its leadership, and to which voters. The decision is a pure
+//! function of one [`View`].
 //!
-//! Members of different releases must agree on [`Reason::Fitter`] and [`Reason::Preferred`], or they would pass a group back and forth.
+//! Members of different releases must apply the same conditions for [`Reason::Fitter`] and
+//! [`Reason::Preferred`], or they would pass a group's leadership back and forth.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

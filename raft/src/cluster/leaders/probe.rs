@@ -1,9 +1,10 @@
 //! Defines the peer message in which a member reports how suitable it is as a leader. `fitness` computes the
 //! content.
 //!
-//! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only the former.
-//! Every [`Handicap`] is therefore part of the former's single penalty value: all members rank candidates
-//! alike, and never pass a group back and forth.
+//! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only
+//! `Reachability`, which has a single penalty value. Every [`Handicap`] (a reason not to lead) is therefore
+//! included in that value, so that all releases rank candidates alike and never pass leadership back and
+//! forth.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Checks that every member of the target replica set has room for a key range, before the range's move is
-//! queued. The home leader checks again for each slice of the range.
+//! queued. The home leader checks again for each slice (the part of the range that moves in one step).
 
 use engine::log::GroupId;
 use futures_util::future::{join, join_all};

@@ -1,6 +1,8 @@
-//! Estimates the write load of a range from the samples of the last load window.
+//! Estimates the write load of a range from the writes that were sampled during the last
+//! `load_window_seconds` of the range policy.
 //!
-//! Samples are kept by key, not by range, so a range has its load at once after a split, merge or move.
+//! Samples are kept by key, not by range, so a range's load is known immediately after a split, merge or
+//! move.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,17 +1,19 @@
 //! Splits, merges and moves key ranges automatically, according to the range policy.
 //!
-//! Every member of a cluster with several groups measures the ranges and plans, ten times in a load window.
-//! Only the home leader acts. So any member can show the plan, and a new leader already knows how long each
-//! condition has held and each range has been unchanged.
+//! Every member of a cluster with several groups measures the ranges and computes a plan, ten times per
+//! `load_window_seconds`. Only the home leader executes the plan. So any member can show it, and a new leader
+//! already knows how long each range has been unchanged and how long each condition, such as an overload, has
+//! held.
 //!
-//! * `size`: the live bytes of a range. `load`: its writes. `survey`: both for all ranges, with the times
-//!   since they changed.
-//! * `plan`: a pure function from the survey to actions. `reconciler`: executes them, one at a time.
-//! * `summary`: the measurements that replica sets exchange. Each set measures and plans for its own groups;
-//!   the home leader also plans the moves between sets. `fit`: whether a range fits on every member of a set.
+//! * `size` estimates a range's live bytes, and `load` its write rate.
+//! * `survey` tracks both for all ranges, and records when each range last changed.
+//! * `plan` is a pure function from the survey to actions. `reconciler` executes the actions one at a time.
+//! * `summary` defines the measurements that replica sets exchange. Each set measures and plans for its own
+//!   groups; the home leader also plans the moves between sets.
+//! * `fit` checks that every member of a set has room for a range.
 //!
-//! The reconciler keeps nothing that a crash could lose: each action is one home entry, and the next plan
-//! starts from the log's result.
+//! The reconciler keeps nothing that a crash could lose: each action is one entry in the home log, and the
+//! next plan starts from the applied state.
 
 mod fit;
 mod load;

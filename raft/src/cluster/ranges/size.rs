@@ -4,9 +4,9 @@
 //!
 //! The index's running totals give the number of live keys between any two keys. Its totals of bytes include
 //! dead versions, so lengths are taken from the entries instead. A range with few keys is added up exactly. A
-//! larger one is divided into CELLS, the heaviest first, at the first byte in which its keys differ; that
-//! separates keys of different kinds. A cell then counts as its number of keys times the mean size of those
-//! at its two ends.
+//! larger one is divided into subranges (CELLS): the cell that may hold the most bytes is split repeatedly,
+//! at the first byte in which its keys differ, which separates keys of different kinds. A cell's size is then
+//! estimated as its key count times the mean size of the entries at its two ends.
 
 use bytes::Bytes;
 use engine::{Direction, Engine, KeyRange, Space, Value};

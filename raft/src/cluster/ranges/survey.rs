@@ -1,11 +1,12 @@
 //! Tracks the ranges over time, as input for the planner: their sizes and load, when they last changed, and
-//! since when each condition holds.
+//! how long each condition for an action, such as an overload, has held.
 //!
 //! None of it is persisted. A member that starts takes every boundary, owner and leader as new, so it waits a
 //! whole cooldown (rest period) before it changes one.
 //!
-//! Keys are counted in every report. Bytes are measured for a few ranges in turn, and for those that are new,
-//! have changed much or are to be split; in between they are extrapolated from the number of keys.
+//! Each update of the survey counts the keys. It measures bytes only for the few ranges with the oldest
+//! measurements, and for ranges that are new, have changed much or are to be split. The other sizes are
+//! extrapolated from the number of keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

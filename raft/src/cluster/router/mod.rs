@@ -1,17 +1,19 @@
 //! Routes a request from any member to the leader that evaluates it.
 //!
-//! A request goes to this member's evaluator if it leads, and otherwise to the leader. The response is
-//! returned once this member has applied the write, so a client can read its own write here at once.
+//! A request goes to the local evaluator (the task that executes writes) if this member leads, and is
+//! forwarded otherwise. The response is returned once this member has applied the write, so a client can read
+//! its own write here at once.
 //!
 //! REJECTED OR UNKNOWN. [`Error::NoLeader`] means that the request had no effect: it is retried, at the next
 //! leader, until it times out. [`Error::LeaderChanged`] means that the outcome is unknown: it is never
 //! retried. An evaluator's [`Error::TooManyRequests`] is back-pressure, without effect: the request waits
-//! here, holding its place in the write window, and is retried.
+//! here, still counting against the member's limit on bytes in flight, and is retried.
 //!
-//! * `owner`: writes in a cluster with several groups. `lease_time`: the time that a lease has left.
-//! * `sets`: checks in a cluster with several replica sets. `stalled`: requests that wait for an unresponsive
-//!   group.
-//! * `forwarded`: the leader's side of requests from other members.
+//! * `owner` chooses the group for a write, in a cluster with several groups.
+//! * `lease_time` routes `LeaseTimeToLive` requests.
+//! * `sets` checks permissions and availability before routing, in a cluster with several replica sets.
+//! * `stalled` keeps requests that wait for an unresponsive group from blocking other requests.
+//! * `forwarded` serves, on the leader, the requests that other members have forwarded.
 
 mod forwarded;
 mod lease_time;

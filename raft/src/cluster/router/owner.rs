@@ -1,7 +1,8 @@
 //! Routes a write in a cluster with several groups.
 //!
-//! It goes to the leader of the group that owns its keys, by this member's ranges. The home leader runs one that concerns several groups
-//! or a lease that is not open for the group. One that would change nothing is served here, as a read.
+//! A write goes to the leader of the group that owns its keys, according to this member's range map. It goes
+//! to the home leader instead if it spans several groups, or names a lease that the group may not use yet
+//! (see `state::groups::openings`). A write that would change nothing is served on this member, as a read.
 
 use engine::log::GroupId;
 

@@ -1,9 +1,10 @@
-//! Keeps requests that wait for an unresponsive group out of the write window, which the requests for all
-//! other groups need.
+//! Keeps requests that wait for an unresponsive group from filling the write window (the member's limit on
+//! bytes in flight), which would block the requests for all other groups.
 //!
 //! Such a request exchanges its write window permit for a slot in a bounded waiting area ([`Room`]). If that
-//! is full, it keeps the permit, since the group may only be electing a leader. Once the set is unavailable,
-//! a new request that finds no slot is rejected.
+//! area is full, the request keeps the permit, since the group may only be electing a leader. Once the
+//! group's replica set counts as unavailable (see `remote::outages`), a new request that finds no slot is
+//! rejected.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,12 @@
 //! Pauses the heartbeats of a leader that has lost its quorum, and then ends its term.
 //!
-//! openraft's leader does not step down, and a follower that hears it votes for no other member. A majority that needs this follower could
-//! never elect a leader. openraft's own `quorum_loss_probe_interval` pauses as soon as the leader lease ends, after half an election
-//! timeout, so one late response would cause an election.
+//! openraft's leader does not step down by itself, and a follower that hears it votes for no other member. A
+//! majority that needs this follower could never elect a leader. openraft's own `quorum_loss_probe_interval`
+//! pauses as soon as the leader lease ends, after half an election timeout, so one late response would cause
+//! an election.
 //!
-//! The pause comes first because a late response can still end it. Only liveness depends on it: a heartbeat that is not sent is like one
-//! that is lost.
+//! The leader pauses before it steps down, so that it can resume if a late response restores its quorum. Only
+//! liveness depends on the pause: a heartbeat that is not sent is like one that is lost.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

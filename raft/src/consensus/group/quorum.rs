@@ -1,12 +1,12 @@
 //! Runs one round of heartbeats that proves that a quorum still follows this leader, for a linearizable read
-//! or to readmit a quarantined follower (see `consensus::reversions`).
+//! or to readmit a follower that has lost log entries (see `consensus::reversions`).
 //!
-//! A read first asks only the voters that completed the last round, and the others after [`SPARE_AFTER`].
-//! With three members a round is then two messages instead of four, and wakes one follower.
+//! For a read, heartbeats go first to the voters that completed the last round, and to the others only after
+//! [`SPARE_AFTER`]. With three members a round is then two messages instead of four, and wakes one follower.
 //!
 //! INVARIANT: only the response to a request that was sent during the round counts. openraft's read index and
-//! heartbeat times do not guarantee this: it dates a response by the last request with the same log id, which
-//! may be a commit notice that was queued after the follower responded.
+//! heartbeat times do not guarantee this: openraft attributes a response to the last request with the same
+//! log id, which may be a commit notice (an empty append) that was queued after the follower responded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,12 +4,13 @@
 //! purges the entries that are both below the floor and flushed to its own tables.
 //!
 //! A member that is unavailable for too long is ABANDONED: the floor passes it, and it must replace its store
-//! when it returns (`transfer::install`). All groups share the log's segments, so the limit is on the bytes
-//! of all groups together, and each leader applies it to the same measure.
+//! when it returns (`transfer::install`). All groups share the log's segments, so the limit on the log
+//! retained for such a member counts the bytes of all groups together, and every group's leader checks that
+//! same total.
 //!
-//! INVARIANT: with several groups, the floor passes a member only up to a position that a majority has
-//! applied (`majority`). All that the member has applied, in any group, is before that position; so it is on
-//! a majority without the member, which may discard it.
+//! INVARIANT: with several groups, the floor passes an abandoned member only up to a position that a majority
+//! has applied (see `majority`). Everything that the member has applied, in any group, precedes that
+//! position. So a majority has those entries without the member, which can safely discard its store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Implements the background tasks of one raft instance. They drive its ticks and heartbeats, track its
-//! voters, readmit quarantined followers, and fail the store if raft stops unexpectedly.
+//! voters, readmit followers that have lost log entries (see `consensus::reversions`), and fail the store if
+//! raft stops unexpectedly.
 
 use std::sync::Arc;
 use std::time::Duration;

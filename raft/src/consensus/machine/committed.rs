@@ -1,5 +1,5 @@
 //! The raft state machine of a group other than home. It only tracks the commit position, which batches are
-//! valid, and their locks.
+//! valid (see `state::order`), and the locks that they take for cross-group transactions.
 //!
 //! The home group's state machine applies the entries' writes, once a cut in the home log has assigned their
 //! revisions.

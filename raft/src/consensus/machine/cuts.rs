@@ -1,7 +1,9 @@
-//! Applies the entries of other groups that a cut in the home log assigns revisions to.
+//! Applies cuts in the home state machine. A cut is a record in the home log that assigns revisions to
+//! entries which other groups have committed.
 //!
-//! They are read from this member's copies of those logs. If one has not arrived yet, everything before the cut is published, and the
-//! state machine waits. That may be for ever, so it still flushes on request.
+//! Those entries are read from this member's copies of the groups' logs. If an entry has not arrived yet, the
+//! state machine makes everything before the cut visible, and waits. The wait may never end, so it still
+//! serves flush requests meanwhile.
 
 use std::io;
 

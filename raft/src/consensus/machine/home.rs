@@ -1,12 +1,14 @@
 //! The home group's state machine: applies committed entries to the home state.
 //!
-//! All entries that openraft hands over in one call, up to a few MiB, become visible together (see `publish`). A part of a large
-//! deletion, its end, or a change of replica sets is the last entry of such a run. Cuts are in `cuts`.
+//! All entries that openraft hands over in one call, up to a few MiB, become visible together (see
+//! `publish`). Such a sequence ends early after an entry that changes the replica sets, or that is a part or
+//! the final batch of a large deletion. `cuts` applies the entries of other groups to which a home entry
+//! assigns revisions.
 //!
 //! INVARIANTS
 //! * The revision after a batch is the one that its evaluator predicted.
-//! * An entry is applied only once it is durable on this member, even if the others have committed it: so a restarted member still has
-//!   all that it served.
+//! * An entry is applied only once it is durable on this member, even if the others have committed it: so a
+//!   restarted member still has all that it served.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! Reads another group's log for the home state machine, which applies it one cut at a time.
+//! Reads another group's log for the home state machine, which applies it one cut at a time. A cut is a
+//! record in the home log that assigns revisions to a span of the group's entries.
 //!
 //! Up to 1 MiB of entries beyond a cut are cached for the following cuts. A lagging member must apply many
 //! cuts whose entries are no longer in memory, and each would otherwise need disk reads.

@@ -1,8 +1,10 @@
-//! Makes applied entries visible.
+//! Makes the results of applied entries visible to readers, watchers and waiting clients.
 //!
-//! ORDER: permissions, the engine's index, dictionaries, ranges, the applied index, the progress of the other groups, watches, responses. Other threads
-//! see each step as it happens. So no key is shown under outdated permissions, a group owns a range only with all earlier writes to it,
-//! and a response is never seen before its write. `leader::group::visible` relies on this order.
+//! The results are published in this ORDER: permissions, the engine's index, dictionaries, ranges, the
+//! applied index, the progress of the other groups, watches, responses. Other threads see each step as it
+//! happens. So no key is shown under outdated permissions, a group owns a range only once all earlier writes
+//! to it are visible, and a response is never seen before its write. `leader::group::visible` relies on this
+//! order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Runs a group's evaluator for one leadership term. It waits until a cut in the home log covers its fence
-//! (the term's first batch), runs the event loop, and resets its state at the end.
+//! Runs a group's evaluator for one leadership term. The evaluator first waits until the home log has
+//! assigned revisions up to the term's first batch (its fence). It then runs the event loop, and resets its
+//! state when the term ends.
 
 use std::pin::pin;
 use std::time::Duration;

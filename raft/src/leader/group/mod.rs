@@ -2,18 +2,19 @@
 //! sequence.
 //!
 //! It evaluates writes of the keys that its group owns, on this member's applied state, and proposes the
-//! effects to its group. They are durable then, but have no revision: the home group assigns it with a cut,
-//! and only then are they applied and acknowledged.
+//! effects to its group. They are durable then, but have no revision: the home group assigns it with a record
+//! in its own log (a CUT), and only then are they applied and acknowledged.
 //!
-//! * `leadership`: the start and end of a term, and the event loop in between.
-//! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a
-//!   retirement.
-//! * `pending`: writes that have no revision yet. `receive`: the rows of a slice from another replica set.
-//! * `visible`: why it can safely read the applied state, which changes on another thread.
-//! * `reports`: sends the commit position to the home leader.
+//! * `leadership` starts and ends a term, and runs the event loop in between.
+//! * `turn` orders the queued requests and builds batches. `writes` evaluates one write.
+//! * `pending` holds the written key-value pairs that have no revision yet.
+//! * `receive` logs the key-value pairs of a range that moves here from another replica set.
+//! * `visible` refreshes the evaluator's copy of the applied state, which changes on another thread.
+//! * `reports` sends the commit position to the home leader.
+//! * `drain` prompts the home leader to take the next step while this group is being removed.
 //!
-//! INVARIANT: when a leader starts evaluating, all entries before its fence have revisions and are applied on
-//! this member.
+//! INVARIANT: when a leader starts evaluating, all entries before its first batch (its fence) have revisions
+//! and are applied on this member.
 
 mod drain;
 mod leadership;

@@ -1,13 +1,16 @@
 //! Holds the key-value pairs (rows) that a group's leader has written, and that have no revision yet. Later
-//! writes are evaluated on top of them, so one key can change many times between two cuts.
+//! writes are evaluated on top of them, so one key can change many times before the home group assigns the
+//! revisions.
 //!
 //! A pending row's value, version and lease are known. Its modification revision is a placeholder, and so is
-//! its creation revision if the write created it. Effects contain only the latter.
+//! its creation revision if the write created it. The logged effects of a write contain the creation
+//! revision, but not the modification revision.
 //!
 //! INVARIANTS
-//! * No placeholder of one write is compared, returned or logged by another: see [`PendingRows::dependence`].
-//! * Only a write that is logged depends on pending rows. It follows them under the same fence, so it takes
-//!   effect only if they do.
+//! * A write never compares, returns or logs the placeholder of another write: see
+//!   [`PendingRows::dependence`].
+//! * Only a write that is logged depends on pending rows. It follows their writes in the same sequence of
+//!   batches (see `state::order`), so it takes effect only if they do.
 
 use bytes::Bytes;
 use engine::KeyRange;

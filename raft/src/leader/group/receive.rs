@@ -1,5 +1,6 @@
-//! The receiving side of a range move between replica sets. The target group logs the key-value pairs of one
-//! slice of the range, and owns the slice once a cut in the home log covers that entry.
+//! The receiving side of a range move between replica sets. A range moves in parts (slices). The target group
+//! writes the key-value pairs of one slice to its log, and owns the slice once the home log has placed that
+//! entry in the global order (with a cut).
 
 use engine::batch::{Change, Encoder, Op};
 

@@ -1,12 +1,13 @@
 //! Reports a group's commit position to the home leader, which then assigns revisions to the committed
-//! entries with a cut.
+//! entries by logging a record called a cut.
 //!
-//! One report replaces raft's commit notices to all followers (see `consensus::network`). A lost one is not
-//! sent again: the next append or heartbeat takes the commit index to the home leader's replica of the group.
-//! The home leader has no replica of another set's group, so such a group repeats its report until a cut
-//! covers it.
+//! One report replaces raft's commit notices to all followers (see `consensus::network`). A lost report is
+//! not sent again: the next append or heartbeat takes the commit index to the home leader's replica of the
+//! group. The home leader has no replica of another set's group, so such a group repeats its report until a
+//! cut covers it.
 //!
-//! This runs beside the evaluator, since a new leader evaluates nothing until a cut has passed its fence.
+//! Reporting runs concurrently with the evaluator, because a new leader evaluates nothing until a cut covers
+//! its first batch (its fence).
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! Runs one iteration (turn) of a group's evaluator: each queued write is evaluated into a batch, gets its
 //! response at once, or is deferred.
 //!
-//! A write that needs the revision of an earlier, pending write waits for the cut that assigns it, and so
-//! does every later request with overlapping keys. The only unknown revision in a response is therefore the
-//! write's own. Writes to keys that a cross-group transaction has locked wait until it ends, and so do puts
-//! with a locked lease.
+//! A write that needs the revision of an earlier, pending write waits until the home group has assigned it,
+//! and so does every later request with overlapping keys. The only unknown revision in a response is
+//! therefore the write's own. Writes to keys that a cross-group transaction has locked wait until it ends,
+//! and so do puts with a locked lease.
 
 use bytes::Bytes;
 use engine::Revision;

@@ -1,32 +1,35 @@
 //! Refreshes a group evaluator's copy of the applied state. This text explains why the evaluator can safely
 //! read that state while the state machine changes it on another thread.
 //!
-//! The state machine changes the STATE entry by entry. Later it publishes a run of entries, in this order:
-//! permissions, the engine's index, dictionaries, ranges, the applied index, the group's `numbered` (its last
-//! entry that has revisions). The evaluator does not pause the state machine, so each read may see a later
-//! moment than the one before, and the state may be ahead of the index. The state holds only committed
-//! entries.
+//! The state machine changes the STATE entry by entry. Later it publishes several entries at once, in this
+//! order: permissions, the engine's index, dictionaries, ranges, the applied index, the group's `numbered`
+//! (its last entry that has revisions). The evaluator does not pause the state machine, so each read may see
+//! a later moment than the one before, and the state may be ahead of the index. The state holds only
+//! committed entries.
 //!
-//! CLAIM: when a write is evaluated, the index or `pending` has every earlier change of its keys, and no
-//! other change of them can come before its own. Such a change has one of three origins:
+//! CLAIM: when a write is evaluated, the index or `pending` (the group's writes that have no revision yet)
+//! has every earlier change of its keys, and no other change of them can come before its own. Such a change
+//! has one of three origins:
 //! * This group. Its rows are in `pending` until `numbered`, which is published after the index, has passed
-//!   it. A new leader first waits until `numbered` has passed its fence.
-//! * The home leader, while this group owns the keys. It needs a lock of this group. The evaluator keeps a
-//!   lock until the applied index has reached the entry that ends it: see [`GroupEvaluator::refresh`]. A new
-//!   leader takes over the locks of the state, and then waits for the applied index likewise, on account of
-//!   those that the state has dropped.
+//!   it. A new leader first waits until `numbered` has passed its first batch (its fence).
+//! * The home leader, while this group owns the keys. The home leader must first lock the keys in this group.
+//!   The evaluator keeps a lock until the applied index has reached the entry that ends it: see
+//!   [`GroupEvaluator::refresh`]. A new leader takes over the locks listed in the state. It then waits for
+//!   the applied index to catch up, because the state may have dropped locks whose writes are not in the
+//!   index yet.
 //! * An earlier owner. Ranges are published after the index, and ownership is checked before the index is
 //!   read. A range is given away only under a lock, and ranges are published before the applied index: so the
 //!   evaluator knows of the loss before it drops the lock.
 //!
 //! So a write's keys are pending, or the same at every revision from the ownership check on, and it does not
-//! matter which one the engine's view has. If a compaction passes that revision meanwhile, the read fails and
-//! the write is routed again.
+//! matter which of those revisions the engine's view has. If a compaction passes that revision meanwhile, the
+//! read fails and the write is routed again.
 //!
-//! Permissions change under a lock of all keys, and are published first. Whether a lease is open is read from
-//! the state, ahead of the index. That is safe: an open lease ends only under a lock of this group, which
-//! holds back puts with it, and the state has closed it before the evaluator drops that lock. Alarms and
-//! versions may be ahead as well, since they say nothing of a key's contents.
+//! Permissions change under a lock of all keys, and are published first. Whether a lease is open (this group
+//! may attach keys to it) is read from the state, ahead of the index. That is safe: an open lease ends only
+//! under a lock of this group, which holds back puts with the lease, and the state has closed the lease
+//! before the evaluator drops that lock. Alarms and versions may be ahead as well, since they say nothing of
+//! a key's contents.
 //!
 //! Quota usage is published before `numbered`. Between the two a batch counts twice, but none of its
 //! responses has been sent yet.

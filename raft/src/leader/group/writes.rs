@@ -1,8 +1,8 @@
 //! Evaluates one write in a group other than home.
 //!
-//! The group decides only writes that change keys. One that would change nothing, or fails, goes back to the
-//! member that received it, to be served as a read. One that names a lease which is not open for the group
-//! (see `state::groups::openings`), or deletes many keys, goes to the home group.
+//! The group handles only writes that change keys. A write that would change nothing, or fails, goes back to
+//! the member that received it, to be served as a read. A write goes to the home group if it deletes many
+//! keys, or names a lease that this group may not use yet (see `state::groups::openings`).
 
 use std::time::Duration;
 

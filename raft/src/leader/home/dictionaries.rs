@@ -1,7 +1,7 @@
 //! Evaluates requests to add or remove a compression dictionary, on the home leader.
 //!
-//! A change is a batch of its own, with nothing in flight before or after it. So it is checked against the applied state, and no later
-//! batch of the home group uses a dictionary that it supersedes.
+//! A change is a batch of its own, with nothing in flight before or after it. So it is checked against the
+//! applied state, and no later batch of the home group uses a dictionary that the change supersedes.
 
 use super::HomeEvaluator;
 use super::batch::Building;

@@ -1,7 +1,9 @@
-//! The home evaluator's loop. It takes in events, lists the work that is due, and does the work that the scheduler chooses.
+//! The home evaluator's loop. It takes in events, lists the work that is due, and does the work that the
+//! scheduler chooses.
 //!
-//! Events come first, but cannot starve work: they propose nothing, and each source is awaited only until it has made work due, or is
-//! bounded by earlier work.
+//! Events have priority over work, but cannot starve it. Handling an event proposes nothing. Each event
+//! source is either polled only until it has made some work due, or yields a number of events that earlier
+//! work bounds.
 
 use std::pin::pin;
 

@@ -3,9 +3,10 @@
 //!
 //! A transaction that has all its locks gets a dry run on the rows fetched so far. Missing rows are fetched
 //! and the dry run is repeated, so the real evaluation has all its data. The locks keep the rows current
-//! until the transaction is decided. The sets' usage of quotas comes with their rows.
+//! until the transaction is decided. Each set's usage of prefix quotas is fetched with its rows.
 //!
-//! INVARIANT: fetched rows are never used after a new fence, which releases the locks that protected them.
+//! INVARIANT: fetched rows are never used after a new fence (the batch with which an evaluator starts or
+//! restarts), because a fence releases the locks that protected them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Adds the lessor's grants, renewals, revocations and expiries to batches.
+//! Evaluates lease grants, renewals, revocations and expiries on the home leader, and adds them to batches.
+//! The lease table itself is in `machines::lessor`.
 
 use std::time::Duration;
 

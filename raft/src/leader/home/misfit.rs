@@ -1,6 +1,6 @@
-//! Checks that the next slice of a moving range fits on every member of the target replica set, before the
-//! slice is locked. Otherwise its move is cancelled: a retry would hold up the queue, and with it the moves
-//! that make room.
+//! Checks that the next part (slice) of a moving range fits on every member of the target replica set, before
+//! the slice is locked. If it does not fit, the move is cancelled: retrying would block the queue of moves,
+//! including those that would free space.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! Evaluates changes of the range policy, and the steps that the range reconciler requests, such as splits,
 //! merges and moves.
 //!
-//! A step names the ranges and the policy that it was planned on. It is checked against them here, with the
-//! batches in flight, and a move only once it has its lock. So a step that is late, repeated, or from a
-//! former leader has no effect.
+//! A step names the ranges and the policy that it was planned on. This module checks that they are unchanged,
+//! taking the batches in flight into account. A move is checked only once its range is locked. So a step that
+//! is late, repeated, or from a former leader has no effect.
 
 use engine::KeyRange;
 

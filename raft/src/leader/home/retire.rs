@@ -1,10 +1,11 @@
-//! Retires a group: moves its ranges away, and ends it once nothing needs its raft.
+//! Retires (removes) a raft group: moves its ranges to other groups, and ends it once its raft instance is no
+//! longer needed.
 //!
-//! The leader of a draining group reports periodically, and each report prompts the next step. That step depends on the replicated state
-//! and the running transactions alone, so any home leader can take it.
+//! The leader of a draining group reports periodically, and each report prompts the next step. That step
+//! depends on the replicated state and the running transactions alone, so any home leader can take it.
 //!
-//! INVARIANT: when a group is retired, every member of its set has its log up to the last cut, or the set ends too. No member could get
-//! those entries afterwards.
+//! INVARIANT: when a group is retired, every member of its replica set has all of the group's entries that
+//! were assigned revisions, unless the set is removed too. No member could get those entries afterwards.
 
 use std::collections::BTreeMap;
 

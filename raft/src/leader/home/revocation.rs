@@ -4,9 +4,9 @@
 //! The first put with a lease in a group runs here, as a transaction over several groups, and opens the lease
 //! for that group. From then on the group attaches keys by itself. Any group may detach or delete its keys.
 //!
-//! A revocation locks the attached keys, and the lease itself in its open groups. Once those locks are held,
-//! all attachments are applied here and no more can follow. If one is of a key that is not locked, a second
-//! phase locks it while the first phase's locks stay.
+//! A revocation locks the attached keys, and the lease itself in the groups that it is open for. Once those
+//! locks are held, all attachments are applied here and no more can follow. If a key was attached meanwhile
+//! and is not locked, a second phase locks it, while the first phase's locks remain held.
 
 use engine::KeyRange;
 use engine::log::GroupId;

@@ -1,9 +1,11 @@
 //! Adds and removes replica sets. These commands read the applied state, so no batch may be in flight.
 //!
-//! A set is added with its members in one batch, and has no group yet: its members need only the replicated state then. The home leader
-//! creates its first group once all of them are up to date. That step follows from the state alone, so any leader takes it.
+//! A set is added with its members in one batch, and has no group yet: its members have to copy only the
+//! replicated state, and no keys. The home leader creates the set's first group once all of them are up to
+//! date. That step depends only on the replicated state, so a new leader can take it.
 //!
-//! A set that holds no keys at any readable revision is removed in one batch, with its groups and members. It need not respond.
+//! A set that holds no keys at any readable revision is removed in one batch, with its groups and members.
+//! Those members need not be reachable.
 
 use std::collections::BTreeSet;
 

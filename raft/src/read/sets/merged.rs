@@ -1,7 +1,7 @@
 //! Merges the histories of all replica sets into one, in revision order. It buffers one page per set.
 //!
-//! A set knows only its own changes of a key. Whether one is the key's newest is therefore checked with the
-//! sets to which the key has moved since the compaction revision.
+//! A set knows only its own changes of a key. To find out whether a change is the key's newest, the reader
+//! therefore queries the sets to which the key has moved since the compaction revision.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

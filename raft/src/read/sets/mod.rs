@@ -1,14 +1,14 @@
 //! Reads the change history of a cluster with several replica sets, by merging each set's changes in revision
 //! order.
 //!
-//! * `protocol`: the messages. `part`: one set's changes, in pages. `sessions`: the parts that a member keeps
-//!   open for gateways.
-//! * `source`: a part as the gateway reads it, from its own index or from a session. `merged`: all parts as
-//!   one history.
+//! * `part` reads one set's changes (its PART of the history) from the local index, in pages.
+//! * `sessions` keeps parts open for readers in other sets. `protocol` defines their messages.
+//! * `source` reads one part for the member that serves the client, locally or through a session.
+//! * `merged` merges all parts into one history.
 //!
 //! All parts end at the same revision and are read at one compaction revision. Then each change is in exactly
-//! one of them ([`engine::HistoryPages`]), whatever moves meanwhile. A compaction before all are open causes
-//! a retry; a later one has no effect.
+//! one of them ([`engine::HistoryPages`]), even if ranges move meanwhile. A compaction before all parts are
+//! open causes a retry; a later one has no effect.
 
 mod merged;
 mod part;

@@ -1,12 +1,12 @@
 //! Estimates the space usage under a key prefix, from a bounded part of the index. No value is read.
 //!
-//! The memtables are read completely. Of the tables, `sample` chooses the blocks to read, and says how many
-//! others each stands for; in a small store that is all of them, and the result is exact. `tally` adds up
-//! what is read by name, with its error, in bounded memory. The keys of a row that is one prefix are then
-//! counted exactly, by the index's running totals.
+//! The memtables are read completely. From the tables, `sample` chooses the blocks to read, and weights each
+//! by the number of blocks that it represents. In a small store all blocks are read, and the result is exact.
+//! `tally` sums the entries into the named rows of the report, with error estimates, in bounded memory. If a
+//! row covers exactly one prefix, its keys are then counted exactly from the index's running totals.
 //!
-//! It contacts no other member. It measures the key intervals that it is given, and the caller can merge
-//! results.
+//! The estimate covers the given key intervals in the local index only. `sets` adds up the estimates of
+//! several replica sets.
 
 mod sample;
 mod sets;

@@ -1,10 +1,13 @@
 //! Chooses the table blocks to read for a space usage estimate: a stratified sample, with probabilities
 //! proportional to the blocks' bytes.
 //!
-//! A STRATUM has the blocks that lie within one row of the result. Blocks that span rows, and those of very
-//! many small strata, are POOLED in one more. Half of the budget is shared by bytes and half equally, so a
-//! small row beside a huge one is still read completely. The blocks of a stratum are laid end to end, and one
-//! byte is drawn from each STEP of that line; its block stands for the whole step.
+//! A STRATUM consists of the blocks whose keys all belong to one row of the report. Blocks that span rows are
+//! POOLED in one extra stratum, and so are small strata if there are too many. Half of the read budget is
+//! divided among the strata by size and half equally, so a small row beside a huge one is still read
+//! completely.
+//!
+//! The bytes of a stratum's blocks are treated as one sequence, and divided into equal intervals (STEPS). One
+//! byte is drawn from each step, and the block that contains it represents the whole step.
 //!
 //! Some blocks are always read: those at the ends of a range, those larger than a step, and those that most
 //! exceed their stratum's median, which contain the largest keys.

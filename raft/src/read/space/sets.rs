@@ -1,7 +1,8 @@
 //! Collects space usage and key histories from all replica sets. Each set reads its own index, and the
 //! results are added.
 //!
-//! The sets are not read at one moment, so a slice that moves meanwhile may be counted twice or not at all.
+//! The sets are not read at one moment, so keys that move between sets meanwhile may be counted twice or not
+//! at all.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Aggregates sampled blocks into the named rows of a space usage report, with error estimates, in bounded
 //! memory.
 //!
-//! A row's variance comes from the differences between neighbouring draws: the sum of (a - b)² / 2, in which
-//! a draw that lacks the row is 0. Multiplied out, it needs only the draws that have the row.
+//! Each sampled block is a DRAW. A row's variance is the sum of (a - b)² / 2 over neighbouring draws, where a
+//! and b are their contributions to the row, or 0 if they have none. In expanded form, the sum needs only the
+//! draws that contribute.
 //!
 //! When there are too many rows the smaller half is evicted, as in lossy counting. A row that appears later
 //! may have been evicted before, so the most that it can have lost is added to its error.

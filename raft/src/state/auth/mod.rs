@@ -1,16 +1,17 @@
 //! The replicated authentication state (users, roles and permissions), and the access checks on it.
 //!
 //! READING ORDER
-//! 1. `permissions`: the keys that a user may access, merged over all roles.
-//! 2. `change`: validating and applying changes.
-//! 3. `rules`: the permission checks.
-//! 4. `shared`: copy-on-write parts of the state.
-//! 5. `writers`: the keys that all writers of a key may read. `stored`: the serialized form.
+//! 1. `permissions` computes the keys that a user may access, merged over all roles.
+//! 2. `change` validates and applies changes.
+//! 3. `rules` implements the permission checks.
+//! 4. `shared` lets clones of the state share their unchanged parts.
+//! 5. `writers` checks whether every user that may write a key may also read a range around it.
+//! 6. `stored` serializes the state.
 //!
 //! `Auth` is a pure function of the log, like the rest of `HomeState`. `eval/permit` authorizes whole
 //! requests.
 //!
-//! It stores only hashes of passwords and tokens. Callers verify them.
+//! The state stores only hashes of passwords and tokens. Callers verify them.
 //!
 //! THE AUTH REVISION is as in etcd: it starts at 1, and increases with each change of users, roles or
 //! permissions, and when authentication is disabled. Credentials carry the revision at which they were
@@ -18,9 +19,9 @@
 //! up for each request. (In etcd, any such change invalidates all credentials.)
 //!
 //! LAZY REMOVAL. No change visits all users or sessions. Grants of a deleted role and ended sessions stay in
-//! memory, where stamps mark them as void, so they are read only through [`Auth::holds`] and
-//! [`Auth::live_session`]. Neither they nor the stamps are serialized: in a loaded state all stamps are 0 and
-//! nothing is void.
+//! memory, where sequence numbers (stamps) identify them as void. So grants and sessions must be read only
+//! through [`Auth::holds`] and [`Auth::live_session`]. Neither void entries nor the stamps are serialized: in
+//! a loaded state all stamps are 0 and nothing is void.
 //!
 //! INVARIANTS
 //! * Every role that is granted to a user exists, except possibly `root`.

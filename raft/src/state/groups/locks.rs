@@ -3,7 +3,7 @@
 //! The home leader coordinates such a transaction. It asks each other group involved to lock the keys that
 //! the transaction reads or writes. A lock is an entry in that group's log, after which the group does not
 //! change those keys until the home log records the end of the transaction. Leaders may change on either
-//! side: a new home leader's fence aborts all unfinished transactions of its predecessor.
+//! side: a new home leader's first batch (its fence) aborts all unfinished transactions of its predecessor.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

@@ -10,11 +10,12 @@
 //! logs, and waits for any that have not arrived. So one home log position defines its position in all
 //! groups, and reads, watches, counts and flushes need not know about groups.
 //!
-//! * `place`: positions in a group's log, and cuts.
-//! * `ranges`: which group owns which keys. `automatic`: the range policy, and the reconciler's choices.
-//! * `locks`: the locks of cross-group transactions.
-//! * `openings`: which groups may attach keys to which leases.
-//! * `answer`: responses that were built before their revision was known.
+//! * `place` defines positions in a group's log, and cuts.
+//! * `ranges` maps each key range to the group that owns it.
+//! * `automatic` holds the range policy, and records which boundaries and leaders were chosen automatically.
+//! * `locks` holds the locks of cross-group transactions.
+//! * `openings` records which groups may attach keys to each lease.
+//! * `answer` fills in the revisions of responses that were built before their cut.
 //!
 //! All are plain data and pure functions of the logs.
 

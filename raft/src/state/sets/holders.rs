@@ -2,8 +2,8 @@
 //! all use this lookup.
 //!
 //! The holder is the set of the group that owns the key, unless the key has moved since. All results are
-//! valid from the compaction revision on. The event of revision R is stored by the holder at R − 1, and that
-//! is known down to the event of the compaction revision.
+//! valid from the compaction revision on. The watch event of revision R is stored by the holder at R − 1.
+//! That holder is known even if R is the compaction revision.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,12 @@
 //! Defines the replicated state of replica sets (docs/internals/sets.md): their members and groups, and the
 //! moves of keys between them.
 //!
-//! * `note`: the logged changes. `apply`: their effect on the home state.
-//! * `holders`: which set has a key at a revision.
+//! * `note` defines the logged changes, and `apply` applies them to the home state.
+//! * `holders` finds the set that stores a key at a given revision.
 //!
 //! INVARIANTS
-//! * `moved` ascends by revision and by epoch (a count of moves). It has every move at or above the
-//!   compaction revision.
+//! * `moved`, the list of completed moves, ascends by revision and by epoch (a count of moves). It has every
+//!   move at or above the compaction revision.
 //! * While the cluster has several sets, the home group owns no keys.
 
 mod apply;

@@ -1,12 +1,13 @@
-//! Plans range moves between raft groups, to satisfy pins and to balance load.
+//! Plans range moves between raft groups, to balance load and to satisfy pins (prefixes that the policy
+//! assigns to a given group).
 //!
-//! A group is overloaded once it is `move_above_mean_percent` above the mean, by more than sampling can
-//! explain. When that has held long enough it is brought down to the AIM, which is half as far above the
-//! mean, in the first of these ways that helps:
+//! A group is overloaded once its load is `move_above_mean_percent` above the mean, and sampling error cannot
+//! explain the excess. When that has held long enough, the load is brought down to the AIM, which is half as
+//! far above the mean, in the first of these ways that helps:
 //!
 //! 1. Its ranges go to the least loaded groups, if those stay within the aim.
 //! 2. A range that is too hot for that is split.
-//! 3. Ranges that cannot be split go where they leave the receiver clearly below the sender.
+//! 3. Ranges that cannot be split go to a group whose load then stays clearly below the sender's.
 //!
 //! Moves that together would change little are not made: the stray writes beside one hot key would otherwise
 //! move ranges for ever.

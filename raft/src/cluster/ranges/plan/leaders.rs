@@ -1,8 +1,8 @@
 //! Spreads the groups' leaders over the available voters, moving at most one per plan.
 //!
-//! The home leader also orders the writes of all other groups, so it counts for more, and its member is the
-//! last to get another group. The home leader itself is never moved, nor a leader that an operator has
-//! chosen.
+//! The home leader also orders the writes of all other groups, so it counts as more load than another leader,
+//! and its member is the last to be given a further group to lead. The home leader itself is never moved, nor
+//! a leader that an operator has chosen.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
-//! Plans merges of small cold adjacent ranges, and of ranges that divide a `never_inside` prefix.
+//! Plans merges of adjacent ranges that are small and rarely written, or whose boundary lies inside a prefix
+//! that the policy forbids to split (`never_inside`).
 //!
-//! Only a boundary that the reconciler made is removed, and none that a rule or pin needs. If the owners
-//! differ, one range moves first.
+//! A boundary is removed only if the reconciler created it and no split rule or pinned prefix of the policy
+//! needs it. If the two ranges belong to different groups, one of them is moved first.
 
 use engine::KeyRange;
 

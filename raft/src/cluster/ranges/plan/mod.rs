@@ -1,15 +1,15 @@
 //! The planner: a pure function from the policy and the measured ranges to actions, each with its reason.
 //!
-//! Actions that the rules and pins require come first. Then `split` divides large and hot ranges, at a key
-//! from `boundary`; `balance` evens out the groups' load; `merge` joins small cold neighbours; `leaders`
-//! spreads the leaders. A range that one of them changes is left alone by the later ones. `sets` plans the
-//! moves between replica sets.
+//! Actions that the policy's split rules and pinned prefixes require come first. Then `split` divides large
+//! and hot ranges, at a key from `boundary`; `balance` evens out the groups' load; `merge` joins small cold
+//! neighbours; `leaders` spreads the leaders. A range that one of these stages changes is left alone by the
+//! later ones. `sets` plans the moves between replica sets.
 //!
 //! NO FLAPPING. The result of an action never triggers the opposite action:
 //! * Ranges merge only below half of the split thresholds.
-//! * Moves start above `move_above_mean_percent` and aim for half of it. A move for a merge stays within that
-//!   aim.
-//! * A leader moves only if the members are more even afterwards.
+//! * Moves start when a group's load is `move_above_mean_percent` above the mean, and aim for half of that
+//!   excess. A move that prepares a merge keeps the receiving group within that aim.
+//! * A leader moves only if the leaders are spread more evenly afterwards.
 //!
 //! A load that changes could still undo an action, so a [`Condition`] must hold for a while, and each change
 //! is followed by a cooldown (the rest period).

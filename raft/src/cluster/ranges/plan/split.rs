@@ -1,7 +1,8 @@
-//! Plans range splits: where a rule or pin of the policy needs a boundary, and where a range is too large or
-//! too hot.
+//! Plans range splits: where a split rule or pinned prefix of the policy needs a boundary, and where a range
+//! is too large or too hot.
 //!
-//! A split takes no lock and changes no owner, so no cooldown (rest period) applies.
+//! A split takes no lock and changes no owner, so it need not wait for the cooldown (`rest_seconds`) that
+//! follows a range's last change.
 
 use bytes::Bytes;
 use engine::KeyRange;

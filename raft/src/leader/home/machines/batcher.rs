@@ -10,13 +10,15 @@
 //! the next batch of requests or cross-group commits, and gets an entry of its own only if no other cut is in
 //! flight.
 //!
-//! AN EARLY BATCH (see `pipeline`) is exempt from these rules. A sole voter still holds requests back behind
-//! a single batch: behind two, the log starts the next sync the moment that one ends, and a request that was
-//! held would miss it.
+//! AN EARLY BATCH, which `pipeline` allows when commits are slow and CPU is spare, is exempt from these
+//! rules. A sole voter still holds requests back while exactly one batch is in flight. With two in flight it
+//! does not: the log starts the next sync as soon as the current one ends, and a held request would miss that
+//! sync.
 //!
 //! PACING. Once a batch with many requests is applied, the groups in its cut propose the requests that they
-//! have queued. The home leader pauses until they have committed those, so that one entry serves them all and
-//! its own requests. A group that misses a pause is not waited for until its next cut.
+//! have queued. The home leader pauses until they have committed those, so that one home entry carries the
+//! cut for all of them and the home group's own requests. If a pause times out, later pauses wait only for
+//! the groups that have been in a cut since.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -3,26 +3,26 @@
 //! 1. A transaction starts once no other one concerns the same keys.
 //! 2. Each group that owns some of them is sent a lock request, which is retried until the lock is in that
 //!    group's log.
-//! 3. Once a cut has passed a group's lock, all earlier writes of these keys are applied here, and no later
-//!    one can follow.
-//! 4. When that holds in all groups, the command is evaluated like any other, with the home keys as they are
-//!    then. Its batch ends the transaction and its locks, and has all its effects under one revision (see
-//!    `decide`).
+//! 3. Once a cut (the home log record that assigns revisions to a group's entries) covers the lock, all
+//!    earlier writes of these keys are applied here, and no later one can follow.
+//! 4. When that holds in all groups, the command is evaluated like any other, with the current values of the
+//!    home group's keys. Its batch ends the transaction and its locks, and has all its effects under one
+//!    revision (see `decide`).
 //!
 //! All this is in the memory of the home leader. If it loses leadership, the transaction has no effect, and
-//! the next leader's fence releases the locks. A group that does not lock in time also ends the transaction
-//! without effect.
+//! the next leader's first batch (its fence) releases the locks. A group that does not lock in time also ends
+//! the transaction without effect.
 //!
 //! With several sets, a transaction that needs an unresponsive group is WITHDRAWN: it ends without effect,
 //! and its request is parked until the group responds or its deadline passes (see `remote::outages`). A
-//! parked request holds no lock and claims no key, so nothing waits behind it. The gateways bound how many
-//! there are.
+//! parked request holds no lock and claims no key, so nothing waits behind it. The members that receive
+//! requests from clients limit how many can be parked.
 //!
 //! The revocation of a lease with keys in other groups is such a transaction (see `revocation`). Requests
-//! that would attach or detach a key here wait for it.
+//! that would attach or detach a key of that lease in the home group wait for the revocation.
 //!
-//! A range moves to another group in the same way, so that no write hits it meanwhile. So do changes of
-//! users: the leaders of other groups check permissions against their applied state, and could otherwise
+//! A range moves to another group in the same way, so that no write hits it meanwhile. Changes of users also
+//! take locks: the leaders of other groups check permissions against their applied state, and could otherwise
 //! accept a forbidden write for a moment longer.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,8 @@
 //!
 //! The deletion is proposed in parts. Each is a batch of its own, proposed once the previous one is applied;
 //! other batches go between them, with lower revisions. The parts are invisible until a final batch, the END,
-//! makes them one transaction (see [`crate::state`]). If leadership is lost before, they have no effect.
+//! makes them one transaction (see [`crate::state`]). If leadership is lost before the end, the parts have no
+//! effect.
 //!
 //! BLOCKING. The keys that the deletion reads and writes must not change until its end. So writes of these
 //! keys wait, as do all revocations and any other large deletion. Reads see the earlier state. While the end
@@ -11,7 +12,8 @@
 //! A transaction that only deletes a range is handled in the same way; writes of the keys that it compared
 //! wait as well.
 //!
-//! Other groups have locked their keys before it begins (see `coordinator`); its end releases their locks.
+//! Keys that other groups own are locked before the deletion begins (see `coordinator`). Its end releases
+//! those locks.
 
 use std::collections::VecDeque;
 

@@ -1,16 +1,18 @@
 //! Holds the leader's lease table, including the effects of the batches in flight, and the scheduling of
 //! lease expiry.
 //!
-//! The revocations of expired leases that wait for locks are bounded, so that a group without a leader delays
-//! only the leases that need it. Leases that need the same groups share a queue. Of each queue
-//! [`RUNNING_MAX`] are revoked at a time, and none while one of its groups is unresponsive.
+//! Revoking an expired lease may need locks in other groups. Such revocations are queued, with one queue for
+//! each combination of groups, so that a group without a leader delays only the leases that need it. Each
+//! queue runs at most [`RUNNING_MAX`] revocations at a time, and none while one of its groups is
+//! unresponsive.
 //!
-//! A lease expires only after the renewals that reached the leader before its deadline. So expiry takes a
-//! ROUND:
+//! A lease expires only after the leader has processed the renewals that reached it before the deadline. So
+//! expiry takes a ROUND of three steps:
 //!
-//! 1. A batch commits a lease time at or past the deadline, which shows that renewals can commit.
-//! 2. [`GRACE`] passes, or more after an outage, in which renewals get from the sockets to the evaluator's
-//!    queue.
+//! 1. A batch commits a lease time (the replicated clock of lease deadlines) at or past the deadline, which
+//!    shows that renewals can commit.
+//! 2. The leader waits for [`GRACE`], or longer after an outage, so that renewals can get from the sockets to
+//!    the evaluator's queue.
 //! 3. A barrier passes through that queue. The leases that are still due at that lease time are revoked.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,12 +1,13 @@
 //! The home evaluator's state machines. Each owns its state, takes events with their time, and returns the
 //! actions to take.
 //!
-//! * `scheduler`: which kind of work is next.
-//! * `batcher`: the batches in flight, and when the next batch or cut is due.
-//! * `lessor`: leases and their expiry.
-//! * `coordinator`, `transaction`: transactions over several groups.
-//! * `mover`: moves between replica sets. `deletion`: a deletion that takes several batches.
-//! * `layout`: the groups, sets and ranges, which the coordinator and the mover read.
+//! * `scheduler` chooses the next kind of work.
+//! * `batcher` tracks the batches in flight, and decides when to propose the next one.
+//! * `lessor` holds the leases, and schedules their expiry.
+//! * `coordinator` runs cross-group transactions. `transaction` holds the state of one of them.
+//! * `mover` moves ranges between replica sets.
+//! * `deletion` runs a deletion that takes several batches.
+//! * `layout` holds the groups, replica sets and range owners, which the coordinator and the mover read.
 //!
 //! None of them reads a clock, waits, sends or proposes, so their tests need no runtime.
 

@@ -1,9 +1,9 @@
-//! Moves ranges between replica sets, one slice at a time.
+//! Moves ranges between replica sets, one part (SLICE) at a time.
 //!
-//! 1. The source is asked where the next slice ends. The slice is locked there, as a transaction over several
-//!    groups.
-//! 2. Its rows are fetched, and sent to the target group, which logs them.
-//! 3. The batch whose cut covers those rows ends the transaction and assigns the slice to the target.
+//! 1. The source set reports where the next slice ends. A cross-group transaction locks the slice there.
+//! 2. The slice's key-value pairs are fetched, and sent to the target group, which logs them.
+//! 3. One home batch places that log entry in the global order (with a cut), ends the transaction, and
+//!    assigns the slice to the target.
 //!
 //! Only step 3 changes the replicated state. After any failure the lock ends, and the same slice starts
 //! again. No slice starts while its source or its target is unresponsive.

@@ -1,13 +1,13 @@
-//! Plans range moves between replica sets: a pure function from their summaries to actions. Each set plans
-//! for its own groups by itself.
+//! Plans range moves between replica sets: a pure function from the sets' measurements to actions. Each set
+//! plans for its own groups by itself.
 //!
 //! A draining set gives all its ranges to the emptiest others. Pinned ranges go to their groups. Then a set
 //! that is above its limit, in live bytes or in writes, is brought down to a lower target, its AIM (see
 //! `shares`). A range that fits nowhere is split first. Nothing is planned while a move is in progress, since
 //! the measurements are changing.
 //!
-//! NO FLAPPING. A receiver stays within its aim in both measures, or below the minimum at which balancing by
-//! that measure starts.
+//! NO FLAPPING. In both bytes and writes, a receiving set stays within its aim, or below the minimum at which
+//! balancing starts. So receiving a range does not make it give one away.
 
 mod shares;
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Computes each replica set's fair share of the live bytes or writes, and the thresholds at which ranges
 //! move.
 //!
-//! Shares are equal, but a set's utilization is capped at the FILL: 50 %, or the utilization of all sets
-//! together if that is higher. The sets with more capacity take the excess.
+//! Shares are equal, except that no set's share may exceed a certain fraction of its capacity, the FILL. The
+//! fill is 50 %, or the utilization of all sets together if that is higher. Sets with more capacity take the
+//! excess.
 
 use std::collections::BTreeMap;
 
