@@ -413,3 +413,15 @@ async fn a_transaction_of_another_group_filters_by_the_revision_that_it_gets() {
         assert_eq!(read.kvs.len(), 1, "{key}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_member_leads_one_of_three_groups_wherever_the_home_leader_is() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    for (from, want) in [(1, [2, 1, 3]), (2, [3, 2, 1])] {
+        cluster.store(from).move_leader(want[0]).await.expect("it moves");
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let groups = cluster.store(1).groups().expect("they are known");
+        assert_eq!(Vec::from_iter(groups.iter().map(|group| group.leader)), want);
+    }
+}
