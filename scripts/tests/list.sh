@@ -50,6 +50,7 @@ define faults/models 'build cargo' 'The protocol models, from thousands of seeds
 define faults/planted 'build cargo' 'Simulations catch the planted bugs'
 
 define groups/absent-member "$loaded" 'Disk usage stays flat while a member of three raft groups is down, and it returns'
+define groups/integration 'build cargo' "The server's integration tests on three raft groups" scripts/tests/integration.sh groups
 define groups/ranges "$loaded" 'Ranges split, merge and even out under load, and then stay put'
 
 for kind in ext4 xfs btrfs; do
@@ -86,6 +87,7 @@ define operator/ec2 "$member openssl kubernetes keelson-operator moto root ip" "
 define operator/fleets 'build cargo' 'The node operator in 200 seeded fleets, for two simulated weeks each'
 define sets/endpoint "$member simtest" 'The checked workload on nine members in three replica sets, while ranges move'
 quick --operations 2000
+define sets/integration 'build cargo' "The server's API tests on two replica sets" scripts/tests/integration.sh sets
 define sets/recordings 'build cargo' 'All recordings of keys, leases and watches on two replica sets, while ranges move' \
   cargo test --workspace --test differential in_all_recordings -- --ignored
 define status-page/check "$loaded chromium playwright" 'top, du and the status page find planted offenders; charts, markup in keys and login'

@@ -62,7 +62,10 @@ fn settings_among(
         format!("--initial-cluster={cluster}"),
         format!("--initial-cluster-state={state}"),
     ];
-    let args = args.into_iter().chain(flags.iter().map(|flag| (*flag).to_owned()));
+    let args = args
+        .into_iter()
+        .chain(crate::common::topology::flags())
+        .chain(flags.iter().map(|flag| (*flag).to_owned()));
     let Ok(Invocation::Serve(config)) = load(args.map(Into::into), std::iter::empty()) else {
         panic!("these flags fit");
     };

@@ -67,7 +67,7 @@ impl Members {
             format!("--advertise-client-urls=http://{}", self.client(n)),
             format!("--listen-peer-urls={}", self.peer_url(n)),
         ]);
-        command.args(self.flags[n].split_whitespace());
+        command.args(super::topology::flags()).args(self.flags[n].split_whitespace());
         command
     }
 }

@@ -10,6 +10,7 @@ mod ports;
 pub mod program;
 pub mod scrape;
 pub mod surroundings;
+pub mod topology;
 pub mod wal;
 
 use std::net::SocketAddr;
@@ -63,7 +64,7 @@ pub fn settings(data_dir: &Path) -> Settings {
             keepalive_timeout: None,
             keepalive_min_time: Duration::from_secs(5),
         },
-        bootstrap: Ok(raft::Origin::alone(0xc1, member)),
+        bootstrap: Ok(raft::Origin { division: topology::division(), ..raft::Origin::alone(0xc1, member) }),
         dialer: raft::Dialer::nobody(),
         member_rules: raft::MemberRules::default(),
         force_new_cluster: false,
@@ -96,6 +97,7 @@ pub fn settings(data_dir: &Path) -> Settings {
 /// A server on data that goes with it.
 pub struct Running {
     server: Option<Server>,
+    peers: Option<topology::Peers>,
     /// For clients.
     pub client: SocketAddr,
     /// For metrics.
@@ -114,9 +116,9 @@ pub fn served(test: impl AsyncFnOnce(&mut Running)) {
 
 /// As [`served`], with `settings`, whose data is in `dir`.
 pub fn served_with(settings: Settings, dir: tempfile::TempDir, test: impl AsyncFnOnce(&mut Running)) {
-    let server = Server::start(settings).expect("it starts");
+    let (server, peers) = topology::Peers::start(settings);
     let [client, metrics, peer] = server.addresses().try_into().expect("three listeners");
-    let mut running = Running { server: Some(server), client, metrics, peer, dir };
+    let mut running = Running { server: Some(server), peers, client, metrics, peer, dir };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(test(&mut running));
     drop(runtime);
@@ -136,6 +138,9 @@ impl Running {
         self.end().await;
         let mut settings = settings(self.dir.path());
         settings.listen.client = vec![ListenUrl::tcp("127.0.0.1", self.client.port())];
+        if let Some(peers) = &self.peers {
+            peers.reconnect(&mut settings);
+        }
         let started = tokio::task::spawn_blocking(move || Server::start(settings)).await.expect("no panic");
         let server = started.expect("it starts again");
         [self.client, self.metrics, self.peer] = server.addresses().try_into().expect("three listeners");

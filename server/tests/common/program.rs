@@ -34,7 +34,9 @@ pub fn member(dir: &Path, client: u16, peer: u16) -> Vec<String> {
         format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer}"),
         format!("--initial-cluster=default=http://127.0.0.1:{peer}"),
     ]
-    .to_vec()
+    .into_iter()
+    .chain(super::topology::flags())
+    .collect()
 }
 
 /// A program that runs; killed if the test fails before it ends well.

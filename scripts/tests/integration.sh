@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# The server's integration tests on three raft groups, or on two replica sets. server/tests/common/topology.rs sets them up.
+#
+#   scripts/tests/integration.sh groups|sets [FILTER...]
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../lib.sh"
+cd "$ROOT"
+
+# `lists` and `vanished` measure the memory of a process with one member, and `program` starts each member itself.
+case ${1:-} in
+groups) targets=(api differential lists vanished program) ;;
+sets) targets=(api differential) ;;
+*) usage ;;
+esac
+export TEST_TOPOLOGY=$1
+
+skipped=()
+# except TOPOLOGIES REASON TEST...
+except() { [[ $1 != *$TEST_TOPOLOGY* ]] || skipped+=("${@:3}"); }
+except groups,sets 'They choose their own topology' backup_life:: sets::
+except sets 'They start each member themselves' cluster::
+except sets 'They expect the leader, cluster ID or peer URL of a single member' \
+  a_member_tells_of_itself keys_are_written_read_and_deleted refusals_have_etcds_codes_and_texts
+
+cargo test --workspace --no-fail-fast "${targets[@]/#/--test=}" -- "${skipped[@]/#/--skip=}" "${@:2}"

@@ -1,0 +1,137 @@
+//! `TEST_TOPOLOGY` runs the same tests on several raft groups or replica sets. `scripts/tests/integration.sh` lists the exceptions.
+//!
+//! | value | effect |
+//! | --- | --- |
+//! | unset | one raft group |
+//! | `groups` | members of `settings`, `program::member` and `Members` have three groups, unless the test sets its own |
+//! | `sets` | the member of `served` is one of six in two sets, unless its directory already has a store |
+
+use std::path::Path;
+
+use raft::request::Member;
+use raft::{Division, Origin};
+use server::config::{Invocation, ListenUrl, load};
+use server::serve::{Server, Settings};
+
+use super::ports::port;
+
+const GROUPS: u32 = 3;
+const SET_SIZE: u32 = 3;
+/// They lie among the keys that the tests use.
+const BOUNDARIES: [&str; 10] = ["/registry/", "/registry/p", "b", "c", "k", "k05", "k1", "k5", "own/", "w"];
+
+/// How the keys are divided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Topology {
+    OneGroup,
+    Groups,
+    Sets,
+}
+
+/// That of this run.
+pub fn topology() -> Topology {
+    match std::env::var_os("TEST_TOPOLOGY") {
+        None => Topology::OneGroup,
+        Some(value) if value == "groups" => Topology::Groups,
+        Some(value) if value == "sets" => Topology::Sets,
+        Some(value) => panic!("TEST_TOPOLOGY must be groups or sets, not {value:?}"),
+    }
+}
+
+/// The raft groups of a new cluster with one set.
+pub fn division() -> Division {
+    if topology() == Topology::Groups { several_groups() } else { Division::default() }
+}
+
+/// The same as flags. Later flags override them.
+pub fn flags() -> Vec<String> {
+    if topology() != Topology::Groups {
+        return Vec::new();
+    }
+    vec![format!("--raft-groups={GROUPS}"), format!("--raft-boundaries={}", BOUNDARIES.join(","))]
+}
+
+/// The five members that form two sets with the test's member. That one is in the second set, so it never leads the home group.
+pub struct Peers {
+    servers: Vec<Server>,
+    /// The peer port of the test's member.
+    port: u16,
+    _dir: tempfile::TempDir,
+}
+
+impl Peers {
+    /// Starts the member of `settings`, and its peers if the topology has any.
+    pub fn start(settings: Settings) -> (Server, Option<Peers>) {
+        if topology() != Topology::Sets || settings.data_dir.join("IDENTITY").exists() {
+            return (Server::start(settings).expect("it starts"), None);
+        }
+        let (dir, ports) =
+            (tempfile::tempdir().expect("a directory"), [(); 2 * SET_SIZE as usize].map(|()| port()));
+        let mut servers: Vec<_> = std::thread::scope(|scope| {
+            let founders = founders(&settings, &ports, dir.path()).into_iter();
+            let starting: Vec<_> = founders.map(|settings| scope.spawn(|| Server::start(settings))).collect();
+            starting.into_iter().map(|thread| thread.join().expect("no panic").expect("it starts")).collect()
+        });
+        let [.., port] = ports;
+        (servers.pop().expect("the test's member"), Some(Peers { servers, port, _dir: dir }))
+    }
+
+    /// Lets the test's member reach its peers after a restart with `settings`.
+    pub fn reconnect(&self, settings: &mut Settings) {
+        connect(settings, self.port);
+    }
+}
+
+impl Drop for Peers {
+    fn drop(&mut self) {
+        self.servers.iter().for_each(Server::stop);
+        for server in self.servers.drain(..) {
+            let ended = server.wait();
+            assert!(ended.is_ok() || std::thread::panicking(), "a peer failed: {ended:?}");
+        }
+    }
+}
+
+fn several_groups() -> Division {
+    Division { groups: GROUPS, boundaries: BOUNDARIES.map(str::to_owned).into() }
+}
+
+/// One founder for each peer port. The last has the identity, directory and listeners of `own`.
+fn founders(own: &Settings, ports: &[u16], dir: &Path) -> Vec<Settings> {
+    let origin = own.bootstrap.clone().expect("it founds a cluster");
+    let ids = (1..ports.len() as u64).chain([origin.member_id]);
+    let member = |(id, port): (u64, &u16)| Member { id, peer_urls: urls(*port), ..Member::default() };
+    let origin =
+        Origin { members: ids.zip(ports).map(member).collect(), division: several_groups(), ..origin };
+    let founder = |(member, port): (&Member, &u16)| {
+        let mut settings =
+            Settings { bootstrap: Ok(Origin { member_id: member.id, ..origin.clone() }), ..own.clone() };
+        if member.id != origin.member_id {
+            settings.name = format!("peer{}", member.id);
+            settings.data_dir = dir.join(&settings.name);
+            Settings { listen: settings.listen, release_memory: settings.release_memory, .. } =
+                super::settings(dir);
+        }
+        connect(&mut settings, *port);
+        settings
+    };
+    origin.members.iter().zip(ports).map(founder).collect()
+}
+
+/// Gives a member its peer port, and the dialer of the real server.
+fn connect(settings: &mut Settings, port: u16) {
+    let Ok(Invocation::Serve(defaults)) = load(std::iter::empty(), std::iter::empty()) else {
+        panic!("the defaults are valid");
+    };
+    let dialer = Settings::from_config(&defaults).expect("the defaults are valid").dialer;
+    settings.dialer =
+        dialer.with_replication_factor(Some(SET_SIZE)).with_compression(settings.dialer.compression());
+    settings.listen.peer = vec![ListenUrl::tcp("127.0.0.1", port)];
+    settings.peer_urls = urls(port);
+    // Tools find the members of each set by these.
+    settings.client_urls = settings.listen.client.iter().map(ToString::to_string).collect();
+}
+
+fn urls(port: u16) -> Vec<String> {
+    vec![format!("http://127.0.0.1:{port}")]
+}
