@@ -53,7 +53,7 @@ mod types;
 mod watch;
 
 pub use accounting::{Registration, Trace};
-pub use admission::MemoryCharge;
+pub use admission::{MemoryCharge, Urgency};
 pub use cluster::{MemberState, MemberStateError};
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{

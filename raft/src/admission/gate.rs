@@ -73,7 +73,7 @@ impl Gate {
             )
         };
         if flow.class == Class::System {
-            lanes.note_urgent();
+            lanes.note_heartbeat();
         }
         let counters = self.stats.of(flow.class);
         // Renewals are polled by their response stream, so a client that stops reading would never return their permits.
@@ -138,6 +138,10 @@ impl Gate {
     /// Counts a request that a full queue behind the gate has rejected.
     pub(crate) fn note_shed(&self, profile: Option<Profile<'_>>, caller: &Caller) {
         self.shed(profile.map_or(Class::Default, |profile| profile.class(&self.applied.policy(), caller)));
+    }
+
+    pub(crate) fn note_heartbeat_backlog(&self, age: Duration) {
+        self.window.note_heartbeat_backlog(age);
     }
 
     pub(crate) fn pressure(&self) -> &Arc<Pressure> {

@@ -36,5 +36,6 @@ pub(crate) use gate::{Gate, Sender};
 pub use memory::MemoryCharge;
 pub(crate) use pressure::Pressure;
 pub(crate) use profile::{Profile, is_first_class};
+pub use turns::Urgency;
 pub(crate) use turns::{Lanes, Pacer};
 pub(crate) use window::Permit;

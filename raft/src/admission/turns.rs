@@ -54,7 +54,20 @@ pub(crate) struct Lanes {
     pub(super) long_reads: Arc<Turns>,
     pub(super) watches: Arc<Turns>,
     /// See [`crate::Store::take_urgency`].
-    is_urgent: AtomicBool,
+    has_heartbeat: AtomicBool,
+    has_late_watcher: AtomicBool,
+}
+
+/// The most urgent work that a shard has done, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Urgency {
+    /// Only ordinary requests.
+    None,
+    /// A step of a watcher that is behind.
+    LateWatcher,
+    /// A write or renewal of class `system`.
+    Heartbeat,
 }
 
 /// The treatment of a lane under pressure.
@@ -125,12 +138,21 @@ enum Round {
 struct Closer(Arc<Turns>);
 
 impl Lanes {
-    pub(crate) fn note_urgent(&self) {
-        self.is_urgent.store(true, Ordering::Relaxed);
+    pub(super) fn note_heartbeat(&self) {
+        self.has_heartbeat.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn take_urgency(&self) -> bool {
-        self.is_urgent.load(Ordering::Relaxed) && self.is_urgent.swap(false, Ordering::Relaxed)
+    pub(crate) fn note_late_watcher(&self) {
+        self.has_late_watcher.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_urgency(&self) -> Urgency {
+        let take = |flag: &AtomicBool| flag.load(Ordering::Relaxed) && flag.swap(false, Ordering::Relaxed);
+        match (take(&self.has_heartbeat), take(&self.has_late_watcher)) {
+            (true, _) => Urgency::Heartbeat,
+            (false, true) => Urgency::LateWatcher,
+            (false, false) => Urgency::None,
+        }
     }
 
     /// The task that the shard must run.

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::fair_queue::{FairQueue, Flow};
 use super::pressure::Pressure;
 use super::stats::ClassCounters;
-use super::window_size::WindowSize;
+use super::window_size::{LATE, WindowSize};
 use crate::types::policy::Class;
 
 /// Writes that may wait in one class, however small they are.
@@ -78,6 +78,14 @@ enum Place {
 }
 
 impl Window {
+    /// See [`crate::Store::note_heartbeat_backlog`].
+    pub(super) fn note_heartbeat_backlog(&self, age: Duration) {
+        if age > LATE {
+            self.state.lock().size.throttle();
+            self.pressure.note_late(age);
+        }
+    }
+
     /// Admits a write at once, or queues it: see [`Permit::is_queued`].
     pub(super) fn enter(&self, flow: Flow, cost: u64, sizes: Sizes) -> Permit<'_> {
         let mut state = self.state.lock();
@@ -159,7 +167,10 @@ impl Drop for Permit<'_> {
         let mut state = self.window.state.lock();
         match self.place {
             Place::FirstClass => state.first_class_in_flight -= self.cost,
-            Place::Common | Place::Queued(_) => state.in_flight -= self.cost,
+            Place::Common | Place::Queued(_) => {
+                state.in_flight -= self.cost;
+                state.size.ease_throttle(self.cost);
+            }
         }
         let is_congested = !state.queue.is_empty();
         if let Some(latency) = latency {
@@ -227,6 +238,25 @@ mod tests {
         drop((heartbeat, old, new, modest));
         let state = window.state.lock();
         assert_eq!((state.in_flight, state.first_class_in_flight), (0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_heartbeats_throttle_other_writes_but_never_stop_them() {
+        const SIZES: Sizes = Sizes { window: 2 << 20, queue: 1 << 30 };
+        let window = Window::default();
+        let enter = |class| window.enter(Flow { class, weight: 1, source: 0, connection: 0 }, 4096, SIZES);
+        let commit = |class| {
+            Vec::from_iter(std::iter::repeat_with(|| enter(class)).take_while(|permit| !permit.is_queued()))
+                .len()
+        };
+        window.note_heartbeat_backlog(LATE);
+        assert_eq!(commit(Class::Default), 512, "a short backlog is normal");
+        for (class, want) in [(Class::System, 256 + 1), (Class::Default, 1)] {
+            window.note_heartbeat_backlog(2 * LATE);
+            assert_eq!(commit(class), want, "{class:?}");
+        }
+        let recovery = (0..100).position(|_| commit(Class::Default) == 512);
+        assert!(matches!(recovery, Some(10..=20)), "{recovery:?} commits");
     }
 
     #[tokio::test(start_paused = true)]

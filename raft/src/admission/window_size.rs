@@ -7,6 +7,9 @@
 //! LACK OF CPU. A smaller window makes smaller batches, which cost more per write, so the queue would only
 //! grow. Small writes that are slow for this reason restore the configured size instead.
 //!
+//! LATE HEARTBEATS. A write costs most of its CPU time after admission, so a connection's time slices do not
+//! bound it. While heartbeats wait in their connection, a throttle therefore overrides the other rules.
+//!
 //! SLOW COMMITS. A member writes one window per commit, so on a slow disk or network a burst would wait for
 //! the window rather than for the hardware. There the window doubles with each commit, also beyond its
 //! configured size, for as long as that adds little latency.
@@ -16,11 +19,15 @@ use std::time::Duration;
 /// The latency below which the window is never reduced.
 const TARGET: Duration = Duration::from_millis(10);
 /// A write is late if it takes this much more than twice the base latency.
-const LATE: Duration = Duration::from_millis(20);
+pub(super) const LATE: Duration = Duration::from_millis(20);
 /// The window stays above this fraction of its configured size.
 const FLOOR_DIVISOR: u64 = 8;
 /// It also stays above this many bytes, the least that a policy may configure.
 const FLOOR_BYTES: u64 = 64 << 10;
+/// The window while heartbeats are late: about one write. With more, a client with few writes would overtake the heartbeats.
+const THROTTLED_BYTES: u64 = 1 << 10;
+/// Afterwards, each completed write raises the throttle by this fraction of its cost.
+const THROTTLE_GROWTH_DIVISOR: u64 = 2;
 /// The base latency from which commits count as slow.
 const SLOW: Duration = Duration::from_millis(40);
 /// The most latency that a larger window may add to slow commits.
@@ -38,13 +45,24 @@ pub(super) struct WindowSize {
     /// The largest size with slow commits, bytes. Invariant: configured <= slow_max.
     slow_max: u64,
     bytes: u64,
+    /// A limit below `bytes`, since heartbeats were late.
+    throttle: Option<u64>,
     /// The latency of a write that waits behind no other.
     base: Option<Duration>,
 }
 
 impl WindowSize {
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.throttle.map_or(self.bytes, |throttle| throttle.min(self.bytes))
+    }
+
+    pub(super) fn throttle(&mut self) {
+        self.throttle = Some(THROTTLED_BYTES);
+    }
+
+    pub(super) fn ease_throttle(&mut self, cost: u64) {
+        let raised = self.throttle.map(|throttle| throttle + cost / THROTTLE_GROWTH_DIVISOR);
+        self.throttle = raised.filter(|throttle| *throttle < self.bytes);
     }
 
     pub(super) fn configure(&mut self, window_bytes: u64, queue_bytes: u64) {

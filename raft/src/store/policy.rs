@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Store;
-use crate::admission::{MemoryCharge, Profile, measure};
+use crate::admission::{MemoryCharge, Profile, Urgency, measure};
 use crate::types::policy::{ClassStats, Client, Method, Policy, Quota, QuotaUsage};
 use crate::types::request::At;
 use crate::types::{Command, Error, FormatVersion, Result};
@@ -83,11 +83,17 @@ impl Store {
         self.parts.gate.charge(client)
     }
 
-    /// Whether this shard has admitted a write or renewal of class `system`, or a step of a lagging watcher, since the last call. A server that
-    /// divides the shard's time among connections should give more of it to the connection that it has just run.
+    /// The most urgent work of this shard since the last call. A server that divides the shard's time among connections should give more of
+    /// it to a connection with urgent work.
     #[must_use]
-    pub fn take_urgency(&self) -> bool {
+    pub fn take_urgency(&self) -> Urgency {
         self.shard.lanes.take_urgency()
+    }
+
+    /// Reports that a connection with heartbeats has had requests waiting for the CPU throughout the last `age`. If that makes them late,
+    /// fewer other writes are admitted.
+    pub fn note_heartbeat_backlog(&self, age: std::time::Duration) {
+        self.parts.gate.note_heartbeat_backlog(age);
     }
 
     /// A function that counts a request of `method` as shed, for a queue outside the store. Without a method, its class is the default one.

@@ -190,8 +190,8 @@ async fn a_connection_that_fills_the_memory_budget_keeps_its_heartbeats() {
     burst.add(7 << 20).unwrap();
     small.add(9_000).unwrap();
     assert_eq!(store.put(put("/registry/events/e", "")).await.unwrap_err(), raft::Error::TooManyRequests);
-    assert!(!store.take_urgency());
+    assert_eq!(store.take_urgency(), raft::Urgency::None);
     store.put(put("/registry/leases/kube-node-lease/n", "")).await.unwrap();
-    assert!(store.take_urgency());
+    assert_eq!(store.take_urgency(), raft::Urgency::Heartbeat);
     assert_eq!(Vec::from_iter(store.class_stats().iter().map(|stats| stats.memory_limited)), [0, 0, 1, 0, 0]);
 }

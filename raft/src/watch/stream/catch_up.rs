@@ -55,7 +55,7 @@ impl WatchStream {
         let cursor = self.hub.lock().streams[&self.id].lagging.first();
         let left = cursor.map(|(next, _)| self.hub.sources.engine.revision() - next);
         let turn = self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn_with(left).await;
-        self.lanes.note_urgent();
+        self.lanes.note_late_watcher();
         let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
         let has_stepped = self.catch_up()?;
         drop(turn);

@@ -295,7 +295,7 @@ impl WatchStream {
         let queued = state.pop();
         if state.queued_bytes > LATE_BYTES && !self.is_replay {
             self.hub.sources.pressure.note_late_watcher();
-            self.lanes.note_urgent();
+            self.lanes.note_late_watcher();
         }
         queued
     }

@@ -54,7 +54,7 @@ use gather::{Gathered, Spare};
 use intake::Intake;
 use listener::Security;
 use pings::Guarded;
-use streams::{Streams, Urgency};
+use streams::{Priorities, Streams};
 
 /// Bytes that a client may send on one stream before it is told that they were read.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
@@ -83,7 +83,7 @@ pub(super) struct Connections {
     keepalive_timeout: Duration,
     ping_min_time: Duration,
     spare: Spare,
-    urgency: Urgency,
+    priorities: Priorities,
     /// Raised while the connections are shed; see [`shed`].
     shedding: Option<Flag>,
 }
@@ -97,14 +97,17 @@ impl Connections {
             keepalive_timeout: listen.keepalive_timeout.unwrap_or(FOR_EVER),
             ping_min_time: listen.keepalive_min_time,
             spare: Spare::default(),
-            urgency: Urgency::new(|| false),
+            priorities: Priorities::new(|| raft::Urgency::None, drop),
             shedding: None,
         }
     }
 
     /// The same, for connections whose requests go to `store`.
     pub(super) fn of_store(self, store: raft::Store) -> Self {
-        Connections { urgency: Urgency::new(move || store.take_urgency()), ..self }
+        let notified = store.clone();
+        let priorities =
+            Priorities::new(move || store.take_urgency(), move |age| notified.note_heartbeat_backlog(age));
+        Connections { priorities, ..self }
     }
 
     /// The same, for connections that are shed while `shedding` is raised.
@@ -115,7 +118,7 @@ impl Connections {
     /// hyper's settings for one connection, with a new task for its streams.
     fn builder(&self, intake: &Intake) -> auto::Builder<Streams> {
         let mut builder =
-            auto::Builder::new(Streams::spawn(&self.executor, self.urgency.clone(), intake.clone()));
+            auto::Builder::new(Streams::spawn(&self.executor, self.priorities.clone(), intake.clone()));
         builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         builder
             .http2()
@@ -302,11 +305,14 @@ mod tests {
             }
         });
         let stopping = FlagPole::default();
-        tokio::spawn(Connections { urgency: Urgency::new(move || is_urgent), ..connections() }.serve_stream(
-            server,
-            front,
-            stopping.flag(),
-        ));
+        let urgency = if is_urgent { raft::Urgency::Heartbeat } else { raft::Urgency::None };
+        tokio::spawn(
+            Connections { priorities: Priorities::new(move || urgency, drop), ..connections() }.serve_stream(
+                server,
+                front,
+                stopping.flag(),
+            ),
+        );
         let observer = tokio::spawn(async move {
             let (mut peaks, mut before) = (Peaks::default(), [0, 0]);
             while before[1] < count {

@@ -7,7 +7,9 @@
 //! [urgent work](raft::Store::take_urgency) gets several slices in a round. On a busy shard each of them would still wait for all other
 //! connections. So while an urgent connection fills its slices, the others go to the back of the run queue several times before they run.
 //!
-//! Does not know: how many streams are accepted, which is in `intake`.
+//! The age of a backlog on a connection with heartbeats is reported to admission control, which then admits fewer other writes.
+//!
+//! `intake` limits how many streams are accepted.
 //!
 //! INVARIANTS
 //! * Streams are polled in the order in which they became ready.
@@ -23,6 +25,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
+use raft::Urgency;
 use tokio::sync::mpsc;
 use tokio::task::{coop, yield_now};
 use tokio::time::Instant;
@@ -41,17 +44,26 @@ const SKIPPED_TURNS: usize = 16;
 /// How long an urgent connection counts as short of time after it has filled a slice.
 const SHORTAGE: Duration = Duration::from_millis(100);
 
-/// The urgent work of a shard's connections. A clone has the same state.
+/// The link between a shard's connections and admission control. A clone has the same state.
 #[derive(Clone)]
-pub(super) struct Urgency {
-    /// Returns whether the shard has done urgent work since the last call.
-    take: Arc<dyn Fn() -> bool + Send + Sync>,
+pub(super) struct Priorities {
+    /// See [`raft::Store::take_urgency`].
+    take_urgency: Arc<dyn Fn() -> Urgency + Send + Sync>,
+    /// See [`raft::Store::note_heartbeat_backlog`].
+    note_backlog: Arc<dyn Fn(Duration) + Send + Sync>,
     short_until: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Urgency {
-    pub(super) fn new(take: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Urgency { take: Arc::new(take), short_until: Arc::default() }
+impl Priorities {
+    pub(super) fn new(
+        take_urgency: impl Fn() -> Urgency + Send + Sync + 'static,
+        note_backlog: impl Fn(Duration) + Send + Sync + 'static,
+    ) -> Self {
+        Priorities {
+            take_urgency: Arc::new(take_urgency),
+            note_backlog: Arc::new(note_backlog),
+            short_until: Arc::default(),
+        }
     }
 
     fn is_short_of_time(&self) -> bool {
@@ -69,9 +81,9 @@ pub(super) struct Streams(mpsc::UnboundedSender<Stream>);
 
 impl Streams {
     /// Starts the task. It ends once all clones of the result are dropped and all streams have ended.
-    pub(super) fn spawn(executor: &Executor, urgency: Urgency, intake: Intake) -> Streams {
+    pub(super) fn spawn(executor: &Executor, priorities: Priorities, intake: Intake) -> Streams {
         let (sender, accepted) = mpsc::unbounded_channel();
-        executor.spawn(Box::pin(run(accepted, urgency, intake)));
+        executor.spawn(Box::pin(run(accepted, priorities, intake)));
         Streams(sender)
     }
 }
@@ -83,12 +95,14 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams
     }
 }
 
-async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, urgency: Urgency, intake: Intake) {
+async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, priorities: Priorities, intake: Intake) {
     let slice = Slice(Mutex::new(Instant::now()));
     let mut running = FuturesUnordered::new();
     let mut batch = Vec::new();
-    // Whether this round and the last one had urgent work, and the slices that this one has used up.
-    let (mut is_urgent, mut was_urgent, mut slices) = (false, false, 0);
+    // The most urgent work of this round and of the last one, and the slices that this one has used up.
+    let (mut current, mut previous, mut slices) = (Urgency::None, Urgency::None, 0);
+    // Since when every slice has left streams waiting.
+    let mut backlog_since = None;
     loop {
         let mut run_slice = |context: &mut Context<'_>| {
             slice.begin();
@@ -109,24 +123,34 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, urgency: Urgency, in
         };
         let mut skipped = 0;
         let is_done = poll_fn(|context| {
-            if !is_urgent && !was_urgent && skipped < SKIPPED_TURNS && urgency.is_short_of_time() {
+            if current.max(previous) == Urgency::None
+                && skipped < SKIPPED_TURNS
+                && priorities.is_short_of_time()
+            {
                 skipped += 1;
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
             skipped = 0;
             // Work from before this poll was another task's.
-            (urgency.take)();
+            (priorities.take_urgency)();
             let polled = run_slice(context);
-            if (urgency.take)() && !std::mem::replace(&mut is_urgent, true) {
+            let latest = (priorities.take_urgency)();
+            if latest > current {
+                current = latest;
                 intake.set_slices(URGENT_SLICES);
             }
+            let (urgency, since) = (current.max(previous), backlog_since.take());
             let is_done = ready!(polled);
             slices += 1;
-            if !is_done && is_urgent {
-                *urgency.short_until.lock() = Some(Instant::now() + SHORTAGE);
+            if urgency == Urgency::Heartbeat {
+                let since = backlog_since.insert(since.unwrap_or_else(Instant::now));
+                (priorities.note_backlog)(since.elapsed());
             }
-            if !is_done && (is_urgent || was_urgent) && slices < URGENT_SLICES {
+            if !is_done && current > Urgency::None {
+                *priorities.short_until.lock() = Some(Instant::now() + SHORTAGE);
+            }
+            if !is_done && urgency > Urgency::None && slices < URGENT_SLICES {
                 // The tasks that are ready run in between, but not those that have used up their slices.
                 context.waker().wake_by_ref();
                 return Poll::Pending;
@@ -136,10 +160,10 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, urgency: Urgency, in
         if is_done.await {
             return;
         }
-        if was_urgent && !is_urgent {
+        if previous > Urgency::None && current == Urgency::None {
             intake.set_slices(1);
         }
-        (is_urgent, was_urgent, slices) = (false, is_urgent, 0);
+        (current, previous, slices) = (Urgency::None, current, 0);
         // In a set of its own it is polled only when the runtime wakes it: a stream that becomes ready must not end the pause.
         FuturesUnordered::from_iter([yield_now()]).next().await;
     }
@@ -196,7 +220,10 @@ mod tests {
         use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
         let is_urgent = Arc::new(AtomicBool::new(false));
         let noted = Arc::clone(&is_urgent);
-        let urgency = Urgency::new(move || noted.swap(false, Relaxed));
+        let urgency = Priorities::new(
+            move || if noted.swap(false, Relaxed) { Urgency::Heartbeat } else { Urgency::None },
+            drop,
+        );
         let steps: Arc<[AtomicUsize]> = (0..100).map(|_| AtomicUsize::new(0)).collect();
         for number in 0..steps.len() {
             let (steps, is_urgent) = (Arc::clone(&steps), Arc::clone(&is_urgent));
@@ -217,9 +244,29 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn only_the_uninterrupted_backlog_of_heartbeats_is_reported() {
+        for (urgency, want) in [(Urgency::Heartbeat, Some(9 * SLICE)), (Urgency::LateWatcher, None)] {
+            let oldest = Arc::new(Mutex::new(None));
+            let noted = Arc::clone(&oldest);
+            let priorities = Priorities::new(move || urgency, move |age| *noted.lock() = Some(age));
+            let streams = Streams::spawn(&Executor::default(), priorities, Intake::default());
+            for _ in 0..2 {
+                streams.execute(async {
+                    for _ in 0..10 {
+                        tokio::time::advance(SLICE).await;
+                    }
+                });
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                assert_eq!(oldest.lock().take(), want, "{urgency:?}");
+            }
+        }
+    }
+
     #[tokio::test]
     async fn a_stream_outlives_its_connection_and_the_panic_of_another() {
-        let streams = Streams::spawn(&Executor::default(), Urgency::new(|| false), Intake::default());
+        let streams =
+            Streams::spawn(&Executor::default(), Priorities::new(|| Urgency::None, drop), Intake::default());
         let ((resume, resumed), (finish, finished)) = (oneshot::channel(), oneshot::channel());
         streams.execute(async { finish.send(resumed.await).expect("the test waits") });
         streams.execute(async { panic!("intended") });
