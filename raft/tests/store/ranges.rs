@@ -146,7 +146,15 @@ async fn a_pin_gets_its_own_range_and_outlasts_a_move_by_hand() {
 
 #[tokio::test(start_paused = true)]
 async fn leaders_spread_unless_they_were_set_by_hand() {
-    let cluster = started().await;
+    let mut cluster = Cluster::divided(3, &three());
+    for id in 1..=3 {
+        // At this version, only the reconciler moves a group away from the home leader.
+        cluster.max_versions.insert(id, FormatVersion::V4);
+        cluster.open(id).await;
+    }
+    for id in 1..=3 {
+        cluster.joined(id).await;
+    }
     spread(&cluster).await;
     let leaders =
         || Vec::from_iter(cluster.store(1).groups().expect("known").iter().map(|group| group.leader));
