@@ -278,7 +278,7 @@ mod tests {
             keepalive_timeout: FOR_EVER,
             ping_min_time: Duration::ZERO,
             spare: Spare::default(),
-            urgency: Urgency::new(|| false),
+            priorities: Priorities::new(|| raft::Urgency::None, drop),
             shedding: None,
         }
     }
