@@ -7,8 +7,8 @@
 //! would reject every write.
 //!
 //! So this clock slows for a while after a slow response to a heartbeat or vote request, if a quorum needed
-//! that response. It also slows after a slow sync of the member's own vote. A message from a leader restores
-//! its speed, so failure detection is not delayed.
+//! that response. It stops during the sync of the member's own vote, and then allows as much time for a peer's.
+//! A message from a leader restores its speed, so failure detection is not delayed.
 //!
 //! On a slow link most elections split the vote, since a vote request takes about as long as the difference
 //! between the candidates' timers. One of two competing candidates therefore stops its clock for one election
@@ -28,8 +28,10 @@ use tokio::time::Instant;
 use super::response_times::ResponseTimes;
 
 /// The clock slows until a response takes this fraction of an election timeout. Since heartbeats are sent in turn, the leader lease, half
-/// an election timeout, must outlast two responses. This is also the largest slowdown.
-pub(super) const SLOWDOWN_MAX: u32 = 6;
+/// an election timeout, must outlast two responses.
+pub(super) const RESPONSES_PER_TIMEOUT: u32 = 6;
+/// The slowest response that the clock allows for, in election timeouts: two syncs of two timeouts each.
+pub(super) const RESPONSE_TIMEOUTS_MAX: u32 = 4;
 /// A slow response counts for this many times its duration.
 const HOLD: u32 = 8;
 
@@ -57,12 +59,16 @@ pub(super) struct OwnDisk {
 struct State {
     /// The last reading.
     read: RaftInstant,
-    /// The slowest recent response that a quorum needed, an election timeout at most, and until when it counts.
+    /// The slowest recent response that a quorum needed, and until when it counts.
     slow: Option<(Duration, Instant)>,
-    /// The same of any peer.
+    /// When `slow` reached the election timeout. Only later requests raise it further, so a single stall does not.
+    late_since: Option<Instant>,
+    /// As `slow`, of any peer.
     slowest: Option<(Duration, Instant)>,
     /// Time of this clock that is yet to pass without counting.
     pause: Duration,
+    /// Stops the clock.
+    is_saving_vote: bool,
 }
 
 /// A reading of the clock of the current task; outside a raft instance, of real time. Compared by the former alone.
@@ -83,8 +89,10 @@ impl Clock {
             state: Mutex::new(State {
                 read: RaftInstant { raft: now, real: now },
                 slow: None,
+                late_since: None,
                 slowest: None,
                 pause: Duration::ZERO,
+                is_saving_vote: false,
             }),
         }
     }
@@ -101,11 +109,18 @@ impl Clock {
     }
 
     fn note_response(&self, took: Duration, is_needed: bool) {
-        if took * SLOWDOWN_MAX <= self.election {
+        if took * RESPONSES_PER_TIMEOUT <= self.election {
             return;
         }
-        let (mut state, took) = (self.state.lock(), took.min(self.election));
-        let until = self.advance(&mut state).real + took * HOLD;
+        let mut state = self.state.lock();
+        let now = self.advance(&mut state).real;
+        if state.slow.is_none_or(|(slow, _)| slow < self.election) {
+            state.late_since = None;
+        }
+        let is_late = is_needed && took >= self.election;
+        let persists = is_late && *state.late_since.get_or_insert(now) + took <= now;
+        let took = took.min(self.election * if persists { RESPONSE_TIMEOUTS_MAX } else { 1 });
+        let until = now + took * HOLD;
         let hold = |held: &mut Option<(Duration, Instant)>| {
             if held.is_none_or(|(slowest, held_until)| took >= slowest || until >= held_until) {
                 *held = Some((took, until));
@@ -132,7 +147,7 @@ impl Clock {
     /// If responses are slow, delays this member's next election by openraft's longest timer, so that a rival's comes first.
     pub(super) fn yield_to_rival(&self) {
         if !self.response_time().is_zero() {
-            self.state.lock().pause = self.election / 2;
+            self.pause_for(self.election / 2);
         }
     }
 
@@ -154,19 +169,24 @@ impl Clock {
         state.slow.map_or(Duration::ZERO, |(took, _)| took)
     }
 
-    fn replace(&self, slow: Option<(Duration, Instant)>) -> Option<(Duration, Instant)> {
+    fn pause_for(&self, time: Duration) {
+        let mut state = self.state.lock();
+        state.pause = state.pause.max(time);
+    }
+
+    fn set_saving_vote(&self, is_saving_vote: bool) {
         let mut state = self.state.lock();
         self.advance(&mut state);
-        std::mem::replace(&mut state.slow, slow)
+        state.is_saving_vote = is_saving_vote;
     }
 
     fn slowdown(&self, response_time: Duration) -> f64 {
-        (response_time * SLOWDOWN_MAX).div_duration_f64(self.election).max(1.0)
+        (response_time * RESPONSES_PER_TIMEOUT).div_duration_f64(self.election).max(1.0)
     }
 
     fn advance(&self, state: &mut State) -> RaftInstant {
         let real = Instant::now();
-        let mut passed = real - state.read.real;
+        let mut passed = if state.is_saving_vote { Duration::ZERO } else { real - state.read.real };
         if let Some((took, until)) = state.slow {
             let slowed = passed.min(until - state.read.real);
             passed = passed - slowed + slowed.div_f64(self.slowdown(took));
@@ -178,15 +198,20 @@ impl Clock {
     }
 }
 
-/// Awaits the sync of a vote with the clock at its slowest, since openraft has already started the timer for the next election.
+/// Awaits the sync of a vote with the clock stopped, since openraft has already started the timer for the next election.
 pub(super) async fn while_saving_vote<T>(sync: impl Future<Output = T>) -> T {
     let Ok(clock) = CLOCK.try_with(Arc::clone) else { return sync.await };
     let started = Instant::now();
-    let before = clock.replace(Some((clock.election, started + clock.election * HOLD)));
+    clock.set_saving_vote(true);
     let result = sync.await;
-    clock.replace(before);
-    // A peer's response waits for a like sync, and perhaps for the one before it.
-    clock.note_response(2 * started.elapsed(), true);
+    clock.set_saving_vote(false);
+    // A peer's next message waits for a like sync, and perhaps for the one before it.
+    let expected = (2 * started.elapsed()).min(clock.election * RESPONSE_TIMEOUTS_MAX);
+    clock.note_response(expected, true);
+    // The first slowdown covers one election timeout. A pause covers the rest for this round alone.
+    clock.pause_for(
+        expected.saturating_sub(clock.response_time().max(clock.election)) / RESPONSES_PER_TIMEOUT,
+    );
     result
 }
 
@@ -279,7 +304,7 @@ mod tests {
             (&[400], false, 600, 300, "twice as slow as the timeouts allow"),
             (&[400, 1, 300], false, 600, 300, "the slowest peer counts"),
             (&[400], false, 4_200, 2_600, "it counts for 3.2 s"),
-            (&[60_000], false, 600, 100, "the largest slowdown"),
+            (&[60_000, 60_000], false, 600, 100, "one stall counts as an election timeout"),
             (&[400], true, 600, 600, "a follower's clock keeps real time"),
         ] {
             let clock = Arc::new(Clock::new(ms(1_200)));
@@ -293,6 +318,18 @@ mod tests {
                 assert_eq!((start.elapsed(), start.real.elapsed()), (ms(raft_ms), ms(real_ms)), "{why}");
             };
             CLOCK.scope(clock, check).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_repeated_responses_count_beyond_the_election_timeout() {
+        let clock = Clock::new(Duration::from_secs(1));
+        for (seconds, want, why) in
+            [(3, 1, "a stall"), (3, 3, "it persists"), (9, 4, "the limit"), (60, 1, "another stall")]
+        {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            clock.note_response(Duration::from_secs(seconds), true);
+            assert_eq!(clock.response_time(), Duration::from_secs(want), "{why}");
         }
     }
 

@@ -16,7 +16,7 @@ use openraft_rt::AsyncRuntime;
 use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::oneshot;
 
-use super::clock::{CLOCK, RaftInstant, SLOWDOWN_MAX};
+use super::clock::{CLOCK, RESPONSE_TIMEOUTS_MAX, RESPONSES_PER_TIMEOUT, RaftInstant};
 use crate::types::Spawner;
 
 tokio::task_local! {
@@ -109,7 +109,7 @@ impl AsyncRuntime for ShardRuntime {
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, task: F) -> Self::Timeout<R, F> {
         // These limit heartbeats and votes. The clock learns from their responses, so they get the time of the slowest clock.
-        TokioRuntime::timeout(duration * SLOWDOWN_MAX, task)
+        TokioRuntime::timeout(duration * RESPONSES_PER_TIMEOUT * RESPONSE_TIMEOUTS_MAX, task)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(deadline: Self::Instant, task: F) -> Self::Timeout<R, F> {

@@ -70,6 +70,31 @@ async fn leadership_stays_unless_a_majority_is_much_faster() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_is_elected_though_syncs_outlast_the_election_timeout() {
+    let sync_time = 25 * SLOW;
+    for (fast_followers, is_killed) in [(0, false), (0, true), (1, true)] {
+        let mut cluster = Cluster::start(3).await;
+        let leader = cluster.leader().await;
+        let members = [0, 1, 2].map(|rank| (leader - 1 + rank) % 3 + 1);
+        write_for(&cluster, leader, 1).await;
+        for id in &members[..3 - fast_followers] {
+            cluster.server(*id).sync_time.send_replace(sync_time);
+        }
+        let failover = async {
+            if is_killed {
+                cluster.kill(leader).await;
+            } else {
+                cluster.store(leader).hand_over().await;
+            }
+            while cluster.store(members[1]).put(put("k", "v")).await.is_err() {}
+        };
+        // Four votes, the leader's first entry, its fence and the put; and as much again for split votes.
+        let is_elected = timeout(14 * sync_time, failover).await.is_ok();
+        assert!(is_elected, "{fast_followers} fast followers, killed: {is_killed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn leadership_stays_after_a_hiccup() {
     let cluster = division::settled().await;
     let before = terms(&cluster);

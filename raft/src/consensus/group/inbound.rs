@@ -203,7 +203,8 @@ async fn append(
         *group.heard.lock() = Some(Instant::now());
     }
     let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
-    if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
+    // An election may have begun during the sync.
+    if !matches!(response, Err(StreamAppendError::HigherVote(_))) && term >= group.known_term() {
         *group.heard.lock() = Some(Instant::now());
         group.clock.note_leader();
     }

@@ -51,7 +51,9 @@ impl Group {
     pub(crate) fn standing(&self) -> Standing {
         let server = self.server.borrow_watched();
         let membership = server.membership_config.membership();
-        let decides_alone = membership.voter_ids().eq([self.member]);
+        // Every write checks this, and `voter_ids` allocates.
+        let voters = membership.get_joint_config();
+        let decides_alone = !voters.is_empty() && voters.iter().all(|ids| ids.iter().eq([&self.member]));
         Standing { decides_alone, is_alone: decides_alone && membership.nodes().count() == 1 }
     }
 
@@ -80,7 +82,8 @@ impl Group {
 
     /// The silence after which a member counts as down. A response is dated by its request, so slow responses extend it.
     pub(crate) fn silence_max(&self) -> Duration {
-        self.election + self.clock.slowest_response_time()
+        let response_time = self.clock.slowest_response_time();
+        self.election.max(response_time) + response_time
     }
 
     /// Waits until the known leader changes, for `time` at most.
