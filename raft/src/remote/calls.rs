@@ -37,6 +37,17 @@ impl Remote {
         kind: u8,
         request: Bytes,
     ) -> Result<(u64, T)> {
+        self.call_decoding(set, kind, request, |response| codec::decode(&response).flatten()).await
+    }
+
+    /// As [`Remote::call`], with a decoder that returns `None` if another member is to be tried.
+    pub(crate) async fn call_decoding<T>(
+        &self,
+        set: SetId,
+        kind: u8,
+        request: Bytes,
+        decode: fn(Bytes) -> Option<T>,
+    ) -> Result<(u64, T)> {
         let deadline = Instant::now() + self.patience;
         let mut attempts = 0;
         let term = self.links.us.versions.allows(FormatVersion::V6).then(|| self.applied.position().0);
@@ -50,7 +61,7 @@ impl Remote {
             let until = deadline.min(Instant::now() + self.election * (1 + attempts / 3));
             let response = tokio::time::timeout_at(until, link.call(kind, request.clone())).await;
             if let Ok(Ok(response)) = response
-                && let Some(Some(response)) = codec::decode(&response)
+                && let Some(response) = decode(response)
             {
                 return Ok((member, response));
             }

@@ -22,8 +22,10 @@ pub(super) const BODY_BYTES_MAX: usize = 1 << 30;
 const HELLO_BYTES_MAX: usize = 16 * 1024;
 /// Pieces up to here are copied together, which is cheaper than to write them apart.
 const COPIED_BYTES_MAX: usize = 2048;
-/// Room made for reading at least, and at most before the bytes for it have come.
+/// The least room that is reserved for reading.
 const READ_BYTES: usize = 64 * 1024;
+/// The most room for a frame whose bytes have not arrived yet. Beyond it the buffer doubles, which copies it.
+const RESERVED_BYTES_MAX: usize = 8 << 20;
 
 /// A request or an answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,8 +160,11 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
             Ok(frame) => return Ok(Some(frame)),
             Err(missing) => missing,
         };
-        // A length is believed only as far as its bytes come.
-        self.buffer.reserve(missing.clamp(READ_BYTES, READ_BYTES.max(self.buffer.len())));
+        let is_whole_frame_reserved =
+            self.buffer.len() >= HEADER_BYTES && missing <= self.buffer.capacity() - self.buffer.len();
+        if !is_whole_frame_reserved {
+            self.buffer.reserve(missing.clamp(READ_BYTES, RESERVED_BYTES_MAX.max(self.buffer.len())));
+        }
         if self.source.read_buf(&mut self.buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -130,8 +130,8 @@ impl Admitted {
                         let Frame { id, kind, body } = frame;
                         let len = body.len();
                         under_way_bytes += len;
-                        let answering = answer(from, kind, body);
-                        under_way.push(async move { (id, len, answering.await) });
+                        // An async block would hold the large future twice.
+                        under_way.push(answer(from, kind, body).map(move |response| (id, len, response)));
                     }
                     _ = look.tick(), if is_busy => {
                         // If answers wait to be written, they tell as much.

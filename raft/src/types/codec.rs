@@ -1,16 +1,26 @@
 //! Encodes and decodes peer messages, and some logged state changes (notes), with the `postcard` crate.
 
+use bytes::Buf as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// Transactions within transactions, at most; what clients send is held to fewer.
 const DEPTH_MAX: u32 = 200;
+/// Unused bytes before a message of [`PADDED_BYTES_MIN`] or more, whose buffer may start a page. rustls copies it to a few bytes after the
+/// start of another page, and glibc's `memcpy` is 25 times slower at such offsets on some AMD processors.
+const PADDING_BYTES: usize = 256;
+const PADDED_BYTES_MIN: usize = 8 * 1024;
 
 pub(crate) fn encode(message: &impl Serialize) -> bytes::Bytes {
     // Sized first: a buffer that grows copies every value again.
     let bytes =
         postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default()).expect("plain data");
-    postcard::to_extend(message, Vec::with_capacity(bytes)).expect("plain data").into()
+    let padding = if bytes < PADDED_BYTES_MIN { 0 } else { PADDING_BYTES };
+    let mut buffer = Vec::with_capacity(padding + bytes);
+    buffer.resize(padding, 0);
+    let mut encoded = bytes::Bytes::from(postcard::to_extend(message, buffer).expect("plain data"));
+    encoded.advance(padding);
+    encoded
 }
 
 /// What [`encode`] wrote; `None` for anything else.

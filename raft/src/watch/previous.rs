@@ -13,7 +13,7 @@ use crate::types::request::KeyValue;
 /// Memory of all pairs. Beyond it, the lowest revisions are evicted, so a replay displaces nothing that live watchers need.
 const BYTES_MAX: usize = 8 << 20;
 /// Memory of an entry without its key and value, in a node that is half full.
-const ENTRY_BYTES: usize = 2 * size_of::<(i64, Bytes, KeyValue)>();
+const ENTRY_BYTES: usize = 2 * size_of::<(i64, u32, KeyValue)>();
 
 /// A cache by the revision and the key of a change.
 #[derive(Default)]
@@ -21,22 +21,24 @@ pub(crate) struct PreviousPairs(Mutex<Cached>);
 
 #[derive(Default)]
 struct Cached {
-    pairs: BTreeMap<(i64, Bytes), KeyValue>,
+    /// By revision and the checksum of the key.
+    pairs: BTreeMap<(i64, u32), KeyValue>,
     bytes: usize,
 }
 
 impl PreviousPairs {
     pub(super) fn get(&self, revision: i64, key: &Bytes) -> Option<KeyValue> {
-        let wanted = (revision, key.clone());
-        self.0.lock().pairs.get(&wanted).cloned()
+        let wanted = (revision, crc32fast::hash(key));
+        self.0.lock().pairs.get(&wanted).filter(|pair| pair.key == *key).cloned()
     }
 
     /// `pair` must not be a part of a larger buffer.
     pub(super) fn insert(&self, revision: i64, pair: KeyValue) {
-        let (key, bytes) = (pair.key.clone(), size(&pair));
+        let (key, bytes) = (crc32fast::hash(&pair.key), size(&pair));
         let mut cached = self.0.lock();
-        if cached.pairs.insert((revision, key), pair).is_none() {
-            cached.bytes += bytes;
+        cached.bytes += bytes;
+        if let Some(replaced) = cached.pairs.insert((revision, key), pair) {
+            cached.bytes -= size(&replaced);
         }
         while cached.bytes > BYTES_MAX {
             let (_, oldest) = cached.pairs.pop_first().expect("it has bytes");

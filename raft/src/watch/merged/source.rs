@@ -98,7 +98,7 @@ impl Sources {
             self.respond(self.config.member.id, request, Instant::now() + self.poll_time()).await?
         } else if self.applied.placement().sets.ids().any(|known| known == set) {
             let remote = self.merged.remote.upgrade().ok_or(Error::Stopped)?;
-            remote.call(set, kinds::WATCH, codec::encode(&request)).await?.1
+            remote.call_decoding(set, kinds::WATCH, codec::encode(&request), WatchResponse::decode).await?.1
         } else {
             // A set is removed only after a compaction has passed its history.
             return Err(Error::Compacted);

@@ -5,7 +5,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::wants::Wants;
-use crate::state::KeyChange;
+use crate::state::{KeyChange, Previous, PutChange};
+use crate::types::request::KeyValue;
+
+/// A shorter response is copied once, so that its events do not keep the connection's read buffer alive.
+const SHARED_BYTES_MIN: usize = 64 * 1024;
 
 /// A request for changes of keys that the receiver's set held.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -61,4 +65,93 @@ pub(super) enum End {
     Page(Option<PageStart>),
     /// The first revision that was requested is gone.
     Compacted,
+}
+
+/// The fields of a [`KeyChange`], borrowed from a message.
+type BorrowedChange<'a> =
+    (i64, u32, &'a [u8], Option<(i64, i64, i64, &'a [u8])>, Option<BorrowedPrevious<'a>>);
+/// The same of a [`KeyValue`].
+type BorrowedPair<'a> = (&'a [u8], i64, i64, i64, &'a [u8], i64);
+
+/// The same of a [`Previous`].
+#[derive(Deserialize)]
+enum BorrowedPrevious<'a> {
+    Pair(#[serde(borrow)] Option<BorrowedPair<'a>>),
+    Compacted,
+}
+
+impl WatchResponse {
+    /// Decodes an `Option<WatchResponse>`. Keys and values are slices of the message: a gateway decodes the events of all sets.
+    pub(super) fn decode(mut message: Bytes) -> Option<Self> {
+        if message.len() < SHARED_BYTES_MIN {
+            message = Bytes::copy_from_slice(&message);
+        }
+        let (compacted, changes, end) = postcard::from_bytes::<Option<(_, Vec<_>, _)>>(&message).ok()??;
+        let pair = |(key, create_revision, mod_revision, version, value, lease): BorrowedPair<'_>| {
+            let (key, value) = (message.slice_ref(key), message.slice_ref(value));
+            KeyValue { key, create_revision, mod_revision, version, value, lease }
+        };
+        let change = |(revision, sub, key, put, previous): BorrowedChange<'_>| KeyChange {
+            revision,
+            sub,
+            key: message.slice_ref(key),
+            put: put.map(|(create, version, lease, value)| PutChange {
+                create,
+                version,
+                lease,
+                value: message.slice_ref(value),
+            }),
+            previous: previous.map(|previous| {
+                Box::new(match previous {
+                    BorrowedPrevious::Pair(borrowed) => Previous::Pair(borrowed.map(pair)),
+                    BorrowedPrevious::Compacted => Previous::Compacted,
+                })
+            }),
+        };
+        Some(WatchResponse { compacted, changes: changes.into_iter().map(change).collect(), end })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::codec;
+
+    #[test]
+    fn only_a_large_response_shares_its_message() {
+        for (value_bytes, is_shared) in [(0, false), (10, false), (SHARED_BYTES_MIN, true)] {
+            let pair = KeyValue {
+                key: "k".into(),
+                create_revision: 2,
+                mod_revision: 3,
+                version: 4,
+                value: "old".into(),
+                lease: 5,
+            };
+            let put = PutChange { create: 6, version: 7, lease: 8, value: vec![1; value_bytes].into() };
+            let changes = [
+                (Some(put), Some(Previous::Pair(Some(pair)))),
+                (None, Some(Previous::Pair(None))),
+                (None, Some(Previous::Compacted)),
+                (None, None),
+            ]
+            .map(|(put, previous)| KeyChange {
+                revision: 9,
+                sub: 10,
+                key: "k".into(),
+                put,
+                previous: previous.map(Box::new),
+            });
+            let message = codec::encode(&Some(WatchResponse {
+                compacted: 1,
+                changes: changes.into(),
+                end: End::At(11),
+            }));
+            let decoded = WatchResponse::decode(message.clone()).expect("a response");
+            assert_eq!(message.as_ptr_range().contains(&decoded.changes[0].key.as_ptr()), is_shared);
+            assert_eq!(codec::encode(&Some(decoded)), message);
+            assert!(WatchResponse::decode(message.slice(..message.len() - 1)).is_none(), "it is truncated");
+        }
+        assert!(WatchResponse::decode(codec::encode(&None::<WatchResponse>)).is_none());
+    }
 }

@@ -21,6 +21,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes that wait at most: as much as the system hands to a network card at once.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
+/// Unused bytes at the start of the buffer. rustls copies data to just after the start of a page. On some AMD processors, glibc's
+/// `memcpy` is 25 times slower if the source's offset in its page is up to 31 bytes lower than the destination's.
+const PADDING_BYTES: usize = 256;
 
 /// The buffer of a shard's connections, while none uses it.
 pub(super) type Spare = Arc<Mutex<Vec<u8>>>;
@@ -39,7 +42,7 @@ struct Inner<S> {
     /// A turn is under way, whose end sends what waits.
     in_turn: bool,
     waiting: Vec<u8>,
-    /// So much of it has gone.
+    /// Bytes of `waiting` that are padding, or have been sent.
     sent: usize,
     spare: Spare,
 }
@@ -165,13 +168,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
     ) -> Poll<io::Result<usize>> {
         let inner = &mut *self.0.lock();
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        if inner.waiting.len() + 2 * len > GATHERED_BYTES_MAX {
+        if inner.waiting.len().saturating_sub(PADDING_BYTES) + 2 * len > GATHERED_BYTES_MAX {
             // No second write of this size would fit, so copying it would save no system call.
             return inner.poll_send_with(context, parts);
         }
         if inner.waiting.capacity() == 0 {
             inner.waiting = std::mem::take(&mut *inner.spare.lock());
-            inner.waiting.clear();
+            inner.waiting.resize(PADDING_BYTES, 0);
+            inner.sent = PADDING_BYTES;
         }
         parts.iter().for_each(|part| inner.waiting.extend_from_slice(part));
         Poll::Ready(Ok(len))
