@@ -121,6 +121,13 @@ fn leases_keep_both_bounds_on_slow_disks_and_through_a_pause() {
 }
 
 #[test]
+fn a_lease_expires_across_sets_whose_locks_outlast_a_request() {
+    let mut scenario = json!(without_clients(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }));
+    scenario["lease_time"] = json!({ "disks": vec![json!({ "min_ms": 1_500, "max_ms": 1_500 }); 6] });
+    assert_eq!(replay(&scenario)["coverage"]["leases_timed"], 1);
+}
+
+#[test]
 fn revocations_share_commits() {
     let coverage = availability_world(3, 15, 2, json!({ "burst": "revocations" }));
     assert_eq!(coverage["timed_in_revocation_bursts"], 3 * 150, "grants, puts and revocations");

@@ -79,6 +79,17 @@ impl Inbox {
         });
     }
 
+    /// Removes the probes of a group that were queued at the last [`Inbox::drop_abandoned`], and returns their replies.
+    pub(super) fn take_probes(&mut self) -> Vec<Reply> {
+        let mut replies = Vec::new();
+        self.kept.retain_mut(|(request, reply)| {
+            let is_probe = matches!(request, Request::Command(Command::Mark));
+            replies.extend(reply.take_if(|_| is_probe));
+            !is_probe
+        });
+        replies
+    }
+
     /// Calls [`Inbox::drop_abandoned`] periodically, for ever. Cancel safe.
     pub(super) async fn keep_dropping_abandoned(&mut self, interval: Duration) {
         loop {

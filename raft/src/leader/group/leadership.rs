@@ -66,11 +66,19 @@ impl Evaluator for GroupEvaluator {
         let mut timer = pin!(tokio::time::sleep_until(check_at));
         // Both stay due until there is room. Neither starves requests: maintenance is periodic, and a retry takes them along.
         let (mut is_maintenance_due, mut is_retry_due) = (false, false);
+        // The last commit, or the last time without a proposal in flight.
+        let mut progress_at = check_at;
         loop {
             let now = Instant::now();
+            if self.in_flight.is_empty() {
+                progress_at = now;
+            }
             if check_at <= now {
                 (check_at, is_maintenance_due) = (now + check_interval(&self.io.config), true);
                 self.inbox.drop_abandoned();
+                if now - progress_at < self.group.silence_max() {
+                    self.respond_to_probes();
+                }
             }
             let is_early = self.pipeline.allows_early(now);
             let has_room = is_early || self.in_flight.len() < DEPTH_MIN;
@@ -80,7 +88,10 @@ impl Evaluator for GroupEvaluator {
             let step = tokio::select! {
                 biased;
                 lost = group.until_not_leader(term) => return lost,
-                applied = oldest_applied(self.in_flight.front_mut()) => self.note_committed(applied),
+                applied = oldest_applied(self.in_flight.front_mut()) => {
+                    progress_at = Instant::now();
+                    self.note_committed(applied)
+                }
                 changed = numbered.changed() => {
                     if changed.is_err() {
                         return Error::Stopped;

@@ -76,9 +76,7 @@ impl GroupEvaluator {
                 }
                 // A gateway checks that this group takes requests.
                 (_, Command::Mark) => {
-                    let is_followed = self.group.standing().decides_alone
-                        || self.group.quorum_age().is_some_and(|age| age < self.group.silence_max());
-                    self.acknowledge(reply, if is_followed { Ok(()) } else { Err(Error::NoLeader) });
+                    self.acknowledge(reply, self.check_followed());
                     continue;
                 }
                 _ => continue,
@@ -127,6 +125,22 @@ impl GroupEvaluator {
         let mut batch = GroupBatch::default();
         batch.encoder.note(&Note::Mark.encode());
         self.propose(batch).await
+    }
+
+    /// Responds to probes ahead of the queue, so that a group that commits slowly does not count as unresponsive.
+    pub(super) fn respond_to_probes(&mut self) {
+        for reply in self.inbox.take_probes() {
+            let result = self
+                .check_followed()
+                .map(|()| At { revision: self.io.engine.revision(), answer: Response::Done });
+            self.io.shards.respond_from_group(vec![(reply, Settled { result, confirm: None })]);
+        }
+    }
+
+    fn check_followed(&self) -> Result<()> {
+        let is_followed = self.group.standing().decides_alone
+            || self.group.quorum_age().is_some_and(|age| age < self.group.silence_max());
+        if is_followed { Ok(()) } else { Err(Error::NoLeader) }
     }
 
     /// Responds to a request that is no write.

@@ -43,6 +43,8 @@ use crate::types::{Command, Error, HOME, Lock, Reply, TxnId};
 
 /// Pause before a lock is requested again.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
+/// How long the expiry of a lease continues past its deadline. No client waits for it, and on slow disks a retry would time out again.
+const EXPIRY_EXTENSION: Duration = Duration::from_secs(60);
 
 /// The transactions that run, wait or are parked.
 #[derive(Default)]
@@ -201,7 +203,9 @@ impl Coordinator {
         let due = |(number, running): (&u64, &Transaction)| {
             let is_locked = !matches!(running.supply, Supply::Awaited)
                 && running.missing_lock(self.txn_id(*number), &is_held).is_none();
-            (is_locked || running.deadline <= now).then_some((*number, is_locked))
+            let is_expiry = running.revokes().is_some() && running.reply.is_none();
+            let deadline = if is_expiry { running.deadline + EXPIRY_EXTENSION } else { running.deadline };
+            (is_locked || deadline <= now).then_some((*number, is_locked))
         };
         self.running.iter().filter_map(due).collect()
     }
@@ -414,6 +418,15 @@ mod tests {
         assert!(matches!(across.end(0).notes[..], [Note::Decide { number: 0, live: 1 }]));
         across.start_waiting(&layout, now);
         assert_eq!(across.decidable(|_, _| false, now + TIMEOUT), [(1, false)], "overdue");
+    }
+
+    #[test]
+    fn an_expiry_outlasts_the_deadline_of_a_request() {
+        let (mut across, (_, layout, now)) = (Coordinator::default(), two_conflicting(None));
+        across.submit(Caller::Member, Command::LeaseRevoke(7), vec![KeyRange::all()], None, now + TIMEOUT);
+        across.start_waiting(&layout, now);
+        assert!(across.decidable(|_, _| false, now + TIMEOUT).is_empty());
+        assert_eq!(across.decidable(|_, _| false, now + TIMEOUT + EXPIRY_EXTENSION), [(0, false)]);
     }
 
     #[test]
