@@ -156,3 +156,16 @@ async fn a_stalled_leader_hands_over_though_its_quorum_needs_its_disk() {
     sleep(4 * SECOND).await;
     assert!(write_for(&cluster, 3, 1).await < SLOW);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_group_does_not_return_to_a_preferred_leader_that_has_stalled() {
+    let cluster = division::settled().await;
+    let mut want = terms(&cluster);
+    want[1] += 1;
+    cluster.server(2).syncs.send_replace(false);
+    _ = cluster.store(3).put(put("a", "v")).await;
+    sleep(3 * SECOND).await;
+    cluster.server(2).syncs.send_replace(true);
+    write_for(&cluster, 3, 3).await;
+    assert_eq!(terms(&cluster), want);
+}

@@ -11,7 +11,7 @@ use crate::consensus::GroupSet;
 use crate::replica::{SyncTimes, is_much_slower};
 use crate::types::sets::FIRST_SET;
 
-/// How long a member that was slow as a leader still counts as slow, since leading may be the cause. It doubles each time.
+/// How long a member that was slow or stalled as a leader still counts as slow, so that no group moves back and forth. It doubles each time.
 const REST_MIN: Duration = Duration::from_secs(5 * 60);
 const REST_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -34,7 +34,7 @@ impl FitnessMonitor {
         let voted_in = self.groups.voted_in(self.probe.applied.own_set());
         let voters = voted_in.first().map(|group| group.configuration().voters).unwrap_or_default();
         let (is_slow, is_stalled) = (self.is_slow(own.syncs, &voters), self.is_stalled(own.syncs, &voters));
-        if is_slow && groups.iter().any(|group| group.leads_in().is_some()) {
+        if (is_slow || is_stalled) && groups.iter().any(|group| group.leads_in().is_some()) {
             self.start_rest();
         }
         groups.iter().for_each(|group| group.note_disk(own.syncs.current(), is_slow || is_stalled));

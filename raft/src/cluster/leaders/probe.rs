@@ -54,7 +54,7 @@ pub(crate) struct Handicap {
     pub(crate) stranded_peers: usize,
     /// The same in all sets. They could not write to its group.
     pub(crate) stranded: usize,
-    /// Its disk is much slower than those of a majority, or recently was while it led.
+    /// Its disk is much slower than those of a majority, or recently was slow or stalled while it led.
     pub(crate) is_slow: bool,
 }
 
