@@ -83,12 +83,14 @@ impl PeerService {
         }
     }
 
+    /// Each forwarded write allocates and copies this future, so the larger handlers are boxed.
+    ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the request is malformed.
     async fn handle(&self, from: u64, kind: u8, request: Bytes, shard: usize) -> io::Result<Bytes> {
         let router = &self.router;
         Ok(match kind {
-            ..kinds::FIRST_KIND => self.raft.handle(kind, request).await?,
+            ..kinds::FIRST_KIND => Box::pin(self.raft.handle(kind, request)).await?,
             kinds::ASK => {
                 self.respond_at(from, router.serve_command(None, decode_request(&request)?, shard).await)
             }
@@ -108,6 +110,19 @@ impl PeerService {
                 let (group, command) = decode_request(&request)?;
                 codec::encode(&router.serve_other_set(group, command, shard).await)
             }
+            kinds::CONFIRM => {
+                let confirmed = Box::pin(router.serve_confirmation(from, decode_request(&request)?)).await;
+                if let Ok((_, index)) = confirmed {
+                    self.raft.awaited.raise(from, index);
+                }
+                codec::encode(&confirmed)
+            }
+            _ => Box::pin(self.handle_infrequent(from, kind, request)).await?,
+        })
+    }
+
+    async fn handle_infrequent(&self, from: u64, kind: u8, request: Bytes) -> io::Result<Bytes> {
+        Ok(match kind {
             kinds::QUERY => {
                 self.for_other_set(&request, |query| self.remote.serve(query, self.lags())).await?
             }
@@ -118,14 +133,7 @@ impl PeerService {
             }
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
-                self.respond_at(from, router.serve_time_to_live(id, with_keys).await)
-            }
-            kinds::CONFIRM => {
-                let confirmed = router.serve_confirmation(from, decode_request(&request)?).await;
-                if let Ok((_, index)) = confirmed {
-                    self.raft.awaited.raise(from, index);
-                }
-                codec::encode(&confirmed)
+                self.respond_at(from, self.router.serve_time_to_live(id, with_keys).await)
             }
             kinds::REACH => self.probe.respond(),
             kinds::APPLIED => codec::encode(&self.raft.applied.position_in_all_groups()),
