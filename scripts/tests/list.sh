@@ -6,6 +6,8 @@ loaded="$member keelson-load"
 kube="$member openssl etcd kubernetes"
 containers="$kube root ip setpriv pyyaml"
 
+define backup/life 'build cargo' "A backup location's life against a model, from 20 seeds" \
+  env BACKUP_SEEDS=0..20 cargo test --workspace --test api backup_life
 define backup/manual "$member etcd age-keygen" 'The examples of backup.md, and the recovery from a lost quorum in cluster.md'
 define backup/many "$member" '2,000 backups with and without compaction, within 1,024 descriptors'
 

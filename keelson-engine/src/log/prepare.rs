@@ -282,7 +282,7 @@ fn write_footer(footer: &PendingFooter) -> Result<()> {
 
 fn frame_header(segment: &Segment, flags: u16, offset: u64, seq: u64, bytes: &[u8]) -> FrameHeader {
     let small = |number: u64| u32::try_from(number).expect("segments are below 4 GiB");
-    debug_assert!(offset.is_multiple_of(FRAME_HEADER as u64));
+    assert!(offset.is_multiple_of(FRAME_HEADER as u64));
     FrameHeader {
         flags,
         uid: segment.uid(),

@@ -277,7 +277,7 @@ impl Writer {
             len: u32::try_from(bytes.len()).expect("parts of a table are below 4 GiB"),
             crc: crc32fast::hash(bytes),
         };
-        debug_assert!(section.offset >= HEADER_LEN as u64, "the header comes first");
+        assert!(section.offset >= HEADER_LEN as u64, "the header comes first");
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() >= WRITE_BYTES {
             self.write()?;

@@ -109,6 +109,7 @@ impl Server {
         let shared = Arc::clone(&committer);
         let (syncs, mut may_sync) = watch::channel(true);
         let (sync_time, delay) = watch::channel(Duration::ZERO);
+        let (synced, mut has_synced) = watch::channel(());
         tasks.push(tokio::spawn(async move {
             let committer = committers.recv().await.expect("a committer");
             let committer = shared.get_or_init(|| committer);
@@ -117,7 +118,9 @@ impl Server {
                 if !delay.is_zero() {
                     tokio::time::sleep(delay).await;
                 }
-                while committer.step().expect("the disk works") {}
+                while committer.step().expect("the disk works") {
+                    synced.send_replace(());
+                }
                 work.notified().await;
             }
         }));
@@ -142,6 +145,10 @@ impl Server {
         tasks.push(tokio::spawn(async move {
             while goes_on.wait_for(|goes_on| *goes_on).await.is_ok() {
                 match maintained.maintain_step(64 * 1024) {
+                    // The server's pause, but a write ends it: small memtables fill quickly.
+                    Ok(engine::Work::Idle) => {
+                        _ = tokio::time::timeout(Duration::from_millis(95), has_synced.changed()).await
+                    }
                     // Tried again, as the server does.
                     Ok(_) | Err(engine::Error::Full(_)) => {}
                     Err(error) => panic!("the disk works: {error}"),
