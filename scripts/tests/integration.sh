@@ -19,6 +19,7 @@ skipped=()
 # except TOPOLOGIES REASON TEST...
 except() { [[ $1 != *$TEST_TOPOLOGY* ]] || skipped+=("${@:3}"); }
 except groups,sets 'They choose their own topology' backup_life:: sets::
+except sets 'They back up and restore one member; backup_of_sets covers sets' backup::
 except sets 'They start each member themselves' cluster::
 except sets 'They expect the leader, cluster ID or peer URL of a single member' \
   a_member_tells_of_itself keys_are_written_read_and_deleted refusals_have_etcds_codes_and_texts
