@@ -28,6 +28,10 @@ use crate::scale_out::cost::QUOTA_MIB;
 const BURST_US: u32 = 1000;
 /// A new cluster stays in real time at least this long, for its work after the first election.
 const REAL_TIME_MIN: Duration = Duration::from_secs(2);
+/// Beyond this, the handshakes of a start in real time outlast the default election timeout, and are retried again and again.
+const CROWDED_MEMBERS_PER_CORE: usize = 9;
+/// The election timeout of such a cluster.
+const CROWDED_ELECTION_MS: u32 = 5000;
 
 /// The resources that all clusters of a run share.
 pub(super) struct Host {
@@ -82,6 +86,9 @@ impl Host {
         }
         command.push(keelson.display().to_string());
         let mut flags = subject.shape.flags(boundaries);
+        if members > CROWDED_MEMBERS_PER_CORE * self.cores {
+            flags.push(format!("--election-timeout={CROWDED_ELECTION_MS}"));
+        }
         if !args.no_tls {
             flags.extend(certificates::flags(&self.preload.directory));
         }
