@@ -86,6 +86,11 @@ impl Group {
         self.election.max(response_time) + response_time
     }
 
+    /// Whether a quorum has recently needed a slow response.
+    pub(crate) fn has_slow_quorum(&self) -> bool {
+        !self.clock.response_time().is_zero()
+    }
+
     /// Waits until the known leader changes, for `time` at most.
     pub(crate) async fn leader_changed_within(&self, time: Duration) {
         let mut server = self.server.clone();

@@ -76,7 +76,8 @@ impl Evaluator for GroupEvaluator {
             if check_at <= now {
                 (check_at, is_maintenance_due) = (now + check_interval(&self.io.config), true);
                 self.inbox.drop_abandoned();
-                if now - progress_at < self.group.silence_max() {
+                // If responses are usually prompt, a late commit is the first sign of a lost quorum.
+                if self.group.has_slow_quorum() && now - progress_at < self.group.silence_max() {
                     self.respond_to_probes();
                 }
             }
