@@ -144,6 +144,11 @@ impl Gate {
         self.window.note_heartbeat_backlog(age);
     }
 
+    /// Whether heartbeats have recently waited for the CPU. Optional background work should then wait.
+    pub(crate) fn are_heartbeats_late(&self) -> bool {
+        self.window.are_heartbeats_late()
+    }
+
     pub(crate) fn pressure(&self) -> &Arc<Pressure> {
         &self.window.pressure
     }

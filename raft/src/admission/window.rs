@@ -29,6 +29,11 @@ const WAITING_MAX: usize = 32_768;
 const FIRST_CLASS_DIVISOR: u64 = 2;
 /// Writes below this cost take less CPU time each in larger batches. Larger ones gain nothing, and only delay heartbeats.
 const SMALL_WRITE_BYTES: u64 = 32 << 10;
+/// How long heartbeats count as late after a backlog. The throttle ends each backlog, so under overload they recur.
+const BACKLOG_MEMORY: Duration = Duration::from_secs(5);
+/// Meanwhile the weights of `system` and `default` count this many times. The queue shares out bytes, but a small write, such as an event,
+/// takes nearly the CPU time of a large one.
+const SHORTAGE_WEIGHT_FACTOR: u32 = 32;
 
 /// The policy's sizes, bytes.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +57,7 @@ struct State {
     first_class_in_flight: u64,
     /// When a write of the common window last succeeded while others waited.
     advanced_at: Option<Instant>,
+    heartbeats_late_at: Option<Instant>,
     /// Sending admits a write; dropping the sender sheds it.
     queue: FairQueue<oneshot::Sender<()>>,
 }
@@ -77,17 +83,29 @@ enum Place {
     Queued(oneshot::Receiver<()>),
 }
 
+impl State {
+    fn are_heartbeats_late(&self) -> bool {
+        self.heartbeats_late_at.is_some_and(|at| at.elapsed() < BACKLOG_MEMORY)
+    }
+}
+
 impl Window {
     /// See [`crate::Store::note_heartbeat_backlog`].
     pub(super) fn note_heartbeat_backlog(&self, age: Duration) {
         if age > LATE {
-            self.state.lock().size.throttle();
+            let mut state = self.state.lock();
+            state.size.throttle();
+            state.heartbeats_late_at = Some(Instant::now());
             self.pressure.note_late(age);
         }
     }
 
+    pub(super) fn are_heartbeats_late(&self) -> bool {
+        self.state.lock().are_heartbeats_late()
+    }
+
     /// Admits a write at once, or queues it: see [`Permit::is_queued`].
-    pub(super) fn enter(&self, flow: Flow, cost: u64, sizes: Sizes) -> Permit<'_> {
+    pub(super) fn enter(&self, mut flow: Flow, cost: u64, sizes: Sizes) -> Permit<'_> {
         let mut state = self.state.lock();
         state.size.configure(sizes.window, sizes.queue);
         let place = if flow.class == Class::System
@@ -99,6 +117,9 @@ impl Window {
             state.in_flight += cost;
             Place::Common
         } else {
+            if matches!(flow.class, Class::System | Class::Default) && state.are_heartbeats_late() {
+                flow.weight *= SHORTAGE_WEIGHT_FACTOR;
+            }
             let (admit, admitted) = oneshot::channel();
             state.queue.push(&flow, cost, admit);
             // One write may always wait, however large.
@@ -251,12 +272,31 @@ mod tests {
         };
         window.note_heartbeat_backlog(LATE);
         assert_eq!(commit(Class::Default), 512, "a short backlog is normal");
-        for (class, want) in [(Class::System, 256 + 1), (Class::Default, 1)] {
+        for (class, want) in [(Class::System, 256 + 4), (Class::Default, 4)] {
             window.note_heartbeat_backlog(2 * LATE);
             assert_eq!(commit(class), want, "{class:?}");
         }
         let recovery = (0..100).position(|_| commit(Class::Default) == 512);
-        assert!(matches!(recovery, Some(10..=20)), "{recovery:?} commits");
+        assert!(matches!(recovery, Some(15..=25)), "{recovery:?} commits");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn events_yield_to_other_writes_while_heartbeats_are_late_but_never_starve() {
+        const SIZES: Sizes = Sizes { window: 1, queue: 1 << 30 };
+        for (since_backlog, want) in [(Duration::ZERO, 64), (BACKLOG_MEMORY, 2)] {
+            let window = Window::default();
+            window.note_heartbeat_backlog(2 * LATE);
+            tokio::time::sleep(since_backlog).await;
+            let enter =
+                |class, weight| window.enter(Flow { class, weight, source: 0, connection: 0 }, 4096, SIZES);
+            let in_flight = enter(Class::Default, 16);
+            let mut event = enter(Class::Events, 8);
+            let others: Vec<_> = (0..100).map(|_| enter(Class::Default, 16)).collect();
+            drop(in_flight);
+            let Place::Queued(admitted) = &mut event.place else { panic!("the window is full") };
+            let ahead = others.into_iter().position(|_completed| !admitted.is_empty());
+            assert_eq!(ahead, Some(want));
+        }
     }
 
     #[tokio::test(start_paused = true)]

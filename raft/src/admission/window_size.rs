@@ -24,10 +24,10 @@ pub(super) const LATE: Duration = Duration::from_millis(20);
 const FLOOR_DIVISOR: u64 = 8;
 /// It also stays above this many bytes, the least that a policy may configure.
 const FLOOR_BYTES: u64 = 64 << 10;
-/// The window while heartbeats are late: about one write. With more, a client with few writes would overtake the heartbeats.
-const THROTTLED_BYTES: u64 = 1 << 10;
+/// The window while heartbeats are late: a few writes, so that other clients still progress.
+const THROTTLED_BYTES: u64 = 16 << 10;
 /// Afterwards, each completed write raises the throttle by this fraction of its cost.
-const THROTTLE_GROWTH_DIVISOR: u64 = 2;
+const THROTTLE_GROWTH_DIVISOR: u64 = 4;
 /// The base latency from which commits count as slow.
 const SLOW: Duration = Duration::from_millis(40);
 /// The most latency that a larger window may add to slow commits.

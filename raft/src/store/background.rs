@@ -35,7 +35,10 @@ impl Store {
             self.parts.corrupt.report(&damage.into());
         }
         self.save_commit_position();
-        self.parts.compression.train();
+        // Under a CPU limit this thread spends the shards' quota, whatever its priority.
+        if !self.parts.gate.are_heartbeats_late() {
+            self.parts.compression.train();
+        }
         let was_full = engine.is_short_of_space();
         self.parts.holds.let_go(was_full);
         let work = engine.maintain_step(budget_bytes);

@@ -91,7 +91,7 @@ impl Store {
     }
 
     /// Reports that a connection with heartbeats has had requests waiting for the CPU throughout the last `age`. If that makes them late,
-    /// fewer other writes are admitted.
+    /// fewer other writes are admitted, and no compression dictionary is trained.
     pub fn note_heartbeat_backlog(&self, age: std::time::Duration) {
         self.parts.gate.note_heartbeat_backlog(age);
     }

@@ -352,3 +352,16 @@ async fn a_moved_value_uses_a_dictionary_only_if_all_its_writers_may_read_the_pr
     cluster.store(5).linearizable_barrier().await.unwrap();
     assert_eq!(["b/099", "b/t"].map(|key| dictionary_of(cluster.store(5), key)), [Some(1), Some(0)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn training_waits_until_heartbeats_are_on_time() {
+    let cluster = compressing(Cluster::new(1)).await;
+    let server = cluster.server(1);
+    for _ in 0..4 {
+        server.store.note_heartbeat_backlog(Duration::from_secs(1));
+        write(server, "/registry/pods").await;
+    }
+    assert_eq!(dictionaries(&server.store), [0; 0]);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(dictionaries(&server.store), [1]);
+}
