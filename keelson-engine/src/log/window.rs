@@ -34,7 +34,12 @@ impl<'a> Window<'a> {
         let within = at >= self.start && at + len as u64 <= self.start + self.bytes.len() as u64;
         if !within {
             let want = (self.step as u64).min(left).max(len as u64);
-            self.bytes.resize(usize::try_from(want).map_err(io::Error::other)?, 0);
+            let want = usize::try_from(want).map_err(io::Error::other)?;
+            // `resize` would copy the old bytes, and fill the rest one at a time in an unoptimized build.
+            if want > self.bytes.len() {
+                self.bytes = vec![0; want];
+            }
+            self.bytes.truncate(want);
             self.start = at;
             if let Err(error) = cached::read_at(self.file, at, &mut self.bytes) {
                 self.bytes.clear();
