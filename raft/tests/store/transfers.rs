@@ -145,3 +145,17 @@ async fn a_clean_stop_hands_over_every_group_and_fails_no_write() {
         assert_serves(&cluster, &rest, 0).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_clean_stop_hands_over_to_members_that_have_just_restarted() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    for follower in (1..=3).filter(|id| *id != leader) {
+        cluster.kill(follower).await;
+        cluster.open(follower).await;
+    }
+    // They are connected again, but their second assessment is not due yet.
+    sleep(ELECTION / 5).await;
+    cluster.store(leader).hand_over().await;
+    assert!(cluster.store(leader).leader().is_some_and(|successor| successor != leader));
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::probe::{Details, Fitness, Handicap, Probed, ReachabilityProbe};
+use super::probe::{Details, Fitness, Handicap, Probed, ReachabilityProbe, is_majority};
 use crate::consensus::GroupSet;
 use crate::replica::{SyncTimes, is_much_slower};
 use crate::types::sets::FIRST_SET;
@@ -132,8 +132,4 @@ impl FitnessMonitor {
 pub(super) fn is_stall(age: Duration, election: Duration, peer: &Probed) -> bool {
     let theirs = peer.details.as_ref().map_or(Duration::ZERO, |details| details.syncs.current());
     age.saturating_sub(election) / 2 > theirs
-}
-
-pub(super) fn is_majority(some: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool {
-    2 * some.len() > voters.len()
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use engine::log::GroupId;
 
-use super::fitness::{is_majority, is_stall};
-use super::probe::{Fitness, Probed};
+use super::fitness::is_stall;
+use super::probe::{Fitness, Probed, is_majority};
 use crate::replica::{SyncTimes, is_much_slower};
 use crate::types::HOME;
 

@@ -150,14 +150,19 @@ impl ReachabilityProbe {
     pub(crate) fn local(&self) -> Reachability {
         let placement = self.applied.placement();
         let sets = [FIRST_SET, placement.own_set].map(|set| placement.members(set));
-        let missed = self.unreached(sets.into_iter().flatten().copied().collect()).len();
+        let missed = self.unreached(sets.into_iter().flatten().copied().collect());
         // A member that is about to stop replicating is the worst choice.
         if self.availability.participation().is_withdrawn() {
             return Reachability { penalty: u64::MAX, applied: self.applied.index() };
         }
-        let mut handicap = self.fitness.lock().handicap;
+        let Fitness { mut handicap, is_stalled, .. } = *self.fitness.lock();
+        // A stopping leader decides once, so connections since the last assessment count, as after a restart.
+        if handicap.cannot_lead && !is_stalled {
+            let voters = self.applied.voters_of(placement.own_set);
+            handicap.cannot_lead = !is_majority(&(&voters - &missed), &voters);
+        }
         handicap.cannot_lead |= self.is_stopping.load(Ordering::Relaxed);
-        Reachability::new(handicap, missed, self.applied.index())
+        Reachability::new(handicap, missed.len(), self.applied.index())
     }
 
     pub(crate) fn local_details(&self) -> Details {
@@ -206,6 +211,10 @@ impl ReachabilityProbe {
         });
         members
     }
+}
+
+pub(super) fn is_majority(some: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool {
+    2 * some.len() > voters.len()
 }
 
 fn decode(response: &[u8]) -> Option<(Reachability, Option<Details>)> {
