@@ -50,6 +50,7 @@ define faults/kill-rounds "$loaded" 'kill -9 of a real process under load'
 quick 5 --round-ms 200..800
 define faults/models 'build cargo' 'The protocol models, from thousands of seeds'
 define faults/planted 'build cargo' 'Simulations catch the planted bugs'
+define faults/worlds simtest 'Simulations of each topology, from 20 seeds'
 
 define groups/absent-member "$loaded" 'Disk usage stays flat while a member of three raft groups is down, and it returns'
 define groups/integration 'build cargo' "The server's integration tests on three raft groups" scripts/tests/integration.sh groups
@@ -86,6 +87,8 @@ define kube/undo "$kube" 'A deleted namespace is restored from history and from 
 
 define operator/e2e "$kube keelson-operator kwok go helm python3" 'The node operator on a real control plane'
 define operator/ec2 "$member openssl kubernetes keelson-operator moto root ip" "The node operator's EC2 provider against moto, without a network"
+define operator/faults 'build cargo' 'Migrations with API errors and crashes of the operator, from 100 seeds' \
+  env SEEDS=100 cargo test --workspace --test integration whatever_fails
 define operator/fleets 'build cargo' 'The node operator in 200 seeded fleets, for two simulated weeks each'
 define sets/endpoint "$member simtest" 'The checked workload on nine members in three replica sets, while ranges move'
 quick --operations 2000

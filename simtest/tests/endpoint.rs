@@ -7,7 +7,7 @@ use simtest::cli::EndpointArguments;
 use simtest::workload::Profile;
 use simtest::{endpoint, settings};
 
-const OPERATIONS: u64 = 5_000;
+const OPERATIONS: u64 = 2_500;
 
 #[test]
 fn the_server_answers_as_the_model_in_every_profile() {
@@ -48,8 +48,8 @@ fn the_server_answers_as_the_model_in_every_profile() {
         // What was judged is what was to be judged.
         assert_eq!(summary.operations, OPERATIONS, "{profile:?}");
         let (kinds, revisions) = match profile {
-            Profile::Mixed => (15, 1_000),
-            Profile::Kubernetes => (6, 3_000),
+            Profile::Mixed => (15, OPERATIONS / 5),
+            Profile::Kubernetes => (6, OPERATIONS * 3 / 5),
         };
         assert!(summary.tally.kinds.len() >= kinds, "{profile:?}: {:?}", summary.tally.kinds);
         assert!(summary.tally.revisions > revisions, "{profile:?}: {} revisions", summary.tally.revisions);
@@ -59,6 +59,10 @@ fn the_server_answers_as_the_model_in_every_profile() {
             let idle: Vec<_> = timeless.filter(|name| !summary.judged.contains_key(**name)).collect();
             assert!(idle.is_empty(), "nothing was judged by {idle:?}");
         }
-        assert!(summary.tally.watch_events > 1_000, "{profile:?}: {} events", summary.tally.watch_events);
+        assert!(
+            summary.tally.watch_events > OPERATIONS / 5,
+            "{profile:?}: {} events",
+            summary.tally.watch_events
+        );
     }
 }

@@ -20,7 +20,7 @@ const STEPS_PER_MOVE: usize = 10;
 
 #[tokio::test]
 async fn replica_sets_respond_as_etcd_did() {
-    replay_all(2, 300).await;
+    replay_all(2, 150).await;
 }
 
 #[tokio::test]

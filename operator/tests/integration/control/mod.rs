@@ -152,7 +152,7 @@ async fn a_migration_replaces_all_nodes_within_its_budget() {
 #[tokio::test(start_paused = true)]
 async fn whatever_fails_and_whenever_it_dies_each_machine_is_replaced_once() {
     // More of them: SEEDS=100
-    let seeds = std::env::var("SEEDS").map_or(12, |seeds| seeds.parse().expect("a number"));
+    let seeds = std::env::var("SEEDS").map_or(6, |seeds| seeds.parse().expect("a number"));
     let first = std::env::var("SEED").map_or(0, |seed| seed.parse().expect("a number"));
     for seed in first..first + seeds {
         let cluster = Cluster::new(seed);
