@@ -680,7 +680,8 @@ fn a_client_that_leaves_holds_up_nobody_and_its_memory_is_given_back_when_all_re
     let settings = Settings { shards_max: 1, release_memory, ..settings(dir.path()) };
     served_with(settings, dir, async |running| {
         let kv = Kv::new(Connection::new(running.client).await);
-        assert_eq!(page(running.client, "GET", "/health").await.status, 200);
+        // A new replica set elects its leaders after its members have started.
+        crate::common::until(async || page(running.client, "GET", "/health").await.status == 200).await;
         let until = Instant::now() + Duration::from_secs(5);
         // So many that the shard has work at any time, however few of the cores are its.
         let mut readers = JoinSet::new();

@@ -110,6 +110,7 @@ async fn one_peer_address_may_be_spelled_in_several_ways() {
     let started = [("a", a, &named_a), ("b", b, &named_b)].map(|(name, ports, own)| {
         let cluster =
             format!("--initial-advertise-peer-urls={own} --initial-cluster=a={},b={}", url(a[1]), url(b[1]));
+        let cluster = [vec![cluster], crate::common::topology::flags()].concat().join(" ");
         run(&format!("restore --from=backups --data-dir=restored/{name}/data --name={name} {cluster}"));
         Running::begin(&mut node(&dir.path().join("restored"), name, ports, own, &named))
     });
