@@ -52,7 +52,11 @@ fn the_server_answers_as_the_model_in_every_profile() {
             Profile::Kubernetes => (6, OPERATIONS * 3 / 5),
         };
         assert!(summary.tally.kinds.len() >= kinds, "{profile:?}: {:?}", summary.tally.kinds);
-        assert!(summary.tally.revisions > revisions, "{profile:?}: {} revisions", summary.tally.revisions);
+        assert!(
+            summary.tally.revisions > revisions as i64,
+            "{profile:?}: {} revisions",
+            summary.tally.revisions
+        );
         if profile == Profile::Mixed {
             // The run is too short for leases to come to their end by themselves.
             let timeless = GUARANTEES.iter().filter(|guarantee| !guarantee.starts_with("lease_"));
