@@ -44,6 +44,11 @@ mod release_5bcff03 {
     include!("../releases/5bcff03/api.rs");
 }
 
+#[cfg(test)]
+mod release_76b3ec2 {
+    include!("../releases/76b3ec2/api.rs");
+}
+
 #[warn(unused, clippy::all)]
 pub mod archive;
 #[warn(unused, clippy::all)]

@@ -12,16 +12,16 @@ WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 git -C "$ROOT" archive "$1" | tar -x -C "$WORK"
 cd "$WORK"
-mkdir -p engine/examples/fixture
-cp "$ROOT/compat/src/embedded/fixture.rs" engine/examples/fixture/
-cat >engine/examples/fixture/main.rs <<'RUST'
+mkdir -p keelson-engine/examples/fixture
+sed 's/\bengine::/keelson_engine::/g' "$ROOT/compat/src/embedded/fixture.rs" >keelson-engine/examples/fixture/fixture.rs
+cat >keelson-engine/examples/fixture/main.rs <<'RUST'
 //! Exits without closing the store.
 mod fixture;
-fn main() -> engine::Result<()> {
+fn main() -> keelson_engine::Result<()> {
     let db = fixture::create("store".as_ref())?;
     print!("{}", fixture::record(&db)?);
     std::process::exit(0)
 }
 RUST
-cargo run --quiet --locked --target-dir target -p engine --example fixture >record.txt
+cargo run --quiet --locked --target-dir target -p keelson-engine --example fixture >record.txt
 tar --owner=0 --group=0 --numeric-owner -czf "$ROOT/compat/releases/$1/embedded.tar.gz" record.txt store

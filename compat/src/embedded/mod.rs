@@ -1,4 +1,4 @@
-//! A store of the released library, in format 5, opens with all its history and takes more commits.
+//! A store of each released library, in format 5, opens with all its history and takes more commits.
 
 #![allow(clippy::disallowed_methods, reason = "reads files of the repository for tests")]
 
@@ -10,7 +10,11 @@ use crate::surface::release_file;
 
 #[test]
 fn a_store_with_keyspaces_opens_and_continues() {
-    let (dir, archive) = (tempfile::tempdir().unwrap(), release_file("5bcff03", "embedded.tar.gz"));
+    ["5bcff03", "76b3ec2"].into_iter().for_each(opens_and_continues);
+}
+
+fn opens_and_continues(release: &str) {
+    let (dir, archive) = (tempfile::tempdir().unwrap(), release_file(release, "embedded.tar.gz"));
     crate::archive::unpack(archive, &dir);
     let open = || Db::open(dir.path().join("store"), DbOptions::default()).unwrap();
     let (db, recorded) = (open(), std::fs::read_to_string(dir.path().join("record.txt")).unwrap());
