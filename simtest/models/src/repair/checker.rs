@@ -13,7 +13,10 @@ pub(super) enum Violation {
     /// A committed entry binds no majority, so a leader without it can be elected.
     CommitLost,
     LastCopyDeleted,
+    /// Two members are without a store, each by the consent of a majority.
     TwoDiscards,
+    /// A member is without a store while another relies on it. Mutual reliance is a case of this.
+    KeeperDiscarded,
     /// A member runs with an applied entry that its log contradicts.
     ServesDiverged,
 }
@@ -27,7 +30,7 @@ pub(super) struct Checker {
     pub(super) commits: Vec<Vec<Term>>,
     /// Entries that were taken for torn writes. Their loss is the stated exception.
     pub(super) torn: Vec<EntryId>,
-    /// Members with the consent of a peer that became corrupt after its scrub. No rule can prevent that.
+    /// Members with the consent or promise of a peer that became corrupt after its scrub. No rule can prevent that.
     pub(super) outdated_consents: BTreeSet<usize>,
     /// The causes of the completed rebuilds.
     pub(super) rebuilds: BTreeSet<&'static str>,
@@ -53,7 +56,12 @@ impl World {
                 Violation::CommitLost,
             )?;
         }
-        require(count(&|member| member.has_discarded) <= 1, Violation::TwoDiscards)?;
+        require(
+            count(&|member| member.has_discarded && member.keeper.is_none()) <= 1,
+            Violation::TwoDiscards,
+        )?;
+        let is_let_down = |member: &Member| member.keeper.is_some_and(|keeper| members[keeper].has_discarded);
+        require(count(&is_let_down) == 0, Violation::KeeperDiscarded)?;
         require(count(&|member| !member.log.starts_with(&member.state)) == 0, Violation::ServesDiverged)
     }
 
@@ -82,7 +90,8 @@ impl World {
     }
 
     pub(super) fn note_corruption(&mut self, peer: usize) {
-        let relying = (0..self.members.len()).filter(|n| self.members[*n].consents.contains(&peer));
+        let relies = |member: &Member| member.consents.contains(&peer) || member.keeper == Some(peer);
+        let relying = (0..self.members.len()).filter(|n| relies(&self.members[*n]));
         self.checker.outdated_consents.extend(relying);
     }
 
@@ -90,7 +99,8 @@ impl World {
         self.checker.outdated_consents.remove(&n);
         let causes = [
             ("corruption", !old.corrupt.is_empty()),
-            ("discard", old.has_discarded),
+            ("discard", old.has_discarded && old.keeper.is_none()),
+            ("discard by promise", old.has_discarded && old.keeper.is_some()),
             ("divergence", old.has_diverged),
             ("unknown reach", old.gap_after.is_some()),
             ("unknown vote", old.has_forgotten_vote),

@@ -45,8 +45,15 @@ enum Bug {
     DeleteBeforeCopy,
     ConsentWithoutScrub,
     ConsentToSeveral,
-    /// Peers need not have applied the reach, nor is it saved. Either rule alone keeps the invariants.
+    /// Peers need not have applied the reach.
+    ConsentBeforeApply,
+    /// Nor is the reach saved.
     DiscardForgetsReach,
+    /// A member discards a store that it has promised to keep.
+    PromiseIgnored,
+    PromiseForgottenAtRestart,
+    /// A promise ends while its member has no new store.
+    PromiseReleasedEarly,
     NoConflictCheck,
     DivergedFilesDeleted,
 }

@@ -67,8 +67,8 @@ impl World {
             && (is_overridden || self.may_end_at(n, &own, last(log)));
         let Some((term, vote)) = self.new_vote(n, &own).filter(|_| is_allowed) else { return Ok(()) };
 
-        let mut new =
-            Member { term, vote, log: log.to_vec(), state: image.state.clone(), ..Member::default() };
+        let (log, state, keeps_for) = (log.to_vec(), image.state.clone(), old.keeps_for.clone());
+        let mut new = Member { term, vote, log, state, keeps_for, ..Member::default() };
         if self.has(Bug::ResumesLeadership) && self.checker.leaders.contains(&(term, n)) {
             new.role = Role::Leader(vec![0; self.members.len()]);
         }

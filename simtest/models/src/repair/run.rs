@@ -7,6 +7,8 @@ use super::checker::Violation;
 use super::world::{Role, Step, World};
 
 const STEPS_PER_MEMBER: usize = 120;
+/// Beside the bits of the faults: members also request promises.
+const PROMISES: u8 = 1 << 7;
 
 /// Returns the final state, or the first violation with the steps up to it.
 pub(super) fn run(seed: u64, members: usize, bug: Option<Bug>) -> Result<World, (Violation, Vec<Step>)> {
@@ -17,7 +19,7 @@ pub(super) fn run(seed: u64, members: usize, bug: Option<Bug>) -> Result<World, 
         let step = if rng.u8(..fault_one_in) == 0 {
             fault(&world, n, faults, &mut rng)
         } else {
-            action(&world, n, &mut rng)
+            action(&world, n, faults & PROMISES != 0, &mut rng)
         };
         let Some(step) = step else { continue };
         steps.push(step);
@@ -44,17 +46,19 @@ fn fault(world: &World, n: usize, enabled: u8, rng: &mut Rng) -> Option<Step> {
     (enabled & (1 << drawn) != 0).then_some(faults[drawn])
 }
 
-fn action(world: &World, n: usize, rng: &mut Rng) -> Option<Step> {
+fn action(world: &World, n: usize, has_promises: bool, rng: &mut Rng) -> Option<Step> {
     let count = world.members.len();
     let peer = (n + rng.usize(1..count)) % count;
     let has_leader = world.members.iter().any(|member| matches!(member.role, Role::Leader(_)));
     Some(match (&world.members[n].role, rng.u8(..12)) {
         (Role::Follower | Role::Candidate(_), 0) if !has_leader => Step::Campaign(n),
         (Role::Follower, 1) | (Role::Stopped, 0..6) => Step::Survey(n, peer),
+        (Role::Follower, 2) => Step::ReleasePromise(n, peer),
         (Role::Follower, _) => return None,
         (Role::Candidate(_), _) => Step::RequestVote(n, peer),
         (Role::Leader(_), 0..2) => Step::Propose(n),
         (Role::Leader(_), _) => Step::Append(n, peer),
+        (Role::Stopped, 6) if has_promises => Step::RequestPromise(n, peer),
         (Role::Stopped, 6..8) => Step::RequestConsent(n, peer),
         (Role::Stopped, 8) => Step::Discard(n),
         (Role::Stopped, _) => Step::Rebuild {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::Bug;
 use super::checker::Violation::{
-    self, CommitLost, EntryIdReused, LastCopyDeleted, ServesDiverged, TwoDiscards, TwoLeaders,
+    self, CommitLost, EntryIdReused, KeeperDiscarded, LastCopyDeleted, ServesDiverged, TwoDiscards,
+    TwoLeaders,
 };
 use super::run::run;
 use super::world::Step::{
@@ -24,7 +25,7 @@ fn rebuilds_keep_votes_commits_and_last_copies() {
         }
         assert_eq!(
             Vec::from_iter(causes),
-            ["corruption", "discard", "divergence", "unknown reach", "unknown vote"]
+            ["corruption", "discard", "discard by promise", "divergence", "unknown reach", "unknown vote"]
         );
     }
 }
@@ -47,7 +48,11 @@ fn every_rule_is_needed() {
         (Bug::DeleteBeforeCopy, 3, LastCopyDeleted),
         (Bug::ConsentWithoutScrub, 3, LastCopyDeleted),
         (Bug::ConsentToSeveral, 5, TwoDiscards),
+        (Bug::ConsentBeforeApply, 3, LastCopyDeleted),
         (Bug::DiscardForgetsReach, 3, CommitLost),
+        (Bug::PromiseIgnored, 3, KeeperDiscarded),
+        (Bug::PromiseForgottenAtRestart, 3, KeeperDiscarded),
+        (Bug::PromiseReleasedEarly, 3, KeeperDiscarded),
         (Bug::NoConflictCheck, 3, ServesDiverged),
         (Bug::DivergedFilesDeleted, 3, LastCopyDeleted),
     ] {

@@ -1,5 +1,7 @@
 //! The state of the model, its steps, and the faults among them.
 
+use std::collections::BTreeSet;
+
 use super::Bug;
 use super::checker::{Checker, Violation};
 use super::rebuild::Survey;
@@ -51,6 +53,10 @@ pub(super) struct Member {
     pub(super) has_discarded: bool,
     /// The peers that have consented to a discard.
     pub(super) consents: Vec<usize>,
+    /// The peer that has promised to keep its store for this member.
+    pub(super) keeper: Option<usize>,
+    /// The members to which this one has promised that. Durable, and no part of the store.
+    pub(super) keeps_for: BTreeSet<usize>,
     pub(super) survey: Survey,
 }
 
@@ -95,6 +101,8 @@ pub(super) enum Step {
         omitted: usize,
     },
     RequestConsent(usize, usize),
+    RequestPromise(usize, usize),
+    ReleasePromise(usize, usize),
     Discard(usize),
 }
 
@@ -136,6 +144,8 @@ impl World {
             Step::Survey(n, peer) => self.survey(n, peer),
             Step::Rebuild { member, image, tail, omitted } => self.rebuild(member, image, tail, omitted)?,
             Step::RequestConsent(n, peer) => self.request_consent(n, peer),
+            Step::RequestPromise(n, peer) => self.request_promise(n, peer),
+            Step::ReleasePromise(n, peer) => self.release_promise(n, peer),
             Step::Discard(n) => self.discard(n)?,
         }
         self.check()
@@ -149,6 +159,9 @@ impl World {
     }
 
     fn restart(&mut self, n: usize) {
+        if self.has(Bug::PromiseForgottenAtRestart) {
+            self.members[n].keeps_for.clear();
+        }
         let member = &mut self.members[n];
         member.survey = Survey::default();
         if member.is_running() {
