@@ -72,7 +72,7 @@ pub use store::{Metrics, Store};
 pub use transfer::{
     Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, Rebuild, RebuildPort,
     Recovered, RevisionAt, Salvage, Salvaged, Survivors, Unstarted, cancel_rebuild, diverged_store, format1,
-    join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
+    is_force_outdated, join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{

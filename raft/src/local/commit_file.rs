@@ -41,7 +41,7 @@ struct Written {
 impl CommitFile {
     /// Reads the file, if there is one.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> CommitFile {
-        let position = read(&*disk).unwrap_or_else(|error| {
+        let position = disk.open(FILE).and_then(read).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(file = FILE, %error, "ignoring the saved commit position");
             }
@@ -64,6 +64,36 @@ impl CommitFile {
         if position <= written.position {
             return Ok(());
         }
+        self.write(&mut written, position)
+    }
+
+    /// Checks the file on the medium, if it should have a position.
+    pub(super) fn verify(&self) -> engine::Result<()> {
+        let written = self.written.lock();
+        if written.position == (0, 0) {
+            return Ok(());
+        }
+        match self.disk.open_uncached(FILE).and_then(read) {
+            Ok(_) => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(engine::Error::Corrupt { file: FILE.to_owned(), offset: 0, reason: "checksum mismatch" })
+            }
+            Err(error) => Err(engine::Error::io(FILE, &error)),
+        }
+    }
+
+    /// Durably writes the file again from memory.
+    pub(super) fn rewrite(&self) -> io::Result<()> {
+        let mut written = self.written.lock();
+        let position = written.position;
+        // The open file may have been deleted.
+        written.file = None;
+        self.write(&mut written, position)?;
+        drop(written);
+        self.sync()
+    }
+
+    fn write(&self, written: &mut Written, position: (u64, u64)) -> io::Result<()> {
         let file = match &mut written.file {
             Some(file) => file,
             none => none.insert(match self.disk.open(FILE) {
@@ -95,9 +125,9 @@ fn encode((term, index): (u64, u64)) -> Vec<u8> {
     record
 }
 
-fn read(disk: &dyn Disk) -> io::Result<(u64, u64)> {
+fn read(file: Arc<dyn File>) -> io::Result<(u64, u64)> {
     let mut record = [0; RECORD_BYTES];
-    disk.open(FILE)?.read_at(0, &mut record)?;
+    file.read_at(0, &mut record)?;
     let mut fields = &record[HEAD.len()..];
     let position = (fields.get_u64_le(), fields.get_u64_le());
     if encode(position) == record {

@@ -4,7 +4,7 @@
 //! names listed here.
 
 /// This crate's files. Each is written with the suffix `.new` first.
-const METADATA: [&str; 6] = ["COMMITTED", "IDENTITY", "JOINING", "KEPT", "PEERS", "REBUILD"];
+const METADATA: [&str; 7] = ["COMMITTED", "IDENTITY", "JOINING", "KEEPING", "KEPT", "PEERS", "REBUILD"];
 
 /// Ends the names of the files that the conversion of format 1 writes beside the old store.
 pub(crate) const STAGED_SUFFIX: &str = ".staged";

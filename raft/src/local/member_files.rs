@@ -1,16 +1,17 @@
-//! Verifies a member's metadata files, such as `IDENTITY` and `PEERS`, and repairs those two by rewriting
-//! them from memory.
+//! Verifies the files that a start reads beside the engine's, and repairs them by rewriting them from memory.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::disk::Disk;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::identity::{self, Identity};
-use super::{Met, Versions, met, sealed_json};
+use super::{CommitFile, Keeping, Met, Versions, commit_file, keeping, met, sealed_json};
 use crate::types::Result;
 
-/// Those of a running member.
+/// The metadata files of a running member.
 #[derive(Debug)]
 pub(crate) struct MemberFiles {
     disk: Arc<dyn Disk>,
@@ -19,6 +20,10 @@ pub(crate) struct MemberFiles {
     configured: Identity,
     versions: Arc<Versions>,
     met: Arc<Met>,
+    pub(crate) committed: CommitFile,
+    pub(crate) keeping: Arc<Keeping>,
+    /// The contents of the store owner's files, which never change, by name.
+    adopted: Mutex<BTreeMap<String, Value>>,
 }
 
 impl MemberFiles {
@@ -28,45 +33,72 @@ impl MemberFiles {
         versions: Arc<Versions>,
         met: Arc<Met>,
     ) -> Result<Self> {
-        Ok(MemberFiles { stored: Identity::load(&*disk)?, disk, configured, versions, met })
+        Ok(MemberFiles {
+            stored: Identity::load(&*disk)?,
+            committed: CommitFile::open(Arc::clone(&disk)),
+            keeping: Arc::new(Keeping::load(Arc::clone(&disk), &met)?),
+            adopted: Mutex::default(),
+            disk,
+            configured,
+            versions,
+            met,
+        })
     }
 
     pub(crate) fn identity(&self) -> Identity {
         self.stored.as_ref().unwrap_or(&self.configured).clone()
     }
 
-    /// Reads them from the medium. Returns all errors.
-    pub(crate) fn verify(&self) -> Vec<engine::Error> {
-        self.names().filter_map(|name| self.verify_file(name).err()).collect()
+    /// Adds a file in the format of [`sealed_json`], if it exists.
+    pub(crate) fn adopt(&self, name: &str) -> Result<()> {
+        let content = sealed_json::read_optional(&*self.disk, name)?;
+        self.adopted.lock().extend(content.map(|content| (name.to_owned(), content)));
+        Ok(())
     }
 
-    /// Rewrites those that are corrupt or missing.
+    /// Reads all files from the medium, and returns their errors.
+    pub(crate) fn verify(&self) -> Vec<engine::Error> {
+        self.names().iter().filter_map(|name| self.verify_file(name).err()).collect()
+    }
+
+    /// Rewrites the files that are corrupt or missing.
     pub(crate) fn repair(&self) -> Result<()> {
         self.names()
+            .iter()
             .filter(|name| self.verify_file(name).is_err())
             .try_for_each(|name| self.rewrite(name).map(drop))
     }
 
-    /// Rewrites a file and reads it back. Returns `false` if it is none of these.
+    /// Rewrites a file and reads it back. Returns `false` if it is no metadata file.
     pub(crate) fn rewrite(&self, name: &str) -> Result<bool> {
         match name {
             identity::FILE => self.versions.rewrite(&*self.disk, self.identity())?,
             met::FILE => self.met.rewrite()?,
-            _ => return Ok(false),
+            commit_file::FILE => self.committed.rewrite().map_err(|error| engine::Error::io(name, &error))?,
+            keeping::FILE => self.keeping.rewrite()?,
+            _ => {
+                let Some(content) = self.adopted.lock().get(name).cloned() else { return Ok(false) };
+                sealed_json::store(&*self.disk, name, &content)?;
+            }
         }
         Ok(self.verify_file(name).map(|()| true)?)
     }
 
-    fn names(&self) -> impl Iterator<Item = &'static str> {
-        let names = [
+    fn names(&self) -> Vec<String> {
+        let optional = [
             self.stored.is_some().then_some(identity::FILE),
             (!self.met.all().is_empty()).then_some(met::FILE),
         ];
-        names.into_iter().flatten()
+        let own = optional.into_iter().flatten().chain([commit_file::FILE, keeping::FILE]);
+        own.map(str::to_owned).chain(self.adopted.lock().keys().cloned()).collect()
     }
 
     fn verify_file(&self, name: &str) -> engine::Result<()> {
-        sealed_json::read::<Value>(self.disk.open_uncached(name), name).map(drop)
+        match name {
+            commit_file::FILE => self.committed.verify(),
+            keeping::FILE => self.keeping.verify(),
+            _ => sealed_json::verify(&*self.disk, name),
+        }
     }
 }
 
@@ -74,5 +106,5 @@ impl MemberFiles {
 #[must_use]
 pub fn check_member_files(disk: &dyn Disk) -> Vec<engine::Error> {
     let check = |name| sealed_json::read_optional::<Value>(disk, name).err();
-    [met::FILE, "JOINING", "REBUILD"].into_iter().filter_map(check).collect()
+    [met::FILE, keeping::FILE, "JOINING", "REBUILD"].into_iter().filter_map(check).collect()
 }

@@ -5,6 +5,7 @@
 //! * `founding` computes the replica sets of a new cluster.
 //! * `versions` tracks the format versions of this member, its cluster and its peers.
 //! * `met` records the store ID (the ID of the data directory) that each peer had on first contact.
+//! * `keeping` records the members that rely on this member's store.
 //! * `commit_file` records the last known commit position.
 //! * `member_files` verifies and repairs the metadata files. Most of them have the checksummed format of
 //!   [`sealed_json`].
@@ -15,6 +16,7 @@ mod config;
 mod files;
 mod founding;
 pub(crate) mod identity;
+mod keeping;
 mod member_files;
 mod met;
 pub mod sealed_json;
@@ -26,6 +28,7 @@ pub use files::is_store_file;
 pub(crate) use files::{COPY_SUFFIX, DIVERGED_SUFFIX, STAGED_SUFFIX};
 pub use founding::set_disagreement;
 pub use identity::{Division, Identity, Origin, has_same_flags};
+pub(crate) use keeping::Keeping;
 pub(crate) use member_files::MemberFiles;
 pub use member_files::check_member_files;
 pub(crate) use met::Met;

@@ -47,14 +47,19 @@ pub(crate) fn read_optional<T: DeserializeOwned>(disk: &dyn Disk, name: &str) ->
     }
 }
 
+/// Checks the file on the medium, past the page cache.
+pub(crate) fn verify(disk: &dyn Disk, name: &str) -> engine::Result<()> {
+    read::<serde::de::IgnoredAny>(disk.open_uncached(name), name).map(drop)
+}
+
 /// The error for a file that no peer can supply.
 pub(crate) fn irreplaceable(error: engine::Error) -> Error {
     if !error.is_corruption() {
         return error.into();
     }
     Error::Storage(format!(
-        "{error}; replace the member (remove it, add it again, and start it on an empty directory), or without a quorum recover its \
-         data with `keelson salvage`"
+        "{error}; replace the member (remove it, add it again, and start it on a new directory), or without a quorum recover its \
+         data with `keelson salvage`. Keep this directory until the cluster serves: it can hold the newest writes"
     ))
 }
 

@@ -66,6 +66,9 @@ pub(crate) struct CorruptFiles {
     /// The first report of each file.
     files: Mutex<BTreeMap<String, Damage>>,
     added: Notify,
+    /// The compaction revision at the last call of [`CorruptFiles::mark_dispensable`] for each file.
+    marked_at: Mutex<BTreeMap<String, i64>>,
+    dispensable: Notify,
 }
 
 impl CorruptFiles {
@@ -81,6 +84,20 @@ impl CorruptFiles {
 
     pub(crate) fn remove(&self, file: &str) {
         self.files.lock().remove(file);
+        self.marked_at.lock().remove(file);
+    }
+
+    /// Reports that no readable version is corrupt in `file`, so that a defragmentation can free it. Only a compaction makes another
+    /// attempt worthwhile, so this acts once for each revision `compacted`.
+    pub(crate) fn mark_dispensable(&self, file: &str, compacted: i64) {
+        if self.marked_at.lock().insert(file.to_owned(), compacted) != Some(compacted) {
+            self.dispensable.notify_one();
+        }
+    }
+
+    /// Waits for [`CorruptFiles::mark_dispensable`]. For one task only.
+    pub(crate) async fn until_dispensable(&self) {
+        self.dispensable.notified().await;
     }
 
     pub(crate) fn list(&self) -> Vec<Damage> {

@@ -82,6 +82,15 @@ impl Store {
         }
     }
 
+    /// Has the scrub verify and repair one more file of the data directory, if it exists. The file has the format of
+    /// [`crate::sealed_json`], and never changes.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`] if it is unreadable or corrupt already.
+    pub fn add_member_file(&self, name: &str) -> crate::types::Result<()> {
+        self.parts.files.adopt(name)
+    }
+
     /// The scrub of the files that a start needs beside the engine's. Returns their corruption, for [`Store::heal`].
     #[must_use]
     pub fn scrub_member_files(&self) -> Vec<Damage> {

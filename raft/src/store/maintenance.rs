@@ -142,6 +142,17 @@ impl Store {
         self.check_root().map(|()| is_current)
     }
 
+    /// Defragments whenever a corrupt file can be neither repaired nor replaced, and clients can request none of its corrupt values.
+    pub(super) async fn free_corrupt_files(self) {
+        loop {
+            self.parts.corrupt.until_dispensable().await;
+            tracing::info!("defragmenting to free a corrupt file");
+            if let Err(error) = self.defragment().await {
+                tracing::warn!(%error, "failed to free a corrupt file; run `etcdctl defrag`");
+            }
+        }
+    }
+
     async fn change_alarm(&self, command: Command) -> Result<Vec<Alarm>> {
         self.check_root()?;
         let Response::Alarms(alarms) = self.submit(command).await?.answer else {

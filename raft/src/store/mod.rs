@@ -48,7 +48,7 @@ use crate::accounting::{Dice, Phase, Recorder, Trace};
 use crate::admission::{Gate, Lanes, Pacer, Profile, Sender};
 use crate::cluster::{Leaders, PeerService, RangeManager, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
-use crate::local::{CommitFile, StoreConfig, Versions};
+use crate::local::{StoreConfig, Versions};
 use crate::read::Histories;
 use crate::remote::Remote;
 use crate::replica::{
@@ -102,7 +102,6 @@ struct Parts {
     recorder: Arc<Recorder>,
     versions: Arc<Versions>,
     memberships: Arc<Memberships>,
-    commit_file: CommitFile,
     shards: Arc<Shards>,
     relays: Arc<Relays>,
     remote: Arc<Remote>,

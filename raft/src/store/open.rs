@@ -22,7 +22,7 @@ use crate::consensus::{
     RaftService, Starter, StoredState, start_groups, with_seed,
 };
 use crate::leader::{Inbox, Queue};
-use crate::local::{CommitFile, MemberFiles, Met, StoreConfig, Versions};
+use crate::local::{MemberFiles, Met, StoreConfig, Versions};
 use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
@@ -72,7 +72,7 @@ impl Store {
     ) -> Result<Store> {
         let (base, state) = Base::restore(opened, config, spawners)?;
         let (starter, outputs) = base.raft_inputs(state);
-        let starting = start_groups(starter, outputs, base.commit_file.position(), wake, keep);
+        let starting = start_groups(starter, outputs, base.files.committed.position(), wake, keep);
         let started = with_seed(base.config.seed, starting).await.map_err(|error| base.start_error(error))?;
         let groups = Arc::new(GroupSet { home: Arc::new(started.home), others: Registry::default() });
 
@@ -92,6 +92,7 @@ impl Store {
         let (engine, usage, pacer) =
             (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
         spawn_until_stopped(&store.parts, async move { keep_counted(&engine, &usage, &pacer).await });
+        spawn_until_stopped(&store.parts, store.clone().free_corrupt_files());
         Ok(store)
     }
 
@@ -133,7 +134,6 @@ struct Base {
     awaited: Arc<Awaited>,
     relays: Arc<Relays>,
     spawners: Spawners,
-    commit_file: CommitFile,
 }
 
 /// The parts that reads, watches and writes go through.
@@ -157,7 +157,6 @@ impl Base {
         let met = Arc::new(Met::load(Arc::clone(engine.disk()))?);
         let files =
             MemberFiles::open(engine.disk().clone(), config.identity.clone(), versions.clone(), met.clone())?;
-        let commit_file = CommitFile::open(Arc::clone(engine.disk()));
         restore_revisions(&engine, &stored.home);
         end_retired_groups(&engine, &stored.home);
         versions.advance(&**engine.disk(), &config.identity, stored.home.cluster_version)?;
@@ -211,7 +210,6 @@ impl Base {
             peers,
             links,
             spawners,
-            commit_file,
         };
         Ok((base, state))
     }
@@ -332,7 +330,6 @@ impl Base {
             recorder: peer_service.activity.recorder.clone(),
             versions: self.versions,
             memberships: self.memberships,
-            commit_file: self.commit_file,
             group_shards: GroupShards::new(self.spawners, self.shards.clone()),
             shards: self.shards,
             relays: self.relays,
@@ -402,6 +399,8 @@ impl Base {
                 corrupt: self.corrupt.clone(),
                 lifecycle: self.lifecycle.clone(),
                 met: self.met.clone(),
+                versions: self.versions.clone(),
+                keeping: self.files.keeping.clone(),
                 verifying: Default::default(),
             }),
             histories: HistorySessions::new(paths.remote.clone(), new_pacer.clone()),

@@ -71,7 +71,7 @@ impl Store {
         if self.parts.memberships.is_only_voter(self.member_id()) {
             return;
         }
-        if let Err(error) = self.parts.commit_file.save(self.parts.applied.position()) {
+        if let Err(error) = self.parts.files.committed.save(self.parts.applied.position()) {
             tracing::debug!(%error, "failed to save the commit position");
         }
     }
@@ -79,7 +79,7 @@ impl Store {
     /// The same, durably: at a clean stop.
     pub(super) fn sync_commit_position(&self) {
         self.save_commit_position();
-        if let Err(error) = self.parts.commit_file.sync() {
+        if let Err(error) = self.parts.files.committed.sync() {
             tracing::warn!(%error, "failed to sync the commit position");
         }
     }

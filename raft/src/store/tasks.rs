@@ -14,7 +14,7 @@ use crate::leader::{
     Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToHome, run_group_evaluator, run_home_evaluator,
 };
 use crate::replica::{Proposals, Registry, unless_retired};
-use crate::transfer::Repairer;
+use crate::transfer::{Repairer, release_promises};
 use crate::types::HOME;
 
 /// The queues of this member's evaluators.
@@ -153,6 +153,8 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
         counters: parts.counters.clone(),
     };
     spawn_until_stopped(parts, async move { repairer.run().await });
+    let (images, links) = (parts.peer_service.images.clone(), parts.links.clone());
+    spawn_until_stopped(parts, async move { release_promises(&images, &links).await });
     let comparer = Comparer {
         interval: Duration::from_millis(parts.config.compare_ms),
         engine: parts.engine.clone(),

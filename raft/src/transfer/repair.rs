@@ -28,7 +28,18 @@ const BYTES_MAX: usize = 1024 * 1024;
 /// Interval at which maintenance is checked for a rewritten dictionary.
 const POLL: Duration = Duration::from_millis(100);
 
-/// See the module's text.
+/// The state of a file after an attempt to repair it.
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    /// It is intact, or no longer needed.
+    Intact,
+    /// No member has supplied a value that clients can still request.
+    LacksValues,
+    /// Another part of it stays corrupt.
+    Corrupt,
+}
+
+/// Repairs the files that are reported as corrupt.
 pub(crate) struct Repairer {
     pub(crate) own: Arc<ImageSource>,
     pub(crate) files: Arc<MemberFiles>,
@@ -51,15 +62,21 @@ impl Repairer {
             let peers: Vec<u64> = members.filter(|id| *id != self.links.us.member_id).collect();
             let sources = Sources::survey(&self.links, Local::Running(&self.own), &peers).await;
             let (mut remaining, began) = (None, tokio::time::Instant::now());
+            let compacted = self.own.engine.compacted();
             for damage in corrupt.list() {
                 match self.repair_file(&sources, &damage).await {
-                    Ok(true) => corrupt.remove(&damage.file),
+                    Ok(Outcome::Intact) => corrupt.remove(&damage.file),
                     // Alone, a rebuild would stop the only member, and make no further value readable.
-                    Ok(false)
+                    Ok(outcome)
                         if peers.is_empty()
                             && !damage.is_io_error()
-                            && self.own.engine.values_in(&damage.file).is_some() => {}
-                    Ok(false) => remaining = Some(damage),
+                            && self.own.engine.values_in(&damage.file).is_some() =>
+                    {
+                        if outcome == Outcome::Corrupt {
+                            corrupt.mark_dispensable(&damage.file, compacted);
+                        }
+                    }
+                    Ok(_) => remaining = Some(damage),
                     Err(error) => {
                         tracing::warn!(file = damage.file, %error, "failed to repair corrupt data; retrying")
                     }
@@ -73,49 +90,54 @@ impl Repairer {
                         return self.own.lifecycle.replace_store(Error::Damaged, replacement);
                     }
                     Err(reason) => {
+                        let reason = sources.explain(reason).await;
                         tracing::error!(%damage, %reason, "cannot repair corrupt data yet; reads of it fail")
                     }
                 }
             }
             if !corrupt.is_empty() {
-                let _ =
-                    tokio::time::timeout(pause.max(4 * spent) + sources.cost(), corrupt.until_added()).await;
+                tokio::select! {
+                    biased;
+                    () = corrupt.until_added() => {}
+                    () = sources.pause(pause.max(4 * spent)) => {}
+                }
                 pause = (pause * 2).min(*PAUSES.end());
             }
         }
     }
 
-    /// Repairs a file in place. Returns whether it is intact now, or no longer needed.
-    async fn repair_file(&self, sources: &Sources<'_>, damage: &Damage) -> Result<bool> {
+    /// Repairs a file in place.
+    async fn repair_file(&self, sources: &Sources<'_>, damage: &Damage) -> Result<Outcome> {
         let (engine, io, file) = (&self.own.engine, self.own.io(), &damage.file[..]);
         let (files, name) = (Arc::clone(&self.files), file.to_owned());
         if io.run(move || files.rewrite(&name)).await?? {
             tracing::info!(file, "repaired corrupt data");
-            return Ok(true);
+            return Ok(Outcome::Intact);
         }
         // The index may contradict itself, or name a missing file, although every checksum matches.
         if !damage.is_io_error() && (engine.place_of(file) == Place::Table || !engine::is_store_file(file)) {
-            return Ok(false);
+            return Ok(Outcome::Corrupt);
         }
         if io.read_back(engine, ReadBack::of_file(file)).await?.is_none() {
             tracing::info!(file, "file is intact, or no longer in use");
         } else {
-            match self.rewrite(sources, file).await? {
+            let lacks_values = match self.rewrite(sources, file).await? {
                 Err(error) if !error.is_corruption() => return Err(error.into()),
                 // The read-back decides.
-                Ok(()) | Err(_) => {}
-            }
+                rewritten => rewritten.unwrap_or(false),
+            };
             if io.read_back(engine, ReadBack::of_file(file)).await?.is_some() {
-                return Ok(false);
+                return Ok(if lacks_values { Outcome::LacksValues } else { Outcome::Corrupt });
             }
             tracing::info!(file, "repaired corrupt data");
         }
         engine.values_in(file).inspect(|file| engine.is_mended(*file));
-        self.on_disk(|engine| engine.retry_tables()).await.map(|()| true)
+        self.on_disk(|engine| engine.retry_tables()).await.map(|()| Outcome::Intact)
     }
 
-    /// Rewrites the corrupt parts of a file that it can get. The outer error is that the store has stopped.
-    async fn rewrite(&self, sources: &Sources<'_>, name: &str) -> Result<engine::Result<()>> {
+    /// Rewrites the corrupt parts of a file that it can get. Returns whether a value that clients can request stays corrupt. The outer
+    /// error is that the store has stopped.
+    async fn rewrite(&self, sources: &Sources<'_>, name: &str) -> Result<engine::Result<bool>> {
         let (engine, [dictionary, metadata]) = (&self.own.engine, [name, name].map(str::to_owned));
         if self.on_disk(move |engine| engine.rewrite_dictionary_in(&dictionary)).await? {
             let replaced = async {
@@ -124,10 +146,10 @@ impl Repairer {
                 }
             };
             let _ = tokio::time::timeout(*PAUSES.end(), replaced).await;
-            return Ok(Ok(()));
+            return Ok(Ok(false));
         }
         let Some(file) = engine.values_in(name) else {
-            return self.on_disk(move |engine| engine.rewrite_metadata(&metadata)).await;
+            return self.on_disk(move |engine| engine.rewrite_metadata(&metadata).map(|()| false)).await;
         };
         if let Some(uid) = file.as_segment() {
             let floors = self.own.applied.history_floors();
@@ -178,7 +200,7 @@ impl Repairer {
         Ok(())
     }
 
-    async fn rewrite_values(&self, sources: &Sources<'_>, file: FileId) -> Result<engine::Result<()>> {
+    async fn rewrite_values(&self, sources: &Sources<'_>, file: FileId) -> Result<engine::Result<bool>> {
         let (mut after, mut missing) = (None::<bytes::Bytes>, Vec::new());
         loop {
             let lost =
@@ -211,7 +233,14 @@ impl Repairer {
             }
             after = next;
             if after.is_none() {
-                return self.on_disk(move |engine| report_missing(engine, missing)).await.map(Ok);
+                let missing = self.on_disk(move |engine| still_readable(engine, missing)).await?;
+                if let Some(first) = missing.first()
+                    && !sources.has_lost_contact().await
+                {
+                    let reason = missing_value(&first.key, first.revision.main);
+                    tracing::error!(%reason, values = missing.len(), "values are corrupt; if all members are up, overwrite or delete their keys, and compact");
+                }
+                return Ok(Ok(!missing.is_empty()));
             }
         }
     }
@@ -230,11 +259,8 @@ fn describe(engine: &engine::Engine, lost: &LostValue) -> (bytes::Bytes, (i64, u
     (lost.key.clone(), (lost.revision.main, lost.revision.sub), clue)
 }
 
-/// Names the first value that clients can still request, and that no member has supplied.
-fn report_missing(engine: &engine::Engine, mut missing: Vec<LostValue>) {
-    missing.retain(|value| !matches!(engine.value_at(&value.key, value.revision), Ok(None)));
-    if let Some(first) = missing.first() {
-        let reason = missing_value(&first.key, first.revision.main);
-        tracing::error!(%reason, values = missing.len(), "values are corrupt; if all members are up, overwrite or delete their keys, and compact");
-    }
+/// The values that clients can still request.
+fn still_readable(engine: &engine::Engine, mut values: Vec<LostValue>) -> Vec<LostValue> {
+    values.retain(|value| !matches!(engine.value_at(&value.key, value.revision), Ok(None)));
+    values
 }

@@ -13,6 +13,7 @@ const FILES: &[&str] = &[
     include_str!("../../tests/golden/version-3.txt"),
     include_str!("../../tests/golden/version-4.txt"),
     include_str!("../../tests/golden/version-6.txt"),
+    include_str!("../../tests/golden/version-7.txt"),
     include_str!("../../tests/golden/unsent.txt"),
 ];
 

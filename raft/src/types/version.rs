@@ -37,10 +37,12 @@ impl FormatVersion {
     pub const V4: FormatVersion = FormatVersion(4);
     /// Adds the peer messages by which a store is rebuilt from several members. Version 5 changes only embedded stores.
     pub const V6: FormatVersion = FormatVersion(6);
+    /// Adds a peer's promise to keep its store for a member that discards its own: one message, and the file `KEEPING`.
+    pub const V7: FormatVersion = FormatVersion(7);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
     /// The highest.
-    pub const NEWEST: FormatVersion = FormatVersion::V6;
+    pub const NEWEST: FormatVersion = FormatVersion::V7;
 
     /// The version with this number, if this binary supports it.
     #[must_use]

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use engine::Engine;
+use engine::disk::Disk as _;
 use raft::auth::AuthChange;
 use raft::request::Range;
 use raft::{MemberRules, WatchCreate};
 
 use crate::harness::cluster::Cluster;
+use crate::harness::logs::warnings_of;
 use crate::harness::{bytes, events, next, small};
 
 /// Three segments.
-const KEPT_BYTES: u64 = 200_000;
+pub(crate) const KEPT_BYTES: u64 = 200_000;
 
 async fn start(members: u64) -> Cluster {
     let mut cluster = Cluster::new(members);
@@ -26,7 +28,7 @@ async fn start(members: u64) -> Cluster {
 }
 
 /// Writes `n` values of 1 kB, and compacts, so that nobody here needs the log any more.
-async fn write(cluster: &Cluster, at: u64, n: u64) {
+pub(crate) async fn write(cluster: &Cluster, at: u64, n: u64) {
     for n in 0..n {
         cluster.server(at).put(&format!("k{:02}", n % 50), &"v".repeat(1_000)).await;
     }
@@ -44,7 +46,7 @@ fn copied(cluster: &Cluster, id: u64) -> Engine {
 }
 
 /// Waits until the log is no longer kept for a member that is away.
-async fn forgotten(cluster: &Cluster) {
+pub(crate) async fn forgotten(cluster: &Cluster) {
     let leader = cluster.leader().await;
     for _ in 0..1_000 {
         if cluster.store(leader).status().log_held_bytes < KEPT_BYTES {
@@ -181,6 +183,41 @@ async fn an_install_waits_for_space() {
     cluster.join(away).await;
     cluster.joined(away).await;
     assert_eq!(cluster.server(away).get("l99", 0).await.expect("there").value.len(), 1_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_starts_over_at_once_after_its_sources_were_silent() {
+    let mut cluster = start(2).await;
+    for n in 0..60 {
+        cluster.server(1).put(&format!("/secrets/{n}"), &"v".repeat(300_000)).await;
+    }
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let added = cluster.add(false).await.expect("added");
+    cluster.network.delay(added, Duration::from_millis(20));
+    let disk = cluster.disks[2].clone();
+    let copied = || {
+        disk.list()
+            .expect("listed")
+            .iter()
+            .filter_map(|name| disk.file_bytes(name))
+            .map(|it| it.len())
+            .sum::<usize>()
+    };
+    let silence = async {
+        while copied() < 9_000_000 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        (1..=2).for_each(|peer| cluster.network.hold(peer, added, true));
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        (1..=2).for_each(|peer| cluster.network.hold(peer, added, false));
+    };
+    let warnings = warnings_of(async {
+        let copy = tokio::time::timeout(Duration::from_secs(30), cluster.copy_to(added));
+        tokio::join!(copy, silence).0.expect("it completes");
+    });
+    // Missing data is an error, and costs a pause.
+    let warnings = warnings.await;
+    assert!(warnings.iter().any(|line| line.contains("a peer stopped responding")), "{warnings:?}");
 }
 
 #[tokio::test(start_paused = true)]

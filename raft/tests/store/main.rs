@@ -12,6 +12,7 @@ mod cold;
 mod compression;
 mod cuts;
 mod deprecated;
+mod discard;
 mod distance;
 mod erasure;
 mod group_leases;

@@ -3,11 +3,12 @@
 use engine::disk::{DirDisk, PermissionWarning};
 
 /// What a member keeps in its data directory besides the engine's files. Small files are replaced through `NAME.new`.
-const MEMBER_FILES: [&str; 12] = [
+const MEMBER_FILES: [&str; 13] = [
     "IDENTITY",
     "PEERS",
     "COMMITTED",
     "JOINING",
+    "KEEPING",
     "KEPT",
     super::REBUILD,
     "UNFINISHED",

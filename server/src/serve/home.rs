@@ -23,6 +23,7 @@ use super::request::front::Surface;
 use super::request::unread;
 use super::shard::{self, Arrival, Door};
 use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
+use super::startup::once::{Force, OneTime};
 use super::startup::switch::{self, Switch};
 use super::startup::{conversion, first_start};
 use crate::config::ListenUrl;
@@ -44,6 +45,8 @@ const THREADS_WAIT: Duration = Duration::from_secs(30);
 /// Pause after a connection could not be accepted, most likely for want of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+const CLIENT_SURFACES: [Surface; 3] = [Surface::Client, Surface::Grpc, Surface::Http];
+
 /// All listeners, and the budget that their connections share.
 #[derive(Clone)]
 struct Listeners {
@@ -51,7 +54,15 @@ struct Listeners {
     budget: Arc<Budget>,
 }
 
-/// Runs a server until `stop` is raised or it fails; says on `ready` where it listens once it serves.
+/// Reports the stages of a start. A restart within the process reports them again.
+pub(super) struct Progress {
+    /// Gets the addresses once the member accepts clients.
+    pub(super) listening: Sender<Vec<SocketAddr>>,
+    /// Gets a message once it also has a quorum.
+    pub(super) joined: Sender<()>,
+}
+
+/// Runs a server until `stop` is raised or it fails. Restarts the member whenever its store must be rebuilt.
 ///
 /// # Errors
 /// Any of [`ServeError`].
@@ -59,9 +70,9 @@ pub(super) fn run(
     settings: Settings,
     status_urls: &[ListenUrl],
     auto_join: Option<&AutoJoin>,
-    mut switch: Option<Switch>,
+    mut once: OneTime,
     stop: FlagPole,
-    ready: &Sender<Vec<SocketAddr>>,
+    progress: &Progress,
 ) -> Result<(), ServeError> {
     // With its runtimes goes whatever is left of a member that is started again.
     loop {
@@ -74,9 +85,9 @@ pub(super) fn run(
             status_urls,
             (&threads, host),
             auto_join,
-            switch.take(),
+            std::mem::take(&mut once),
             stop.clone(),
-            ready,
+            progress,
         );
         let end = runtime.block_on(served)?;
         drop((threads, runtime));
@@ -97,9 +108,9 @@ async fn serve(
     status_urls: &[ListenUrl],
     (threads, host): (&ShardThreads, Threads),
     auto_join: Option<&AutoJoin>,
-    switch: Option<Switch>,
+    OneTime { mut force, recover, switch }: OneTime,
     stop: FlagPole,
-    ready: &Sender<Vec<SocketAddr>>,
+    progress: &Progress,
 ) -> Result<End, ServeError> {
     if settings.signals {
         stop_on_signals(stop.clone())?;
@@ -160,11 +171,12 @@ async fn serve(
     }
     if let Some(auto_join) = auto_join {
         let mut stopped = stop.flag();
-        tokio::select! {
-            decided = decide_start(auto_join, &mut settings, &disk, &listeners) => decided?,
+        force = force.or(tokio::select! {
+            decided = decide_start(auto_join, recover, &mut settings, &disk, &listeners) => decided?,
             () = stopped.raised() => return Ok(End::Over),
-        }
+        });
     }
+    let is_forced = force.is_some();
     let start = Start {
         settings: &settings,
         disk: Arc::clone(&disk),
@@ -176,11 +188,12 @@ async fn serve(
     let for_repair = listeners.clone();
     let accept = |port: member::open::RepairPort| {
         let listeners = for_repair;
-        answer_early(&listeners, &[Surface::Peer], &settings.listen, move |request| {
+        let peers = answer_early(&listeners, &[Surface::Peer], &settings.listen, move |request| {
             port.respond(request).map(axum::body::Body::new)
-        })
+        });
+        (peers, reject_clients(&listeners, &settings.listen))
     };
-    life::live_with_repair(start, accept, |mut member| {
+    life::live_once(start, force, accept, |mut member| {
         tokio::spawn(super::directory_size::keep_measuring(
             Arc::clone(&disk),
             Arc::clone(&member.metrics.disk),
@@ -188,19 +201,22 @@ async fn serve(
         if let Some(bytes) = crate::config::memory::request_budget() {
             member.store().limit_request_memory(bytes);
         }
+        if let Err(error) = member.store().add_member_file(data_dir::ETCD_SOURCE) {
+            tracing::error!(%error, "cannot repair the record of the import; move etcd's directory `member` away, and delete this file");
+        }
         let routes = switch::router(member.store(), &*disk);
         member = member.with_peer_routes(routes);
         if let Some(auto_join) = auto_join {
             tokio::spawn(promote_self(member.store().clone()));
             let routes = Admission::router(member.store(), &settings, auto_join);
             member = member.with_peer_routes(routes);
-        } else {
+        } else if !is_forced {
             first_start::warn_if_alone(&settings, &member.store().members());
         }
         if !status_urls.is_empty() {
             member = member.with_status_page(&settings);
         }
-        serve_all(member, &settings, threads, (listeners, has_member), ready)
+        serve_all(member, &settings, threads, (listeners, has_member), progress)
     })
     .await
 }
@@ -212,6 +228,7 @@ async fn switch_from_etcd(
     listeners: &Listeners,
 ) -> Result<raft::Origin, ServeError> {
     let _probes = answer_probes(listeners, &settings.listen);
+    let _clients = reject_clients(listeners, &settings.listen);
     let responder = switch.responder();
     let _peers = answer_early(listeners, &[Surface::Peer], &settings.listen, move |request| {
         responder.respond(request.method(), request.uri().path())
@@ -225,33 +242,40 @@ fn answer_probes(listeners: &Listeners, listen: &ListenSettings) -> FlagPole {
     })
 }
 
-/// With `--auto-join`, waits until it is decided how the member starts, and puts that into `settings`.
+/// Makes clients fail over at once while the member waits for its peers. In the backlog of the listener they would wait for their timeout.
+fn reject_clients(listeners: &Listeners, listen: &ListenSettings) -> FlagPole {
+    answer_early(listeners, &CLIENT_SURFACES, listen, |request| pages::without_store(request.uri().path()))
+}
+
+/// With `--auto-join`, waits until it is decided how the member starts, and puts that into `settings`. Returns `recover` if it applies.
 async fn decide_start(
     auto_join: &AutoJoin,
+    recover: Option<Force>,
     settings: &mut Settings,
     disk: &Arc<dyn Disk>,
     listeners: &Listeners,
-) -> Result<(), ServeError> {
+) -> Result<Option<Force>, ServeError> {
     let has_data = raft::Identity::load(disk.as_ref())?.is_some();
     if !has_data {
         member::open::check_empty(settings, disk)?;
+    } else if recover.is_none() {
+        return Ok(None);
     }
     let tls = settings.listen.peer_tls.clone();
-    let Some(candidate) = Candidate::new(auto_join, tls, has_data, clock::seed()).map(Arc::new) else {
-        return Ok(());
-    };
+    let candidate = Arc::new(Candidate::new(auto_join, tls, has_data, clock::seed()));
+    let _clients = reject_clients(listeners, &settings.listen);
     let responder = Arc::clone(&candidate);
     let _responding = answer_early(listeners, &[Surface::Peer], &settings.listen, move |request| {
         responder.respond(request.method(), request.uri().path())
     });
     if has_data {
-        settings.force_new_cluster |= candidate.is_sole_survivor().await;
-    } else {
-        settings.bootstrap = Ok(candidate.found_or_join().await);
-        // The founder starts alone: replica sets are formed as their members are admitted.
-        settings.dialer = settings.dialer.clone().with_replication_factor(None);
+        let is_sole_survivor = candidate.is_sole_survivor().await;
+        return Ok(recover.filter(|_| is_sole_survivor));
     }
-    Ok(())
+    settings.bootstrap = Ok(candidate.found_or_join().await);
+    // The founder starts alone: replica sets are formed as their members are admitted.
+    settings.dialer = settings.dialer.clone().with_replication_factor(None);
+    Ok(None)
 }
 
 /// Serves the listeners of `surfaces` with `respond` until the flag is raised or dropped: there may be no store for long, while the member
@@ -262,8 +286,11 @@ fn answer_early(
     listen: &ListenSettings,
     respond: impl Fn(&mut Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
 ) -> FlagPole {
-    let has_member = FlagPole::new();
+    let (has_member, shedding) = (FlagPole::new(), FlagPole::new());
+    shedding.set(true);
     for listener in listeners.bound.iter().filter(|listener| surfaces.contains(&listener.surface)) {
+        // A gRPC client would use an endpoint that completes the handshake.
+        let shedding = CLIENT_SURFACES.contains(&listener.surface).then(|| shedding.clone());
         let (connections, over) = (Connections::new(listen, Executor::default()), has_member.flag());
         let respond = respond.clone();
         let serve = move |Arrival { socket, remote, security, .. }| {
@@ -271,7 +298,7 @@ fn answer_early(
             let answer = move |mut request: Request<Incoming>| {
                 unread::respond(respond(&mut request).map(Body::new), request)
             };
-            let connection = connections.clone().serve(
+            let connection = connections.shed_by(shedding.as_ref().map(FlagPole::flag)).serve(
                 socket,
                 security,
                 remote,
@@ -293,7 +320,7 @@ async fn serve_all(
     settings: &Settings,
     threads: &ShardThreads,
     (Listeners { bound: listeners, budget }, has_member): (Listeners, FlagPole),
-    ready: &Sender<Vec<SocketAddr>>,
+    progress: &Progress,
 ) -> Result<impl Future<Output = ()>, ServeError> {
     // Not before the store is there: the directory of a first start that was cut off would seem to be somebody's.
     for tls in [&settings.listen.tls, &settings.listen.peer_tls].into_iter().flatten() {
@@ -347,8 +374,13 @@ async fn serve_all(
         shards = shards.len() + 1,
         "ready to serve client requests"
     );
-    // Whoever started the server may have given up on it.
-    let _ = ready.send(addresses);
+    // The receivers may be gone.
+    let _ = progress.listening.send(addresses);
+    let joined = progress.joined.clone();
+    peer_tasks.spawn(async move {
+        member.until_quorum().await;
+        let _ = joined.send(());
+    });
     Ok(async move {
         for ended in shards {
             // It ended, well or not; there is nothing more to wait for.

@@ -44,7 +44,9 @@ use crate::discovery::Discovery;
 use crate::runtime::{shard_threads, thread};
 use crate::tools::import::in_place;
 use crate::util::flag::FlagPole;
+use home::Progress;
 use startup::auto_join::AutoJoin;
+use startup::once::OneTime;
 use startup::switch::Switch;
 use startup::{first_start, mlock, notify};
 
@@ -55,6 +57,8 @@ pub use member::life::{End, Start, live, live_with_repair};
 pub use member::open::RepairPort;
 pub use member::storage::{Host, Keeper, Urgency};
 pub use member::{Member, Port};
+
+const STOPPED_EARLY: &str = "the server was stopped during startup";
 
 /// A server that accepts and answers.
 #[derive(Debug)]
@@ -73,30 +77,40 @@ impl Server {
     pub fn start(settings: Settings) -> Result<Server, ServeError> {
         // The calling program may change its working directory later.
         let settings = Settings { data_dir: data_dir::absolute(&settings.data_dir)?, ..settings };
-        notify::while_starting(|| Server::start_with(settings, Vec::new(), None, None))
+        let started = notify::while_starting(|| Server::start_with(settings, Vec::new(), None, None))?;
+        let stopped = || ServeError::Config(STOPPED_EARLY.to_owned());
+        started.map(|(server, _)| server).ok_or_else(stopped)
     }
 
+    /// Also returns a channel that gets a message once the member serves with a quorum, and is closed when the server ends. `None`
+    /// if a signal stopped the server before it accepted clients.
     fn start_with(
-        settings: Settings,
+        mut settings: Settings,
         status_urls: Vec<ListenUrl>,
-        auto_join: Option<AutoJoin>,
+        mut auto_join: Option<AutoJoin>,
         switch: Option<Switch>,
-    ) -> Result<Server, ServeError> {
+    ) -> Result<Option<(Server, crossbeam_channel::Receiver<()>)>, ServeError> {
+        let once = OneTime::take(&mut settings, auto_join.as_mut(), switch);
         let stop = FlagPole::new();
-        let (ready, started) = crossbeam_channel::unbounded();
+        let (listening, started) = crossbeam_channel::unbounded();
+        let (joined, has_joined) = crossbeam_channel::unbounded();
         let home = {
             let stop = stop.clone();
             thread::start("keelson-shard-0", move || {
-                home::run(settings, &status_urls, auto_join.as_ref(), switch, stop, &ready)
+                home::run(
+                    settings,
+                    &status_urls,
+                    auto_join.as_ref(),
+                    once,
+                    stop,
+                    &Progress { listening, joined },
+                )
             })?
         };
         match started.recv() {
-            Ok(addresses) => Ok(Server { stop, home, addresses }),
+            Ok(addresses) => Ok(Some((Server { stop, home, addresses }, has_joined))),
             // It ended before it was ready.
-            Err(_) => match join(home) {
-                Err(error) => Err(error),
-                Ok(()) => Err(ServeError::Config("the server was stopped during startup".to_owned())),
-            },
+            Err(_) => join(home).map(|()| None),
         }
     }
 
@@ -124,7 +138,7 @@ fn join(thread: std::thread::JoinHandle<Result<(), ServeError>>) -> Result<(), S
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// The whole life of the program: starts a server, tells the service manager, waits for SIGTERM or SIGINT.
+/// Starts a server, notifies the service manager once it serves with a quorum, and waits for SIGTERM or SIGINT.
 /// `release_memory` is [`Settings::release_memory`].
 ///
 /// # Errors
@@ -149,10 +163,21 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
         first_start::describe(config, &mut settings);
         let traces = settings.traces.clone();
         let settings = Settings { release_memory, ..settings };
-        Ok((Server::start_with(settings, config.listen_status_urls.clone(), auto_join, switch)?, traces))
+        let started = Server::start_with(settings, config.listen_status_urls.clone(), auto_join, switch)?;
+        Ok((started.map(|(server, joined)| (server, joined.recv().is_ok())), traces))
     })?;
-    notify::ready();
-    let ended = server.wait();
+    let ended = match server {
+        Some((server, has_quorum)) => {
+            if has_quorum {
+                notify::ready();
+            }
+            server.wait()
+        }
+        None => {
+            tracing::info!("{STOPPED_EARLY}");
+            Ok(())
+        }
+    };
     if let Some(traces) = traces {
         traces.close();
     }

@@ -69,7 +69,8 @@ pub fn run(
     let old: Arc<dyn Disk> =
         Arc::new(DirDisk::open_read_only(&store_dir(source)).map_err(|error| unreadable(error.into()))?);
     let store = if options.diverged { raft::diverged_store(&old) } else { Arc::clone(&old) };
-    if !store.list().map_err(failed).map_err(unreadable)?.iter().any(|name| engine::is_store_file(name)) {
+    let is_of_store = |name: &String| engine::is_store_file(name.strip_suffix(".copy").unwrap_or(name));
+    if !store.list().map_err(failed).map_err(unreadable)?.iter().any(is_of_store) {
         let error = if options.diverged { SalvageError::NotDiverged } else { SalvageError::NoStore };
         return Err(error(source.to_owned()));
     }
@@ -83,7 +84,8 @@ pub fn run(
     engine.log.seed = clock::seed();
     let target = (Arc::clone(&new) as Arc<dyn Disk>, engine, identity);
     let bump = options.revision_bump.unwrap_or(OFFLINE_BUMP);
-    let salvaged = Salvage::read(&*old, &store).map_err(unreadable).and_then(|salvage| {
+    let salvage = if options.diverged { Salvage::read(&*old, &store) } else { Salvage::read_newest(&old) };
+    let salvaged = salvage.map_err(unreadable).and_then(|salvage| {
         let written =
             salvage.write(target, settings.dialer.compression(), settings.quota_bytes, bump, progress);
         written.and_then(|report| finish_new(&new).map(|()| report).map_err(failed)).map_err(|error| {

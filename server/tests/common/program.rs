@@ -71,6 +71,7 @@ impl Running {
     pub fn signal(&self, signal: &str) {
         let signal = match signal {
             "ALRM" => Signal::ALARM,
+            "CONT" => Signal::CONT,
             "INT" => Signal::INT,
             "KILL" => Signal::KILL,
             "STOP" => Signal::STOP,

@@ -23,6 +23,7 @@ mod logs;
 mod observed;
 mod peer_tls;
 mod policy;
+mod procedures;
 mod process;
 mod ranges;
 mod recovery;

@@ -227,6 +227,37 @@ async fn losses_of_flushed_data_are_listed() {
 }
 
 #[tokio::test]
+async fn the_complete_image_of_a_rebuild_replaces_the_old_store() {
+    for flags in [&[][..], &GROUPS] {
+        let (store, plan) = (
+            Store::new(flags, true).await,
+            json!({"members": [], "votes": {}, "reach": {}, "swap": "RemoveOld"}),
+        );
+        let copies = |store: &Store| -> Files {
+            let files = store.files.iter().filter(|(name, _)| engine::is_store_file(name));
+            files.map(|(name, bytes)| (format!("{name}.copy"), bytes.clone())).collect()
+        };
+        let beside = |old: &Store, image: &Store| Store {
+            files: old.files.clone().into_iter().chain(copies(image)).collect(),
+            ..store.clone()
+        };
+        let (corrupt, mut renaming) = (store.flipped(".run", "flushed-value").without(".tab"), store.clone());
+        renaming.files.extend(copies(&store).into_iter().filter(|(name, _)| name.contains(".run")));
+        renaming.files.retain(|name, _| !name.ends_with(".run"));
+        renaming.files.insert("JOINING".to_owned(), raft::sealed_json::encode(&plan).into_bytes());
+        for (directory, why) in [
+            (beside(&corrupt, &store), "beside a corrupt store"),
+            (beside(&corrupt, &store.without(".seg")), "the old log continues it"),
+            (beside(&store, &corrupt.without("MANIFEST")), "an incomplete image is ignored"),
+            (renaming, "in the middle of the swap"),
+        ] {
+            let (report, served) = directory.salvage(&[]).await;
+            assert!(served == store.keys && report["lost_values"] == json!([]), "{flags:?}, {why}: {report}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn authentication_is_kept_or_its_loss_is_reported() {
     let (dir, client, peer) = (tempfile::tempdir().expect("a directory"), port(), port());
     let target = |name: &str| member(&dir.path().join(name), client, peer);

@@ -16,10 +16,11 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
     for (flag, version, column) in [
-        ("2", 2, "2 (held; supports 6)"),
-        ("3", 3, "3 (held; supports 6)"),
-        ("4", 4, "4 (held; supports 6)"),
-        ("0", 6, "6"),
+        ("2", 2, "2 (held; supports 7)"),
+        ("3", 3, "3 (held; supports 7)"),
+        ("4", 4, "4 (held; supports 7)"),
+        ("6", 6, "6 (held; supports 7)"),
+        ("0", 7, "7"),
     ] {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
@@ -48,9 +49,9 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         running.end("TERM");
     }
     for (flag, want) in [
-        ("3", "(IDENTITY) has format version 6, above --max-cluster-version=3"),
-        ("1", "--max-cluster-version must be 0, or from 2 to 6"),
-        ("7", "--max-cluster-version must be 0, or from 2 to 6"),
+        ("3", "(IDENTITY) has format version 7, above --max-cluster-version=3"),
+        ("1", "--max-cluster-version must be 0, or from 2 to 7"),
+        ("8", "--max-cluster-version must be 0, or from 2 to 7"),
     ] {
         let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);

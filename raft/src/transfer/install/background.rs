@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::consent::may_discard;
+use super::consent::Verifiers;
 use super::copy::Bases;
 use super::plan::{Reach, reach_of};
 use super::source::ImageSource;
@@ -45,7 +45,10 @@ pub(in crate::transfer) async fn prepare(
     let disk = Arc::clone(engine.disk());
     let removed = own.io().run(move || files::remove_store(&*disk, COPY_SUFFIX).map_err(failed)).await;
     removed.flatten().map_err(Failure::Here)?;
-    if matches!(failure, Failure::Here(Error::NoSpace)) && may_discard(sources, &reach_of(engine.log())).await
+    let reach = reach_of(engine.log());
+    if matches!(failure, Failure::Here(Error::NoSpace))
+        && let Some(verifiers) = Verifiers::find(sources, &reach, &own.keeping.members())
+        && verifiers.consent().await
     {
         return Ok(false);
     }

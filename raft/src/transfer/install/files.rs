@@ -7,7 +7,7 @@ use std::sync::Arc;
 use engine::disk::{Disk, File};
 use engine::log::RESERVE;
 
-use super::plan::{JOINING, REBUILD, Swap};
+use super::plan::{JOINING, Mark, Plan, REBUILD, Swap};
 use crate::local::{COMMIT_FILE, COPY_SUFFIX, DIVERGED_SUFFIX};
 
 /// The engine's files of a directory that end with `suffix`, under their names without it.
@@ -16,6 +16,10 @@ struct Suffixed {
     disk: Arc<dyn Disk>,
     suffix: &'static str,
 }
+
+/// A new store of which some files have lost their suffix already. Read-only.
+#[derive(Debug)]
+struct Renaming(Arc<dyn Disk>);
 
 /// The directory of the new store.
 pub(super) fn new_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
@@ -26,6 +30,30 @@ pub(super) fn new_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
 #[must_use]
 pub fn diverged_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
     Arc::new(Suffixed { disk: Arc::clone(disk), suffix: DIVERGED_SUFFIX })
+}
+
+/// The stores of a stopped member, for a reader that changes nothing.
+pub(in crate::transfer) struct Stores {
+    /// The new store of a rebuild, which may be incomplete or empty.
+    pub(in crate::transfer) new: Option<Arc<dyn Disk>>,
+    /// The store that the member last ran on, unless it is being deleted.
+    pub(in crate::transfer) old: Option<Arc<dyn Disk>>,
+}
+
+/// Finds the stores in `disk`, wherever a rebuild has stopped. A corrupt marker counts as absent.
+pub(in crate::transfer) fn stores(disk: &Arc<dyn Disk>) -> io::Result<Stores> {
+    let (old, new) = (Some(Arc::clone(disk)), Some(new_store(disk)));
+    Ok(match Plan::load(&**disk).ok().flatten() {
+        Some(Plan { swap: Some(_), .. }) if !exists(&**disk, REBUILD)? => {
+            Stores { new: Some(Arc::new(Renaming(Arc::clone(disk)))), old: None }
+        }
+        Some(_) => Stores { new, old: None },
+        // The peers have the new store's data, and only the old one has the diverged writes.
+        None if Mark::load(&**disk).is_ok_and(|mark| mark.is_some_and(|it| it.replacement.has_diverged)) => {
+            Stores { new: None, old }
+        }
+        None => Stores { new, old },
+    })
 }
 
 pub(super) fn exists(disk: &dyn Disk, name: &str) -> io::Result<bool> {
@@ -42,6 +70,11 @@ pub(super) fn remove_store(disk: &dyn Disk, suffix: &str) -> io::Result<()> {
     let names = names(disk, suffix)?;
     names.iter().try_for_each(|name| disk.remove(&format!("{name}{suffix}")))?;
     if names.is_empty() { Ok(()) } else { disk.sync_dir() }
+}
+
+/// The total length of the files of the store whose files end with `suffix`.
+pub(super) fn store_bytes(disk: &dyn Disk, suffix: &str) -> io::Result<u64> {
+    names(disk, suffix)?.iter().map(|name| disk.open(&format!("{name}{suffix}"))?.len()).sum()
 }
 
 /// Replaces the old store by the new one. `JOINING` records the swap, so it can be repeated after a crash at any point.
@@ -122,5 +155,42 @@ impl Disk for Suffixed {
 
     fn total_bytes(&self) -> io::Result<u64> {
         self.disk.total_bytes()
+    }
+}
+
+impl Disk for Renaming {
+    fn create(&self, _: &str) -> io::Result<Arc<dyn File>> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        match new_store(&self.0).open(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.0.open(name),
+            opened => opened,
+        }
+    }
+
+    fn rename(&self, _: &str, _: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn remove(&self, _: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok([names(&*self.0, "")?, names(&*self.0, COPY_SUFFIX)?].concat())
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn is_read_only(&self) -> bool {
+        true
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.0.free_bytes()
     }
 }

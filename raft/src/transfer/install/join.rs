@@ -40,10 +40,17 @@ pub fn unfinished(disk: &dyn Disk) -> Result<Option<Identity>> {
 /// Lets a member that still has its old store start on it, instead of rebuilding it.
 ///
 /// # Errors
-/// [`crate::Error::Storage`] if the directory cannot be read or written.
+/// [`crate::Error::Storage`] if the directory cannot be read or written, or if the rebuild has a complete image: that can be the last
+/// copy of data that is corrupt in the old store.
 pub fn cancel_rebuild(disk: &dyn Disk) -> Result<()> {
     if files::exists(disk, JOINING).map_err(failed)? {
         Ok(())
+    } else if Mark::load(disk)?.is_some_and(|mark| mark.replacement.has_image) {
+        Err(crate::Error::Storage(
+            "this member was repairing its store, and has a complete copy; start it without --force-new-cluster until it logs \
+             `snapshot installed`, or use `keelson salvage`"
+                .to_owned(),
+        ))
     } else {
         files::remove(disk, REBUILD).map_err(failed)
     }

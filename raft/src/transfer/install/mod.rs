@@ -21,17 +21,22 @@
 //!    that older releases saved, and `io` runs the disk I/O.
 //! 5. `copy` fetches the image, `target` writes it, and `replay` applies its log entries. `tail` adds the
 //!    later entries and the votes.
-//! 6. `consent` requests permission to discard the old store first, if the disk has no room for both.
-//! 7. `background` runs the steps before raft stops, and `rebuild` those after. `join` has the entry points.
+//! 6. `consent` requests permission to discard the old store first, if the disk has no room for both. `room`
+//!    decides when a copy that has filled the disk is worth repeating.
+//! 7. `background` runs the steps before raft stops, and `rebuild` those after. `advice` tells the operator
+//!    why a rebuild waits. `join` has the entry points.
+//! 8. `forced` uses the same survey to check whether a forced start would abandon a running cluster.
 //!
-//! INVARIANT: the old store is removed only after the new one has been read back, or with the `consent` of a
-//! majority.
+//! INVARIANT: the old store is removed only after the new one has been read back, or after peers have verified
+//! their copies of it (`consent`).
 
+mod advice;
 mod background;
 mod combine;
 mod consent;
 mod copy;
 mod files;
+mod forced;
 mod inventory;
 mod io;
 mod join;
@@ -42,6 +47,7 @@ mod plan;
 mod promises;
 mod rebuild;
 mod replay;
+mod room;
 mod rows;
 mod search;
 mod source;
@@ -63,7 +69,10 @@ use inventory::Inventory;
 use plan::Reach;
 
 pub(super) use background::prepare;
+pub(crate) use consent::release_promises;
 pub use files::diverged_store;
+pub(super) use files::{Stores, stores};
+pub use forced::is_force_outdated;
 pub(crate) use join::give_up;
 pub use join::{cancel_rebuild, join, join_with_urls, mark_corrupt, renew_damaged, unfinished};
 pub use peers::RebuildPort;
@@ -79,6 +88,8 @@ pub(super) enum Failure {
     There(Error),
     /// An error of this member.
     Here(Error),
+    /// A source stopped responding. That says nothing about its data.
+    Interrupted,
     /// No source has this part intact.
     Missing(String),
     /// What this member has promised cannot be bounded, for this reason.
@@ -121,6 +132,7 @@ impl std::fmt::Display for Failure {
             Failure::Here(Error::NoSpace) => "not enough disk space to install a snapshot",
             Failure::There(error) | Failure::Here(error) => return error.fmt(f),
             Failure::Missing(reason) | Failure::Uncertain(reason) => reason,
+            Failure::Interrupted => "a peer stopped responding",
             Failure::NewPeers => "the members have changed",
         })
     }
@@ -172,6 +184,8 @@ pub(crate) enum Want {
     Search(Vec<Clue>),
     /// The checksum and the body of an entry, even if they do not match.
     UnverifiedEntry { group: GroupId, term: u64, index: u64 },
+    /// As [`Want::Renewal`], and a durable promise not to discard its own store until the requester runs again. Since format version 7.
+    Keep { reach: Reach },
 }
 
 /// The response to a [`Want`].

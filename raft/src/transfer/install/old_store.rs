@@ -18,8 +18,8 @@ use super::search::{Clue, search};
 use super::{Piece, Want, rows};
 use crate::consensus::{EntryKind, StoredState, Voters, vote_term};
 use crate::local::identity::Identity;
-use crate::local::{CommitFile, Met};
-use crate::state::{HomeState, Note};
+use crate::local::{CommitFile, Keeping, Met};
+use crate::state::{HomeState, Note, is_fork_id};
 use crate::types::request::Member;
 use crate::types::{Error, HOME, Result};
 
@@ -35,6 +35,10 @@ pub(in crate::transfer) struct OldStore {
     pub(super) votes: BTreeMap<GroupId, Bytes>,
     /// Groups that its flushed state has retired.
     pub(super) ended: BTreeSet<GroupId>,
+    /// The members to which it has promised to keep this store.
+    pub(super) promised: BTreeSet<u64>,
+    /// Whether its history includes a forced new cluster.
+    pub(super) was_forced: bool,
 }
 
 impl OldStore {
@@ -62,6 +66,8 @@ impl OldStore {
             inventory,
             votes: plan.votes.clone(),
             ended: BTreeSet::new(),
+            promised: BTreeSet::new(),
+            was_forced: false,
         }
     }
 
@@ -103,6 +109,7 @@ impl OldStore {
             let voters = voters.get(id).cloned().unwrap_or_default();
             (*id, GroupInventory { voters, ..GroupInventory::of(position) })
         };
+        let met = Met::load(Arc::clone(disk))?;
         let inventory = Inventory {
             store_id: identity.store_id,
             set: identity.set(),
@@ -111,7 +118,7 @@ impl OldStore {
             applied: (home.index > 0 && !has_diverged).then_some((home.term, home.index)),
             members: home.members.values().cloned().chain(leaving).collect(),
             departed: departed.into_iter().map(|(id, _)| *id).collect(),
-            stores: Met::load(Arc::clone(disk))?.all().into_iter().chain(home.member_stores()).collect(),
+            stores: met.all().into_iter().chain(home.member_stores()).collect(),
             groups: positions.iter().map(group).collect(),
             has_all_groups,
         };
@@ -125,6 +132,8 @@ impl OldStore {
             inventory,
             votes,
             ended,
+            promised: Keeping::load(Arc::clone(disk), &met)?.members(),
+            was_forced: !home.forks().is_empty(),
         })
     }
 
@@ -171,7 +180,7 @@ impl OldStore {
     }
 }
 
-/// Applies a batch's changes of members, committed or not: they only say which peers to survey.
+/// Applies a batch's changes of members and its forks, committed or not: they only say whether to survey peers, and which.
 fn note_members(home: &mut HomeState, body: &[u8]) {
     let Ok(mut batch) = Decoder::new(Bytes::copy_from_slice(body)) else { return };
     let mut ops = Vec::new();
@@ -182,6 +191,9 @@ fn note_members(home: &mut HomeState, body: &[u8]) {
             Ok(Note::MemberRemove { member }) => {
                 let urls = home.members.remove(&member).map(|it| it.peer_urls);
                 home.removed.insert(member, urls.unwrap_or_default());
+            }
+            Ok(Note::MemberStore { member, store }) if is_fork_id(member) => {
+                _ = home.stores.insert(member, store)
             }
             _ => {}
         }

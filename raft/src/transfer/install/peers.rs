@@ -47,6 +47,15 @@ impl Directory {
         is_new
     }
 
+    /// Adds the URLs that `listed` has under the ID or name of a peer of `me`, since it may have moved.
+    pub(super) fn learn_urls(&mut self, me: u64, listed: &[Member]) {
+        for peer in self.members().into_iter().filter(|peer| peer.id != me) {
+            let by_name = listed.iter().find(|listed| listed.name == peer.name);
+            let listed = listed.iter().find(|listed| listed.id == peer.id).or(by_name);
+            self.learn(listed.map(|listed| Member { peer_urls: listed.peer_urls.clone(), ..peer }), []);
+        }
+    }
+
     pub(super) fn members(&self) -> Vec<Member> {
         self.members.values().cloned().collect()
     }
@@ -132,6 +141,17 @@ impl RebuildPort {
         if let Some(Err(error)) = self.lifecycle.run(serving).await {
             tracing::debug!(%error, "peer connection closed");
         }
+    }
+
+    /// The other members, as far as they are known.
+    pub(super) fn peers(&self) -> Vec<u64> {
+        self.directory.lock().members.keys().copied().filter(|id| *id != self.links.us.member_id).collect()
+    }
+
+    /// Ends all connections.
+    pub(super) fn close(&self) {
+        self.lifecycle.stop();
+        self.links.close();
     }
 
     pub(super) fn old(&self) -> Arc<OldStore> {

@@ -96,8 +96,7 @@ impl Promises<'_> {
             return Ok(());
         }
         Err(format!(
-            "this member may have forgotten a vote or an entry of group {group}, and needs a response from members {voters:x?}; start, \
-             upgrade or remove them"
+            "this member may have forgotten a vote or an entry of group {group}, and needs a response from members {voters:x?}"
         ))
     }
 

@@ -7,15 +7,17 @@ use std::time::Duration;
 use engine::Options;
 use engine::disk::Disk;
 use engine::log::RESERVE;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::consent::may_discard;
+use super::advice::{RESTORE, WaitLog};
+use super::consent::Verifiers;
 use super::copy::{Base, Bases};
-use super::io::Io;
+use super::io::{Io, STEP_BYTES};
 use super::old_store::OldStore;
 use super::peers::{Directory, RebuildPort};
 use super::plan::{Mark, Plan, REBUILD, Reach, Swap};
 use super::promises::Promises;
+use super::room::Shortage;
 use super::sources::{Local, Sources};
 use super::tail::{NewStore, groups_of, vote_of};
 use super::{Attempt, Failure, ends, failed, files, kept, target};
@@ -32,10 +34,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_WITHOUT_DATA: Duration = Duration::from_millis(500);
 /// The same if it has filled the disk.
 const PAUSE_WITHOUT_SPACE: Duration = Duration::from_secs(5);
-/// How often an unchanged reason to wait is logged.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// The way out if no member has the data.
-const REMEDY: &str = "restore a backup, or recover the rest with `keelson salvage`";
+/// Election timeouts within which a running voter leads or campaigns, and so dials every other.
+const DIAL_ELECTIONS: u32 = 2;
+/// More than the longest pause between its attempts.
+const DIAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the directory has beside the new store.
 enum Stage {
@@ -45,7 +47,7 @@ enum Stage {
     Empty(Plan),
 }
 
-/// See the module's text.
+/// The replacement of a stopped member's store.
 pub struct Rebuild {
     disk: Arc<dyn Disk>,
     options: Options,
@@ -54,6 +56,8 @@ pub struct Rebuild {
     stage: Stage,
     /// Whether the new store has a complete image.
     has_image: bool,
+    /// Set if the last copy has filled the disk.
+    shortage: Option<Shortage>,
 }
 
 impl std::fmt::Debug for Rebuild {
@@ -65,8 +69,7 @@ impl std::fmt::Debug for Rebuild {
 impl Drop for Rebuild {
     fn drop(&mut self) {
         // Its inventory is outdated once raft runs, and open files keep their space.
-        self.port.lifecycle.stop();
-        self.port.links.close();
+        self.port.close();
         self.forget_old_store(&Plan::default());
     }
 }
@@ -105,14 +108,10 @@ impl Rebuild {
                 (Stage::Empty(plan), old)
             }
         };
-        for peer in directory.members().into_iter().filter(|peer| peer.id != identity.origin.member_id) {
-            let by_name = listed.iter().find(|listed| listed.name == peer.name);
-            let listed = listed.iter().find(|listed| listed.id == peer.id).or(by_name);
-            directory.learn(listed.map(|listed| Member { peer_urls: listed.peer_urls.clone(), ..peer }), []);
-        }
+        directory.learn_urls(identity.origin.member_id, listed);
         let port = RebuildPort::new(&identity, (directory, old), (dialer, versions), election_ms);
         let has_image = matches!(&stage, Stage::Beside(replacement) if replacement.has_image);
-        Ok(Rebuild { disk, options, identity, port, stage, has_image })
+        Ok(Rebuild { disk, options, identity, port, stage, has_image, shortage: None })
     }
 
     /// Serves peers, which may need this member's intact data for their own repair.
@@ -128,7 +127,7 @@ impl Rebuild {
     /// single member has lost data.
     pub async fn run(mut self) -> Result<()> {
         let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
-        let mut logged: Option<(String, Instant)> = None;
+        let mut log = WaitLog::default();
         loop {
             if let Stage::Empty(plan) = &self.stage {
                 if let Some(swap) = plan.swap {
@@ -139,42 +138,42 @@ impl Rebuild {
                     .and_then(|()| files::remove(&*self.disk, REBUILD))
                     .map_err(failed)?;
             }
-            let members = self.port.directory.lock().members();
-            let peers: Vec<u64> = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
-            let old = self.port.old();
+            let (peers, old) = (self.port.peers(), self.port.old());
             let sources = Sources::survey(&links, Local::Stopped(&old), &peers).await;
             let Err(failure) = self.attempt(&sources, &old).await else { continue };
             if matches!(failure, Failure::Here(Error::NoSpace)) && self.make_room(&sources, &old).await? {
+                self.shortage = None;
                 continue;
             }
             let outdated = peers.iter().find_map(|peer| links.us.versions.outdated(me, *peer));
-            let pause = match (&failure, self.port.lifecycle.failure().or(outdated.map(Error::Version))) {
+            match (&failure, self.port.lifecycle.failure().or(outdated.map(Error::Version))) {
                 (_, Some(error)) => return Err(error),
                 (Failure::NewPeers, _) => continue,
                 // The image may have the last copy of a deleted file, so it stays for the next start.
                 (Failure::Here(error), _) if *error != Error::NoSpace => return Err(error.clone()),
+                _ if peers.is_empty() && self.is_dialled().await => continue,
                 _ if peers.is_empty() => return Err(self.cancel(&failure)),
-                // Members that both lack room must not keep splitting the consents.
-                (Failure::Here(_), _) => PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000),
-                (Failure::Missing(_), _) => PAUSE_WITHOUT_DATA + sources.cost(),
-                (Failure::There(_) | Failure::Uncertain(_), _) => PAUSE,
-            };
-            let reason = failure.to_string();
-            if logged.as_ref().is_none_or(|(last, at)| *last != reason || at.elapsed() >= LOG_INTERVAL) {
-                match failure {
-                    Failure::Missing(_) | Failure::Uncertain(_) => {
-                        tracing::error!(
-                            reason,
-                            "cannot rebuild the store yet; if all members are up, {REMEDY}"
-                        );
-                    }
-                    _ => tracing::warn!(reason, "failed to install a snapshot; retrying"),
-                }
-                logged = Some((reason, Instant::now()));
+                _ => {}
             }
+            let failure = sources.explain(failure).await;
+            log.report(&failure, &sources);
             sources.release().await;
-            tokio::time::sleep(pause).await;
+            match failure {
+                Failure::Missing(_) => sources.pause(PAUSE_WITHOUT_DATA).await,
+                // Members that both lack room must not keep splitting the consents.
+                Failure::Here(_) => sleep(PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000)).await,
+                _ => sleep(PAUSE).await,
+            }
         }
+    }
+
+    /// Waits for a peer to connect. A member that founded its cluster alone may have lost every record of the others.
+    async fn is_dialled(&self) -> bool {
+        let deadline = Instant::now() + DIAL_ELECTIONS * self.port.links.silence + DIAL_PAUSE;
+        while self.port.peers().is_empty() && Instant::now() < deadline {
+            sleep(PAUSE).await;
+        }
+        !self.port.peers().is_empty()
     }
 
     /// Tries the image that is there, then each member's state, and last a replay of the whole log.
@@ -186,6 +185,10 @@ impl Rebuild {
         )?;
         let promises = Promises { me: sources.me(), group: HOME, inventories: &sources.inventories };
         promises.ends().map_err(Failure::Uncertain)?;
+        self.shortage.take_if(|shortage| !shortage.lasts(&*self.disk));
+        if self.shortage.is_some() {
+            return Err(Failure::Here(Error::NoSpace));
+        }
         let mut failure = Failure::There(Error::NoLeader);
         if self.has_image {
             let Err(next) = self.finish(sources, old).await else { return Ok(()) };
@@ -276,7 +279,10 @@ impl Rebuild {
 
     /// Frees the space of the failed attempt. Returns whether there is more room than that attempt had.
     async fn make_room(&mut self, sources: &Sources<'_>, old: &OldStore) -> Result<bool> {
+        let written_bytes = files::store_bytes(&*self.disk, COPY_SUFFIX).map_err(failed)?;
         self.remove_image()?;
+        let step_bytes = u64::from(self.options.log.segment_bytes) + STEP_BYTES;
+        self.shortage.get_or_insert_with(|| Shortage::new(&*self.disk, written_bytes, step_bytes));
         if files::exists(&*self.disk, RESERVE).map_err(failed)? {
             return files::remove(&*self.disk, RESERVE).map(|()| true).map_err(failed);
         }
@@ -292,12 +298,17 @@ impl Rebuild {
             plan.reach.insert(group, ends[0]);
             plan.votes.extend(vote.map(|vote| (group, vote)));
         }
-        if !may_discard(sources, &plan.reach).await {
+        let Some(verifiers) = Verifiers::find(sources, &plan.reach, &old.promised) else { return Ok(false) };
+        if verifiers.consent().await {
+            tracing::warn!(
+                "no room for a second store; discarding this one, since a majority has verified its data"
+            );
+        } else if let Some(keeper) = verifiers.promise().await {
+            let keeper = format_args!("{keeper:x}");
+            tracing::warn!(%keeper, "no room for a second store; discarding this one, since a peer has verified its data and keeps it");
+        } else {
             return Ok(false);
         }
-        tracing::warn!(
-            "no room for a second store; discarding this one, since a majority has verified its data"
-        );
         match self.commit(plan) {
             Err(Error::NoSpace) => Ok(false),
             committed => committed.map(|()| true),
@@ -362,7 +373,10 @@ impl Rebuild {
         {
             tracing::warn!(%error, "failed to remove the files of a rebuild");
         }
-        Error::Storage(format!("{reason}; this member has no peer to repair it from ({failure}): {REMEDY}"))
+        Error::Storage(format!(
+            "{reason}; this member has no peer to repair it from ({failure}). If the cluster has other members, start them and then this \
+             one; otherwise {RESTORE}"
+        ))
     }
 
     /// Up to where an image must have applied the logs.

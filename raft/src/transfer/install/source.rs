@@ -17,12 +17,12 @@ use super::plan::{Reach, has_reached};
 use super::search::{Clue, search};
 use super::{Piece, Want, ends, rows};
 use crate::consensus::{GroupSet, Memberships, StoredState};
-use crate::local::Met;
+use crate::local::{Keeping, Met, Versions};
 use crate::replica::{AppliedState, CorruptFiles, Holds, Lifecycle, Replacement};
 use crate::state::HomeState;
 use crate::transfer::digest::digest;
 use crate::types::request::Member;
-use crate::types::{Error, Result};
+use crate::types::{Error, FormatVersion, Result};
 
 /// How long a request waits for the state machine, which may itself wait for a repair.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,6 +38,8 @@ pub(crate) struct ImageSource {
     pub(crate) corrupt: Arc<CorruptFiles>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) met: Arc<Met>,
+    pub(crate) versions: Arc<Versions>,
+    pub(crate) keeping: Arc<Keeping>,
     /// Locked during the scrub for a consent.
     pub(crate) verifying: tokio::sync::Mutex<()>,
 }
@@ -104,6 +106,7 @@ impl ImageSource {
                 Ok(Piece::Held)
             }
             Want::Renewal { reach } => self.consent(member, &reach).await.map(|()| Piece::Held),
+            Want::Keep { reach } => self.promise(member, &reach).await.map(|()| Piece::Held),
         }
     }
 
@@ -164,6 +167,20 @@ impl ImageSource {
         }
         let is_intact = self.corrupt.is_empty() && self.lifecycle.failure().is_none();
         if is_intact && self.holds.consent_to(member) { Ok(()) } else { Err(Error::Unhealthy) }
+    }
+
+    /// As [`ImageSource::consent`], and durably promises `member` to keep this store.
+    async fn promise(&self, member: u64, reach: &Reach) -> Result<()> {
+        // An older release would ignore the promise after a rollback.
+        if !self.versions.allows(FormatVersion::V7) {
+            return Err(Error::Unhealthy);
+        }
+        self.consent(member, reach).await?;
+        let keeping = Arc::clone(&self.keeping);
+        self.io().run(move || keeping.promise(member)).await??;
+        let member = format_args!("{member:x}");
+        tracing::warn!(%member, "keeping the store for a member that discards its own; this can be the only copy");
+        Ok(())
     }
 
     /// The state, and the image of the index that belongs to it.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +27,10 @@ use crate::types::{Error, FormatVersion, HOME, Result, codec};
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for a response that needs no disk.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest pause that the cost of an attempt adds.
+const COST_MAX: Duration = Duration::from_secs(600);
+/// How often silent peers are polled during a pause.
+const RETURN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This member as a source.
 #[derive(Clone, Copy)]
@@ -42,7 +47,11 @@ pub(in crate::transfer) struct Sources<'a> {
     pub(super) inventories: Inventories,
     /// The members that have responded, best first.
     pub(super) members: Vec<u64>,
-    /// See [`Sources::cost`].
+    /// The peers that have not responded.
+    pub(super) silent: Vec<u64>,
+    /// Whether a request has failed in transit since the survey.
+    was_interrupted: AtomicBool,
+    /// How long to pause after a failed attempt, so that repeated attempts move 4 MiB a second at most.
     cost: Mutex<Duration>,
 }
 
@@ -58,6 +67,8 @@ impl<'a> Sources<'a> {
             local,
             inventories: Inventories::new(),
             members: peers.to_vec(),
+            silent: Vec::new(),
+            was_interrupted: AtomicBool::new(false),
             cost: Mutex::default(),
         };
         let me = sources.me();
@@ -74,6 +85,8 @@ impl<'a> Sources<'a> {
                 sources.inventories.insert(member, inventory);
             }
         }
+        sources.silent = peers.iter().copied().filter(|peer| !sources.members.contains(peer)).collect();
+        *sources.was_interrupted.get_mut() = false;
         // A member that has lost its directory would deny what it has acknowledged.
         let all = &sources.inventories;
         let is_wiped = |id, it: &Inventory| {
@@ -99,9 +112,43 @@ impl<'a> Sources<'a> {
         self.links.us.member_id
     }
 
-    /// How long to pause after a failed attempt, so that repeated attempts move 4 MiB a second at most.
-    pub(in crate::transfer) fn cost(&self) -> Duration {
-        Duration::from_secs(600).min(*self.cost.lock())
+    /// Whether a member that has responded can decode the messages of `version`.
+    pub(super) fn knows(&self, member: u64, version: FormatVersion) -> bool {
+        self.links.us.versions.peer_knows(member, version)
+    }
+
+    /// Whether a member has responded to the survey, but has failed to since. Data that was not supplied may then be intact.
+    pub(in crate::transfer) async fn has_lost_contact(&self) -> bool {
+        if !self.was_interrupted.load(Ordering::Relaxed)
+            && join_all(self.members.iter().map(|member| self.responds(*member))).await.contains(&false)
+        {
+            self.was_interrupted.store(true, Ordering::Relaxed);
+        }
+        self.was_interrupted.load(Ordering::Relaxed)
+    }
+
+    /// The cause of a failed attempt: data counts as missing only if every source was there to be asked.
+    pub(in crate::transfer) async fn explain(&self, failure: Failure) -> Failure {
+        match failure {
+            Failure::Missing(_) if self.has_lost_contact().await => Failure::Interrupted,
+            failure => failure,
+        }
+    }
+
+    /// Paces attempts that would fail the same way: waits for `least`, and for the cost of this attempt. Another source changes the
+    /// outcome, so the wait ends once a silent peer responds, and a lost contact costs nothing.
+    pub(in crate::transfer) async fn pause(&self, least: Duration) {
+        let cost =
+            if self.was_interrupted.load(Ordering::Relaxed) { Duration::ZERO } else { *self.cost.lock() };
+        let until_peer_returns = async {
+            loop {
+                tokio::time::sleep(RETURN_INTERVAL).await;
+                if join_all(self.silent.iter().map(|peer| self.responds(*peer))).await.contains(&true) {
+                    return;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(least + cost.min(COST_MAX), until_peer_returns).await;
     }
 
     pub(super) async fn ask(&self, member: u64, want: Want) -> Result<Piece> {
@@ -111,6 +158,9 @@ impl<'a> Sources<'a> {
             _ => {
                 let response =
                     self.links.for_transfer(member).call(kinds::IMAGE, vec![codec::encode(&want)]).await;
+                if response.is_err() {
+                    self.was_interrupted.store(true, Ordering::Relaxed);
+                }
                 response.ok().and_then(|bytes| codec::decode(&bytes)).unwrap_or(Err(Error::NoLeader))
             }
         }
@@ -184,13 +234,17 @@ impl<'a> Sources<'a> {
         wanted: Range<u64>,
     ) -> Attempt<Vec<(u64, Bytes)>> {
         let (from, to) = (wanted.start, wanted.end);
-        if let Ok(Piece::Entries(entries)) = self.ask(base, Want::Entries { group, from, to }).await {
-            return Ok(self.counted(entries));
-        }
-        match terms_before(&self.inventories, group, last).find(|(_, indexes)| indexes.contains(&from)) {
-            Some((term, indexes)) => self.entries(group, term, from..indexes.end.min(to)).await,
-            None => Err(missing_entry(group, from)),
-        }
+        let is_purged = match self.ask(base, Want::Entries { group, from, to }).await {
+            Ok(Piece::Entries(entries)) => return Ok(self.counted(entries)),
+            response => response == Err(Error::Compacted),
+        };
+        let found =
+            match terms_before(&self.inventories, group, last).find(|(_, indexes)| indexes.contains(&from)) {
+                Some((term, indexes)) => self.entries(group, term, from..indexes.end.min(to)).await,
+                None => Err(missing_entry(group, from)),
+            };
+        // The base has compacted since, and its next state does not need these entries.
+        found.map_err(|missing| if is_purged { Failure::There(Error::Compacted) } else { missing })
     }
 
     /// The next keys as of the compaction revision `revision`, with all their values, from the first of `holders` that can read them.
@@ -257,7 +311,7 @@ impl<'a> Sources<'a> {
         if member != self.me() {
             // Every release responds to this, and the handshake has shown its version by then.
             self.links.for_transfer(member).call(kinds::REACH, Vec::new()).await.ok()?;
-            if !self.links.us.versions.peer_knows(member, FormatVersion::V6) {
+            if !self.knows(member, FormatVersion::V6) {
                 return Some(None);
             }
         }
@@ -265,6 +319,10 @@ impl<'a> Sources<'a> {
             Ok(Piece::Inventory(inventory)) => Some(Some(*inventory)),
             _ => None,
         }
+    }
+
+    async fn responds(&self, member: u64) -> bool {
+        tokio::time::timeout(SURVEY_TIMEOUT, self.inventory_of(member)).await.is_ok_and(|it| it.is_some())
     }
 
     fn charge(&self, bytes: u64) {

@@ -24,6 +24,10 @@ pub(super) struct GroupLog {
     pub(super) last: u64,
     /// The highest index of the home log that its batches have seen.
     pub(super) home_seen: u64,
+    /// The term of the last entry that it knows.
+    last_term: u64,
+    /// The raft index after which [`Entries::later`] has its entries.
+    continued_after: Option<u64>,
     runs: Vec<(u64, Range<u64>)>,
     /// The bodies of consecutive entries from `chunk_start` on.
     chunk: Vec<Bytes>,
@@ -34,6 +38,8 @@ pub(super) struct Entries {
     pub(super) files: Scavenged,
     pub(super) groups: BTreeMap<GroupId, GroupLog>,
     pub(super) is_end_known: bool,
+    /// The old store's log, if `files` are the image of a rebuild. It supplies the entries after the image's.
+    later: Option<Box<Entries>>,
 }
 
 impl Entries {
@@ -55,9 +61,24 @@ impl Entries {
             log.runs = files.runs(*group);
             let found = log.runs.last().filter(|_| !position.is_last_known).map_or(0, |(_, run)| run.end - 1);
             log.last = position.last.1.max(found);
+            log.last_term = log.runs.last().map_or(0, |(term, _)| *term).max(position.last.0);
         }
         let is_end_known = has_all_groups && positions.values().all(|it| it.is_last_known);
-        Ok(Entries { files, groups, is_end_known })
+        Ok(Entries { files, groups, is_end_known, later: None })
+    }
+
+    /// Continues each group's log with that of `old`, where that is at least as up to date.
+    pub(super) fn continue_with(&mut self, old: Entries) {
+        for (group, later) in &old.groups {
+            let log = self.groups.entry(*group).or_default();
+            if later.last_term >= log.last_term && later.last >= log.last {
+                log.continued_after = Some(log.runs.last().map_or(0, |(_, run)| log.last.min(run.end - 1)));
+                (log.last, log.home_seen) = (later.last, log.home_seen.max(later.home_seen));
+            }
+        }
+        // A lost end of the old log may have been later than the image's.
+        self.is_end_known = old.is_end_known;
+        self.later = Some(Box::new(old));
     }
 
     pub(super) fn last(&self, group: GroupId) -> u64 {
@@ -80,6 +101,9 @@ impl Entries {
             }
             index += 1;
         }
-        Ok(None)
+        match (log.continued_after, &mut self.later) {
+            (Some(last), Some(later)) => later.seek(group, index.max(last + 1)),
+            _ => Ok(None),
+        }
     }
 }

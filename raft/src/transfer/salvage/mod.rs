@@ -26,6 +26,7 @@ use engine::disk::Disk;
 use engine::{CompressionOptions, Options, Revision, Scavenged};
 
 use super::import::{Import, ImportedChange};
+use super::install::{Stores, stores};
 use crate::consensus::StoredState;
 use crate::local::CommitFile;
 use crate::local::identity::Identity;
@@ -53,16 +54,40 @@ impl Salvage {
     /// # Errors
     /// [`Error::Version`] for a later format; [`Error::Storage`] if nothing is intact, or for a failure that is no corruption.
     pub fn read(directory: &dyn Disk, store: &Arc<dyn Disk>) -> Result<Salvage> {
+        Salvage::read_continued(directory, store, None)
+    }
+
+    /// Reads the newest data in `directory`. If a rebuild has left a complete image, that replaces the old store, of which only later log
+    /// entries are read.
+    ///
+    /// # Errors
+    /// As [`Salvage::read`].
+    pub fn read_newest(directory: &Arc<dyn Disk>) -> Result<Salvage> {
+        let Stores { new, old } = stores(directory).map_err(|error| Error::Storage(error.to_string()))?;
+        // Only an image's last flush has a state.
+        if let Some(new) = new
+            && Scavenged::open(Arc::clone(&new))?.state().is_some_and(|state| !state.is_empty())
+        {
+            return Salvage::read_continued(&**directory, &new, old.as_ref());
+        }
+        Salvage::read(&**directory, directory)
+    }
+
+    fn read_continued(
+        directory: &dyn Disk,
+        store: &Arc<dyn Disk>,
+        old: Option<&Arc<dyn Disk>>,
+    ) -> Result<Salvage> {
         let set = match Identity::load(directory) {
             Err(Error::Storage(_)) => None,
             loaded => loaded?.map(|identity| identity.set()),
         };
-        let mut replay = replay_as(store, set.unwrap_or_default())?;
+        let mut replay = replay_as(store, old, set.unwrap_or_default())?;
         // Without an identity, the groups in the log show the member's set.
         let found = replay.entries.groups.keys().map(|group| replay.home.sets.of_group(*group)).max();
         if let Some(found) = found.filter(|found| set.is_none() && *found != replay.home.own_set) {
             drop(replay);
-            replay = replay_as(store, found)?;
+            replay = replay_as(store, old, found)?;
         }
         if replay.home.sets.is_divided() || replay.home.own_set != SetId::default() {
             replay.report.set = Some(replay.home.own_set);
@@ -139,8 +164,8 @@ impl Salvage {
     }
 }
 
-/// Reads the store as that of a member of `set`.
-fn replay_as(store: &Arc<dyn Disk>, set: SetId) -> Result<Replay> {
+/// Reads the store as that of a member of `set`, and continues its log with that of `old`.
+fn replay_as(store: &Arc<dyn Disk>, old: Option<&Arc<dyn Disk>>, set: SetId) -> Result<Replay> {
     let files = Scavenged::open(Arc::clone(store))?;
     // The flushes of an unfinished bulk load have no state.
     let mut home = StoredState::open(files.state().map(|it| &it[..]).filter(|it| !it.is_empty()))?.home;
@@ -158,7 +183,10 @@ fn replay_as(store: &Arc<dyn Disk>, set: SetId) -> Result<Replay> {
     {
         return Err(Error::Storage("no table and no log entry is intact; restore a backup".to_owned()));
     }
+    if let Some(old) = old {
+        entries.continue_with(Entries::scan(Scavenged::open(Arc::clone(old))?)?);
+    }
     let log = entries.groups.entry(HOME).or_default();
-    log.last = log.last.max(CommitFile::open(Arc::clone(store)).position().1);
+    log.last = log.last.max(CommitFile::open(Arc::clone(old.unwrap_or(store))).position().1);
     Replay::run(entries, index, home, rows)
 }

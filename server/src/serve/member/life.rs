@@ -20,6 +20,7 @@ use crate::api::{Readers, Workers};
 use crate::auth::Passwords;
 use crate::errors::ServeError;
 use crate::metrics::Metrics;
+use crate::serve::startup::once::Force;
 use crate::settings::Settings;
 use crate::util::flag::{Flag, FlagPole};
 
@@ -48,7 +49,8 @@ impl std::fmt::Debug for Start<'_> {
 pub enum End {
     /// It was asked to, or has left the cluster.
     Over,
-    /// Its store is outdated, corrupt or diverged. It is to be started again, and then rebuilds the store.
+    /// Its store is outdated, corrupt or diverged. It is to be started again, without [`Settings::force_new_cluster`], and then
+    /// rebuilds the store.
     Behind,
 }
 
@@ -86,11 +88,26 @@ where
     Serving: Future<Output = Result<Served, ServeError>>,
     Served: Future<Output = ()>,
 {
+    let force = Force::requested_by(start.settings);
+    live_once(start, force, accept, serve).await
+}
+
+/// As [`live_with_repair`]. Only `force` decides whether a new cluster is forced.
+pub(in crate::serve) async fn live_once<Guard, Serving, Served>(
+    start: Start<'_>,
+    force: Option<Force>,
+    accept: impl FnOnce(RepairPort) -> Guard,
+    serve: impl FnOnce(Member) -> Serving,
+) -> Result<End, ServeError>
+where
+    Serving: Future<Output = Result<Served, ServeError>>,
+    Served: Future<Output = ()>,
+{
     let Start { settings, disk, seed, host, stop: mut asked_to_stop } = start;
     let metrics = Metrics::with(settings.observation.metrics);
     let mut storage = Storage::new(Arc::clone(&host));
     let opening = async {
-        let engine = open_engine(settings, &disk, seed, accept).await?;
+        let engine = open_engine(settings, &disk, seed, force, accept).await?;
         storage.open(settings, engine, seed, &metrics).await
     };
     let opened = tokio::select! {
@@ -188,6 +205,9 @@ fn end_for(reason: raft::Error) -> Result<End, ServeError> {
         reason => return Err(reason.into()),
     }
     tracing::warn!(error = %reason, "server error");
-    tracing::warn!("data-dir used by this member must be removed");
+    tracing::warn!(
+        "this member cannot rejoin on its data directory; keep the directory until you have checked the cluster's data, since it can \
+         hold the newest writes if a new cluster was forced"
+    );
     Ok(End::Over)
 }

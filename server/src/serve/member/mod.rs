@@ -69,6 +69,8 @@ pub struct Member {
     stopping: Flag,
     leaderless: Flag,
     shedding: Flag,
+    /// Raised once a quorum knows this member, and it can serve.
+    has_joined: FlagPole,
     health: HealthReporter,
     executor: Executor,
     connections: Connections,
@@ -125,6 +127,7 @@ impl Member {
             stopping,
             leaderless: leaderless.flag(),
             shedding: shedding.flag(),
+            has_joined: FlagPole::new(),
             health: HealthReporter::new(),
             executor: Executor::default(),
             connections: Connections::new(&settings.listen, Executor::default()).of_store(store.clone()),
@@ -167,31 +170,37 @@ impl Member {
         (self.store.cluster_id(), self.store.member_id())
     }
 
-    /// Waits until a quorum knows this member and it can serve; but not for ever: it serves then what it can, as etcd
-    /// does.
+    /// Waits until a quorum knows this member and it can serve, for a few seconds at most. After that it serves what it can without a
+    /// quorum, as etcd does.
     pub async fn joined(&self) {
         let mut stopping = self.stopping.clone();
         tokio::select! {
             biased;
-            // If it failed, whoever runs the member is told by the store.
-            _ = self.store.joined() => {}
+            // The store reports a failure to its owner.
+            joined = self.store.joined() => self.has_joined.set(joined.is_ok()),
             () = stopping.raised() => {}
             () = tokio::time::sleep(JOINING_MAX) => {
                 tracing::warn!("timed out waiting for the ready notification: no quorum is reachable, or this member is not a voter yet");
                 if let Err(error) = self.store.check_recovered() {
                     tracing::warn!(%error, "rejecting client requests until a leader confirms the log");
                 }
-                // The cluster is told its name and URLs as soon as it can hear them.
+                // It publishes its name and URLs as soon as there is a quorum.
+                let has_joined = self.has_joined.clone();
                 let (store, mut stopping) = (self.store.clone(), self.stopping.clone());
                 tokio::spawn(async move {
                     tokio::select! {
                         biased;
                         () = stopping.raised() => {}
-                        _ = store.joined() => {}
+                        joined = store.joined() => has_joined.set(joined.is_ok()),
                     }
                 });
             }
         }
+    }
+
+    /// Waits for the quorum that [`Member::joined`] may have given up on; possibly for ever.
+    pub(super) async fn until_quorum(&self) {
+        self.has_joined.flag().raised().await;
     }
 
     /// The same member for another shard, whose tasks `executor` runs.

@@ -18,6 +18,7 @@ use crate::peers;
 use crate::runtime::executor::Executor;
 use crate::serve::connection::Connections;
 use crate::serve::request::unread;
+use crate::serve::startup::once::Force;
 use crate::serve::startup::{first_start, sets};
 use crate::settings::Settings;
 use crate::util::flag::{Flag, FlagPole};
@@ -27,8 +28,8 @@ const MANIFEST_POINTER: &str = "CURRENT";
 /// The file that a member has which was started before.
 const IDENTITY: &str = "IDENTITY";
 pub(in crate::serve) const NO_IDENTITY: &str = "the data directory has data but no IDENTITY, which identifies the member; restore that \
-     file, replace the member (remove it, add it again, and start it on an empty directory), or without a quorum recover its data with \
-     `keelson salvage`";
+     file, replace the member (remove it, add it again, and start it on a new directory), or without a quorum recover its data with \
+     `keelson salvage`. Keep this directory until the cluster serves: it can hold the newest writes";
 
 /// Serves the peer connections of a member that rebuilds its store, until that has ended. Cheap to clone.
 #[derive(Clone)]
@@ -72,6 +73,7 @@ pub(super) struct OpenEngine {
     /// Whether the member had no store before this start.
     is_newcomer: bool,
     is_rebuilt: bool,
+    force: Option<Force>,
 }
 
 /// Opens the engine in `disk`, or creates one. During a rebuild, the guard that `accept` returns keeps accepting peers. `seed` must
@@ -83,10 +85,20 @@ pub(super) async fn open_engine<G>(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     seed: u64,
+    mut force: Option<Force>,
     accept: impl FnOnce(RepairPort) -> G,
 ) -> Result<OpenEngine, ServeError> {
     let options = engine_options(settings, seed);
-    if settings.force_new_cluster {
+    let listed = settings.bootstrap.as_ref().map_or(&[][..], |origin| &origin.members);
+    let (dialer, election_ms) = (settings.dialer.clone(), settings.election_ms);
+    if force.is_some() && raft::is_force_outdated(disk, dialer.clone(), election_ms, listed).await? {
+        tracing::warn!(
+            "ignoring --force-new-cluster: this cluster was forced before, and the members that it has gained since are running; \
+             remove the flag. To force a new cluster again, stop them first"
+        );
+        force = None;
+    }
+    if force.is_some() {
         raft::cancel_rebuild(&**disk)?;
     }
     let identity = match to_rebuild(settings, disk, seed)? {
@@ -105,11 +117,13 @@ pub(super) async fn open_engine<G>(
             };
             match (opened, known) {
                 (Ok(opened), known) => {
-                    return Ok(OpenEngine { opened, known, is_newcomer: false, is_rebuilt: false });
+                    return Ok(OpenEngine { opened, known, is_newcomer: false, is_rebuilt: false, force });
                 }
-                (Err(error), _) if settings.force_new_cluster && error.is_corruption() => {
-                    let text =
-                        format!("{error}; force the new cluster on another member, or use `keelson salvage`");
+                (Err(error), _) if force.is_some() && error.is_corruption() => {
+                    let text = format!(
+                        "{error}; remove --force-new-cluster to repair it from peers, force the new cluster on another member, or use \
+                         `keelson salvage`"
+                    );
                     return Err(raft::Error::Storage(text).into());
                 }
                 (Err(error), Some(identity)) if raft::mark_corrupt(&**disk, &error)? => identity,
@@ -117,16 +131,14 @@ pub(super) async fn open_engine<G>(
             }
         }
     };
-    let is_newcomer = !has_file(&**disk, crate::data_dir::REBUILD)? || settings.force_new_cluster;
-    let listed = settings.bootstrap.as_ref().map_or(&[][..], |origin| &origin.members);
-    let (dialer, election_ms) = (settings.dialer.clone(), settings.election_ms);
+    let is_newcomer = !has_file(&**disk, crate::data_dir::REBUILD)? || force.is_some();
     let rebuild =
         Rebuild::open(Arc::clone(disk), options.clone(), &identity, dialer, election_ms, listed).await?;
     let (ended, connections) = (FlagPole::new(), Connections::new(&settings.listen, Executor::default()));
     let _accepting = accept(RepairPort { port: rebuild.port(), connections, ended: ended.flag() });
     rebuild.run().await?;
     let opened = Engine::open(Arc::clone(disk), options).map_err(ServeError::Open)?;
-    Ok(OpenEngine { opened, known: Identity::load(&**disk)?, is_newcomer, is_rebuilt: true })
+    Ok(OpenEngine { opened, known: Identity::load(&**disk)?, is_newcomer, is_rebuilt: true, force })
 }
 
 /// Opens the store in the runtime of the calling task, which becomes the home shard. `spawners`, `wake` and `keep` are those of
@@ -136,7 +148,7 @@ pub(super) async fn open_engine<G>(
 /// As [`open_engine`].
 pub(super) async fn open_store(
     settings: &Settings,
-    OpenEngine { opened, known, is_newcomer, is_rebuilt }: OpenEngine,
+    OpenEngine { opened, known, is_newcomer, is_rebuilt, force }: OpenEngine,
     seed: u64,
     spawners: Vec<Spawner>,
     wake: Arc<dyn Fn() + Send + Sync>,
@@ -144,10 +156,10 @@ pub(super) async fn open_store(
 ) -> Result<Store, ServeError> {
     let (options, disk) = (engine_options(settings, seed), Arc::clone(opened.engine.disk()));
     // As in etcd, a new member ignores the flag.
-    let forces_new_cluster = settings.force_new_cluster && !is_newcomer && known.is_some();
+    let forces_new_cluster = force.is_some() && !is_newcomer && known.is_some();
     let (opened, identity) = match known {
         Some(identity) if is_newcomer => (opened, identity),
-        Some(identity) => first_start::check(settings, &options, opened, identity)?,
+        Some(identity) => first_start::check(settings, &options, opened, identity, force.is_some())?,
         None => new_identity(settings, disk.as_ref(), &opened, seed).map(|identity| (opened, identity))?,
     };
     sets::check_founded(settings, &identity)?;

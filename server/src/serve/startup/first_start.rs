@@ -66,11 +66,12 @@ pub(crate) fn check(
     options: &Options,
     opened: Opened,
     identity: Identity,
+    is_forced: bool,
 ) -> Result<(Opened, Identity), ServeError> {
     if !Unstarted::is(&opened, &identity)? {
         return Ok((opened, identity));
     }
-    let adopted = reconcile(&identity.origin, &settings.bootstrap, settings.force_new_cluster)?;
+    let adopted = reconcile(&identity.origin, &settings.bootstrap, is_forced)?;
     if let Some(origin) = &adopted {
         sets::check_adoption(settings, &identity.origin, origin)?;
     }
@@ -92,7 +93,7 @@ pub(crate) fn check(
 /// Warns if this member is a cluster by itself although the flags list several: each of them may be serving its own copy of the data.
 pub(crate) fn warn_if_alone(settings: &Settings, members: &[Member]) {
     let listed = settings.bootstrap.as_ref().map_or(0, |origin| origin.members.len());
-    if members.len() == 1 && listed > 1 && !settings.force_new_cluster {
+    if members.len() == 1 && listed > 1 {
         tracing::warn!(
             listed,
             "this member is a single-member cluster, and --initial-cluster is ignored after the first \

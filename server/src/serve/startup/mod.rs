@@ -7,12 +7,14 @@
 //! * `polling` sends requests to peers before this member has a store.
 //! * `switch` lets the members of a stopped etcd cluster vote on which member's log to import.
 //! * `auto_join` decides whether a member without data founds a cluster or joins one.
+//! * `once` holds the flags that act on one start only.
 
 pub(super) mod auto_join;
 pub(super) mod conversion;
 pub(super) mod first_start;
 pub(super) mod mlock;
 pub(super) mod notify;
+pub(super) mod once;
 mod polling;
 pub(super) mod sets;
 pub(super) mod switch;

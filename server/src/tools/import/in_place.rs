@@ -206,13 +206,15 @@ fn check_unchanged(data_dir: &Path, store: &Path) -> Result<(), ServeError> {
         return Ok(());
     };
     let disk = DirDisk::open_unlocked(store).map_err(ServeError::Open)?;
-    if Record::load(&disk)?.is_some_and(|record| record.database == now) {
-        return Ok(());
-    }
+    let finding = match Record::load(&disk) {
+        Ok(Some(record)) if record.database == now => return Ok(()),
+        Ok(_) => "has changed".to_owned(),
+        Err(error) => format!("may have changed ({error})"),
+    };
     let (member, store) = (data_dir.join("member"), store.display());
     let member = member.display();
     Err(ServeError::Config(format!(
-        "etcd's data in {member} has changed since it was imported into {store}. To keep Keelson's data, move {member} away; \
+        "etcd's data in {member} {finding} since it was imported into {store}. To keep Keelson's data, move {member} away; \
          to use etcd's, move {store} away and start with --import-etcd-data"
     )))
 }

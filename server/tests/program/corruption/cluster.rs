@@ -163,7 +163,7 @@ impl Cluster {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     FlippedBit,
     ZeroedPage,
     Truncated,
@@ -171,7 +171,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) fn inject(self, (path, offset): &(PathBuf, u64)) {
+    pub(crate) fn inject(self, (path, offset): &(PathBuf, u64)) {
         let file = std::fs::File::options().read(true).write(true).open(path).unwrap();
         let (page, mut byte) = (offset / 4096 * 4096, [0]);
         match self {
@@ -188,7 +188,7 @@ impl Fault {
     }
 }
 
-pub(super) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + DEADLINE;
     loop {
         if let Ok(Some(done)) = tokio::time::timeout(DEADLINE, attempt()).await {

@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests of the real program and its files")]
 
-mod cluster;
+pub(crate) mod cluster;
 mod matrix;
 
 use std::os::unix::fs::FileExt as _;

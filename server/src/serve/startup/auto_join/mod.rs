@@ -97,6 +97,11 @@ impl AutoJoin {
         Ok(Some(AutoJoin { listed, token, recovers: survivor == Some(&config.name), set_size }))
     }
 
+    /// Whether `--auto-join-recover` names this member. Returns `true` once at most.
+    pub(in crate::serve) fn take_recovery(&mut self) -> bool {
+        std::mem::take(&mut self.recovers)
+    }
+
     fn myself(&self) -> &Member {
         let myself = self.listed.members.iter().find(|member| member.id == self.listed.member_id);
         myself.expect("the flags were checked to list this member")

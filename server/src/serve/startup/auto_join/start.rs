@@ -29,19 +29,19 @@ pub(in crate::serve) struct Candidate {
 }
 
 impl Candidate {
-    /// `None` if the member has data and nothing to decide. `seed` must differ from one start to the next.
+    /// `seed` must differ from one start to the next.
     pub(in crate::serve) fn new(
         settings: &AutoJoin,
         tls: Option<Arc<Tls>>,
         has_data: bool,
         seed: u64,
-    ) -> Option<Candidate> {
-        (!has_data || settings.recovers).then(|| Candidate {
+    ) -> Candidate {
+        Candidate {
             id: ids::member_id(&settings.myself().peer_urls, &format!("auto-join {seed}")),
             settings: settings.clone(),
             tls,
             is_empty: AtomicBool::new(!has_data),
-        })
+        }
     }
 
     /// The response to any request on the peer port.

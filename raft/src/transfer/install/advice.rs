@@ -1,0 +1,92 @@
+//! Logs why a rebuild waits, with the steps that an operator can take in the cluster's present state.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Failure;
+use super::inventory::Inventories;
+use super::promises::Promises;
+use super::sources::Sources;
+use crate::types::Error;
+use crate::types::sets::FIRST_SET;
+
+/// The way out if no member has the data.
+pub(super) const RESTORE: &str = "restore a backup, or recover the rest with `keelson salvage`";
+/// How often an unchanged reason is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The last line that was logged, and when.
+#[derive(Default)]
+pub(super) struct WaitLog(Option<(String, Instant)>);
+
+impl WaitLog {
+    pub(super) fn report(&mut self, failure: &Failure, sources: &Sources<'_>) {
+        let reason = failure.to_string();
+        let advice = advice(failure, sources);
+        let line = format!("{reason}{advice:?}");
+        if self.0.as_ref().is_some_and(|(last, at)| *last == line && at.elapsed() < LOG_INTERVAL) {
+            return;
+        }
+        match (failure, advice) {
+            (_, None) => tracing::warn!(reason, "failed to install a snapshot; retrying"),
+            (Failure::Here(_), Some(advice)) => {
+                tracing::warn!(reason, advice, "failed to install a snapshot; retrying")
+            }
+            (_, Some(advice)) => tracing::error!(reason, advice, "cannot rebuild the store yet"),
+        }
+        self.0 = Some((line, Instant::now()));
+    }
+}
+
+/// `None` if the failure ends by itself.
+fn advice(failure: &Failure, sources: &Sources<'_>) -> Option<String> {
+    let (me, inventories, silent) = (sources.me(), &sources.inventories, &sources.silent);
+    // Releases below format 6 report no inventory.
+    let outdated = sources.members.iter().filter(|member| !inventories.contains_key(member));
+    let awaited: Vec<_> = silent.iter().chain(outdated).collect();
+    Some(match failure {
+        Failure::Here(_) if inventories[&me].has_store => {
+            "free disk space, or start and upgrade the other members, so that one can verify this member's data".to_owned()
+        }
+        Failure::Here(Error::NoSpace) => "free disk space, or enlarge the disk".to_owned(),
+        Failure::Missing(_) if silent.is_empty() => RESTORE.to_owned(),
+        Failure::Missing(_) => {
+            format!("start members {silent:x?}, which may have the data; if they are lost for good, {RESTORE}")
+        }
+        Failure::Uncertain(_) if awaited.is_empty() => without_quorum(inventories),
+        Failure::Uncertain(_) if has_quorum(me, inventories) => {
+            format!("start or upgrade members {awaited:x?}; if they are lost for good, use `etcdctl member remove`")
+        }
+        Failure::Uncertain(_) => format!(
+            "start or upgrade members {awaited:x?}; if they are lost for good, the quorum is lost too: {}",
+            without_quorum(inventories)
+        ),
+        Failure::Here(_) | Failure::There(_) | Failure::Interrupted | Failure::NewPeers => return None,
+    })
+}
+
+/// Whether the running members can change the membership of all groups.
+fn has_quorum(me: u64, inventories: &Inventories) -> bool {
+    let is_running = |voter: &&u64| inventories.get(voter).is_some_and(|it| it.is_running);
+    let groups = inventories.values().flat_map(|it| it.groups.keys());
+    let configs: Vec<_> =
+        groups.flat_map(|&group| Promises { me, group, inventories }.voters().configs).collect();
+    !configs.is_empty()
+        && configs.iter().all(|voters| voters.iter().filter(is_running).count() > voters.len() / 2)
+}
+
+fn without_quorum(inventories: &Inventories) -> String {
+    let intact: Vec<_> = inventories.iter().filter(|(_, it)| it.is_running).map(|(id, _)| id).collect();
+    if inventories.values().any(|it| it.set != FIRST_SET) {
+        format!(
+            "stop all members, and restore a `keelson backup --from-data-dir` of each replica set; or {RESTORE}"
+        )
+    } else if intact.is_empty() {
+        RESTORE.to_owned()
+    } else {
+        format!(
+            "stop all members, keep their directories, and start one of members {intact:x?} with --force-new-cluster; or {RESTORE}"
+        )
+    }
+}

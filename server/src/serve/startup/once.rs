@@ -1,0 +1,46 @@
+//! Holds what an operator requests of one start of the process.
+//!
+//! A member restarts within its process to rebuild its store, with the same settings. So these requests are
+//! moved out of the settings, into values that cannot be cloned, and the first start consumes them.
+
+use super::auto_join::AutoJoin;
+use super::switch::Switch;
+use crate::settings::Settings;
+
+/// The requests of a start. Every restart gets the default, which has none.
+#[derive(Default)]
+pub(in crate::serve) struct OneTime {
+    /// `--force-new-cluster`.
+    pub(in crate::serve) force: Option<Force>,
+    /// `--auto-join-recover`, if it names this member: forces a new cluster only if all other members are empty.
+    pub(in crate::serve) recover: Option<Force>,
+    /// `--import-etcd-data`, if the members have yet to choose a log.
+    pub(in crate::serve) switch: Option<Switch>,
+}
+
+/// Permission to force a new cluster, once.
+#[derive(Debug)]
+pub(in crate::serve) struct Force(());
+
+impl OneTime {
+    /// Takes the requests out of the settings that last.
+    pub(in crate::serve) fn take(
+        settings: &mut Settings,
+        auto_join: Option<&mut AutoJoin>,
+        switch: Option<Switch>,
+    ) -> OneTime {
+        let force = Force::requested_by(settings);
+        settings.force_new_cluster = false;
+        OneTime {
+            force,
+            recover: auto_join.is_some_and(AutoJoin::take_recovery).then_some(Force(())),
+            switch,
+        }
+    }
+}
+
+impl Force {
+    pub(in crate::serve) fn requested_by(settings: &Settings) -> Option<Force> {
+        settings.force_new_cluster.then_some(Force(()))
+    }
+}

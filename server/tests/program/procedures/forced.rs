@@ -1,0 +1,77 @@
+//! A forced new cluster that gains members.
+
+use super::hosts::{FORCE, Hosts, READY};
+
+const FORCING: &str = "forcing a new cluster from this revision";
+const IGNORING: &str = "ignoring --force-new-cluster";
+
+/// Three members, of which the first still runs in the process that forced the cluster.
+async fn forced_and_grown() -> Hosts {
+    let mut hosts = Hosts::found(1);
+    hosts.stop(0);
+    hosts.start(0, 1, FORCE);
+    hosts.logs(0, FORCING);
+    for n in [1, 2] {
+        hosts.add(n).await;
+    }
+    hosts
+}
+
+#[tokio::test]
+async fn a_restart_within_the_process_does_not_force_again() {
+    let mut hosts = forced_and_grown().await;
+    hosts.signal(0, "STOP");
+    hosts.purge_log(&[1, 2]).await;
+    hosts.put(1, "acknowledged", "yes").await;
+    hosts.signal(0, "CONT");
+    hosts.logs(0, "too far behind");
+    // The check for a forgotten flag would save the member too, so the flag must not even be considered.
+    for line in std::iter::repeat_with(|| hosts.logs(0, "")).take_while(|line| !line.contains(READY)) {
+        assert!(!line.contains(FORCING) && !line.contains(IGNORING), "{line}");
+    }
+    assert_eq!(hosts.get(0, "acknowledged").await.as_deref(), Some("yes"));
+    assert_eq!(hosts.members(1).await, 3);
+    hosts.stop(0);
+}
+
+#[tokio::test]
+async fn a_forgotten_flag_acts_only_without_a_majority() {
+    let mut hosts = forced_and_grown().await;
+    hosts.stop(0);
+    hosts.put(1, "acknowledged", "yes").await;
+    hosts.start(0, 1, FORCE);
+    hosts.logs(0, IGNORING);
+    assert_eq!((hosts.get(0, "acknowledged").await.as_deref(), hosts.members(0).await), (Some("yes"), 3));
+
+    // This member completes the majority.
+    hosts.stop(2);
+    hosts.stop(0);
+    hosts.start(0, 1, FORCE);
+    hosts.logs(0, IGNORING);
+    assert_eq!(hosts.members(0).await, 3);
+
+    hosts.stop(1);
+    hosts.stop(0);
+    hosts.start(0, 1, FORCE);
+    hosts.logs(0, FORCING);
+    assert_eq!(hosts.members(0).await, 1);
+
+    // The dropped members form a majority of their own, which does not count.
+    hosts.stop(0);
+    (1..3).for_each(|n| hosts.spawn(n, 3, ""));
+    (1..3).for_each(|n| drop(hosts.logs(n, READY)));
+    hosts.put(1, "elsewhere", "yes").await;
+    hosts.start(0, 1, FORCE);
+    hosts.logs(0, FORCING);
+    assert_eq!((hosts.members(0).await, hosts.get(0, "elsewhere").await), (1, None));
+}
+
+#[tokio::test]
+async fn a_first_force_drops_running_members_and_tells_them_to_keep_their_data() {
+    let mut hosts = Hosts::found(3);
+    hosts.stop(0);
+    hosts.put(1, "newest", "yes").await;
+    hosts.start(0, 3, FORCE);
+    assert_eq!((hosts.members(0).await, hosts.get(0, "newest").await), (1, None));
+    hosts.logs(1, "keep the directory");
+}

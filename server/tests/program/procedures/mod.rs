@@ -1,0 +1,34 @@
+//! The manual's procedures where one meets another, and the advice that messages give, on real processes.
+
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests of the real program and its files")]
+
+mod advice;
+mod forced;
+mod hosts;
+#[cfg(target_os = "linux")]
+mod scrubbed_files;
+
+use std::os::unix::net::UnixDatagram;
+
+use crate::common::program::Running;
+use hosts::{Hosts, READY};
+
+#[test]
+fn systemd_hears_of_readiness_only_with_a_quorum() {
+    let mut hosts = Hosts::found(3);
+    (0..3).for_each(|n| drop(hosts.stop(n)));
+    let path = hosts.root().join("notify");
+    let manager = UnixDatagram::bind(&path).unwrap();
+    manager.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    let next = || {
+        let mut text = [0; 64];
+        let len = manager.recv(&mut text).unwrap();
+        String::from_utf8_lossy(&text[..len]).into_owned()
+    };
+    let (_running, lines) = Running::begin(hosts.command(0, 3, "").env("NOTIFY_SOCKET", path));
+    lines.find(READY);
+    // The second comes five seconds after the member began to serve without a quorum.
+    assert_eq!([next(), next()], ["EXTEND_TIMEOUT_USEC=60000000"; 2]);
+    hosts.spawn(1, 3, "");
+    assert!((0..12).any(|_| next() == "READY=1"));
+}
