@@ -228,10 +228,10 @@ class Api:
             item = self.resolve(module, text(field(node, "type")).split("::"))
             if item in self.items and item not in self.public and self.items[item].type == "type_item":
                 # A private alias, such as `Result<T>`.
-                names = re.findall(r"\w+", text(field(self.items[item], "type_parameters")))
+                names = re.findall(r"'?\w+", text(field(self.items[item], "type_parameters")))
                 given = (self.render(module, it, this, opaque) for it in node.named_children[-1].named_children)
                 arguments = dict(zip(names, given, strict=True))
-                return re.sub(r"\w+", lambda name: arguments.get(name[0], name[0]), self.render(module, field(node, "type")))
+                return re.sub(r"'?\w+", lambda name: arguments.get(name[0], name[0]), self.render(module, field(node, "type")))
             if item in self.items and item not in self.public:
                 # Users can name it only through an alias.
                 return "_"

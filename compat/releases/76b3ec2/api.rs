@@ -25,7 +25,7 @@ const _: () = { fn _f(a0: &engine::Scavenged, a1: i64, a2: &engine::KeyRange, a3
 const _: () = { fn _f(a0: std::sync::Arc<dyn engine::disk::Disk>) { let _: engine::Result<engine::Scavenged> = <engine::Scavenged>::open(a0); } }; // engine::Scavenged::open
 const _: () = { fn _f(a0: &engine::Scavenged) { let _: (engine::log::Positions, bool) = <engine::Scavenged>::positions(a0); } }; // engine::Scavenged::positions
 const _: () = { fn _f(a0: &engine::Scavenged, a1: engine::log::GroupId) { let _: Vec<(u64, std::ops::Range<u64>)> = <engine::Scavenged>::runs(a0, a1); } }; // engine::Scavenged::runs
-const _: () = { fn _f(a0: &engine::Scavenged, a1: &''_ mut dyn FnMut(engine::KeyMeta, engine::Revision, usize)) { let _: engine::Result<engine::ScavengedIndex> = <engine::Scavenged>::scan_index(a0, a1); } }; // engine::Scavenged::scan_index
+const _: () = { fn _f(a0: &engine::Scavenged, a1: &'_ mut dyn FnMut(engine::KeyMeta, engine::Revision, usize)) { let _: engine::Result<engine::ScavengedIndex> = <engine::Scavenged>::scan_index(a0, a1); } }; // engine::Scavenged::scan_index
 const _: () = { fn _f(a0: &mut engine::Scavenged, a1: engine::log::EntryVisitor<'_>) { let _: engine::Result<bool> = <engine::Scavenged>::scan_step(a0, a1); } }; // engine::Scavenged::scan_step
 const _: () = { fn _f(a0: &engine::Scavenged) { let _: Option<&bytes::Bytes> = <engine::Scavenged>::state(a0); } }; // engine::Scavenged::state
 const _: () = { fn _f(a0: &engine::Scavenged, a1: &engine::Value) { let _: Option<bytes::Bytes> = <engine::Scavenged>::stored_value(a0, a1); } }; // engine::Scavenged::stored_value
