@@ -5,7 +5,8 @@
 //!
 //! Reading order: [`cli`], [`client`] (gRPC on h2), [`values`] (Kubernetes objects), [`load`] (throughput and latency),
 //! [`watch`] (fan-out), [`beside`] (puts beside background work), [`kube`] (a cluster), [`rounds`] (kill -9 and the checker),
-//! [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members), [`commands`] (each subcommand put together).
+//! [`life`] (procedures and faults in sequence), [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members),
+//! [`commands`] (each subcommand put together).
 
 mod beside;
 mod cli;
@@ -14,6 +15,7 @@ mod clock;
 mod commands;
 mod compare;
 mod kube;
+mod life;
 mod load;
 mod rounds;
 mod scale_out;

@@ -5,6 +5,7 @@ mod compare;
 mod compression;
 mod kube;
 mod leases;
+mod life;
 mod loads;
 mod nodes;
 mod scale_out;
@@ -19,6 +20,7 @@ pub(crate) use compare::CompareArgs;
 pub(crate) use compression::{CompressionArgs, RatiosArgs};
 pub(crate) use kube::KubeArgs;
 pub(crate) use leases::LeasesArgs;
+pub(crate) use life::LifeArgs;
 pub(crate) use loads::{
     CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
     check_slots,
@@ -122,6 +124,8 @@ pub(crate) enum Command {
     KillRounds(KillRoundsArgs),
     /// Load a running server, then verify its consistency. Deletes the keys under /keelson-rounds/ first.
     Verify(VerifyArgs),
+    /// Take a local Keelson cluster through a seeded sequence of procedures and faults, and verify it. Needs root, to mount disks.
+    Life(LifeArgs),
 }
 
 fn positive(text: &str) -> Result<f64, String> {

@@ -1,13 +1,14 @@
 //! Each subcommand put together from options, work, driver and report.
 //!
 //! Reading order: this file (which subcommand is where), [`loads`], [`watch`], [`beside`], [`kube`], [`compare`], [`compression`],
-//! [`scale_out`], [`servers`].
+//! [`scale_out`], [`servers`], [`life`].
 
 mod beside;
 mod compare;
 mod compression;
 mod kube;
 mod leases;
+mod life;
 mod loads;
 mod nodes;
 mod scale_out;
@@ -55,6 +56,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::StartTime(args) => servers::start_time(&args).await,
         Command::KillRounds(args) => servers::kill_rounds(args).await,
         Command::Verify(args) => servers::verify(args).await,
+        Command::Life(args) => life::life(args).await,
     }
 }
 

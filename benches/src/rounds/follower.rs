@@ -64,7 +64,11 @@ impl Follower {
         Ok(())
     }
 
-    fn take(&mut self, answer: &crate::client::wire::WatchResponse) -> Result<(), Failure> {
+    /// Records a response of the watch.
+    ///
+    /// # Errors
+    /// [`Failure::Transport`] if it cancels the watch.
+    pub(crate) fn take(&mut self, answer: &crate::client::wire::WatchResponse) -> Result<(), Failure> {
         let header = crate::client::wire::revision_of(&answer.header);
         if answer.canceled {
             let (compacted, reason) = (answer.compact_revision, &answer.cancel_reason);

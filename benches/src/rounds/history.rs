@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::record::{Event, KeyId, Row};
 
-/// Every event after `base`. At `base` no key of the rounds exists.
+/// Every event after `base`.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// The revision before the first event.
@@ -21,6 +21,12 @@ impl History {
     /// An empty history after `base`.
     pub(crate) fn new(base: i64) -> Self {
         History { base, ..Default::default() }
+    }
+
+    /// An empty history after `base`, at which these keys exist.
+    pub(crate) fn with_rows(base: i64, rows: &[(KeyId, Row)]) -> Self {
+        let rows = rows.iter().map(|(key, row)| (*key, vec![(base, Some(*row))])).collect();
+        History { base, events: Vec::new(), rows }
     }
 
     /// The last revision known.

@@ -64,6 +64,16 @@ pub(crate) enum Outcome {
     Read { revision: i64, row: Option<Row> },
 }
 
+impl Outcome {
+    /// The revision in the response, if there was one.
+    pub(crate) fn revision(self) -> Option<i64> {
+        match self {
+            Outcome::Unknown => None,
+            Outcome::Wrote { revision } | Outcome::Read { revision, .. } => Some(revision),
+        }
+    }
+}
+
 /// One call of a writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Call {

@@ -57,18 +57,68 @@ impl Recorder {
         self.calls.take()
     }
 
+    /// A copy of those calls.
+    pub(crate) fn calls(&self) -> Vec<Call> {
+        self.calls.borrow().clone()
+    }
+
+    /// The highest revision in a response to them; 0 if there is none.
+    pub(crate) fn newest_revision(&self) -> i64 {
+        self.calls.borrow().iter().filter_map(|call| call.outcome.revision()).max().unwrap_or(0)
+    }
+
+    /// Makes the outcome unknown of every call whose response had a revision above `revision`.
+    pub(crate) fn forget_after(&self, revision: i64) {
+        for call in self.calls.borrow_mut().iter_mut().filter(|call| call.outcome.revision() > Some(revision))
+        {
+            call.outcome = Outcome::Unknown;
+        }
+    }
+
+    /// A number that no write has yet.
+    pub(crate) fn next_write(&self) -> WriteId {
+        self.next_write.replace(self.next_write.get() + 1)
+    }
+
+    /// Leaves the next `count` numbers unused.
+    pub(crate) fn skip_writes(&self, count: WriteId) {
+        self.next_write.set(self.next_write.get() + count);
+    }
+
+    /// Sends an action and records it. If this fails or is dropped, the outcome stays unknown.
+    ///
+    /// # Errors
+    /// As [`Connection::unary`].
+    pub(crate) async fn call(
+        &self,
+        connection: &mut Connection,
+        action: Action,
+        value_bytes: usize,
+    ) -> Result<(), Failure> {
+        let place = self.begin(action);
+        match call(connection, &action, value_bytes).await? {
+            Ok(outcome) => {
+                self.end(place, outcome);
+                self.learn(&action, &outcome);
+            }
+            Err(finding) => self.findings.borrow_mut().push(finding),
+        }
+        Ok(())
+    }
+
     fn nanos(&self) -> u64 {
         clock::nanos_between(self.start, clock::now())
     }
 
     /// Records that a call is about to be sent; returns its place.
-    fn begin(&self, action: Action) -> usize {
+    pub(crate) fn begin(&self, action: Action) -> usize {
         let call = Call { started_nanos: self.nanos(), ended_nanos: 0, action, outcome: Outcome::Unknown };
         self.calls.borrow_mut().push(call);
         self.calls.borrow().len() - 1
     }
 
-    fn end(&self, place: usize, outcome: Outcome) {
+    /// Records the outcome of the call at `place`.
+    pub(crate) fn end(&self, place: usize, outcome: Outcome) {
         let ended_nanos = self.nanos();
         let mut calls = self.calls.borrow_mut();
         calls[place].ended_nanos = ended_nanos;
@@ -99,11 +149,11 @@ impl Recorder {
         }
     }
 
-    fn pick(&self, random: &mut StdRng) -> Action {
+    /// A random action.
+    pub(crate) fn pick(&self, random: &mut StdRng) -> Action {
         let keys = self.known.borrow().len() as KeyId;
         let key = random.random_range(0..keys);
-        let write = self.next_write.get();
-        self.next_write.set(write + 1);
+        let write = self.next_write();
         match random.random_range(0..100) {
             0..40 => Action::Put { key, write },
             40..65 => Action::Update { key, write, expected: self.known.borrow()[key as usize] },
@@ -129,14 +179,8 @@ pub(crate) async fn write(recorder: Rc<Recorder>, endpoint: Endpoint, mut random
             continue;
         };
         let action = recorder.pick(&mut random);
-        let place = recorder.begin(action);
-        let answer = tokio::time::timeout(CALL_TIMEOUT, call(open, &action, recorder.value_bytes)).await;
-        match answer {
-            Ok(Ok(Ok(outcome))) => {
-                recorder.end(place, outcome);
-                recorder.learn(&action, &outcome);
-            }
-            Ok(Ok(Err(finding))) => recorder.findings.borrow_mut().push(finding),
+        match tokio::time::timeout(CALL_TIMEOUT, recorder.call(open, action, recorder.value_bytes)).await {
+            Ok(Ok(())) => {}
             Ok(Err(failure)) => {
                 recorder.fail(&failure);
                 if !matches!(failure, Failure::Status { .. }) {

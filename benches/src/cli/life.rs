@@ -1,0 +1,34 @@
+//! Options of `life`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+/// Options of `life`.
+#[derive(Debug, Args)]
+pub(crate) struct LifeArgs {
+    /// Seed of the beginning, the steps and the faults.
+    #[arg(long)]
+    pub(crate) seed: u64,
+    /// Number of steps, besides an upgrade.
+    #[arg(long, default_value_t = 15)]
+    pub(crate) steps: u16,
+    /// The keelson binary under test.
+    #[arg(long, default_value = "keelson")]
+    pub(crate) server: PathBuf,
+    /// The keelson binary of the last release.
+    #[arg(long)]
+    pub(crate) last_release: PathBuf,
+    /// The etcd binary.
+    #[arg(long, default_value = "etcd")]
+    pub(crate) etcd: PathBuf,
+    /// The etcdctl binary.
+    #[arg(long, default_value = "etcdctl")]
+    pub(crate) etcdctl: PathBuf,
+    /// New directory for logs, backups and the members' disks.
+    #[arg(long)]
+    pub(crate) dir: PathBuf,
+    /// The first of 18 ports on 127.0.0.1.
+    #[arg(long, default_value_t = 21000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    pub(crate) port: u16,
+}

@@ -1,0 +1,158 @@
+//! The ways in which a cluster comes about. Where it inherits data, the clients first run on its source, and nothing may be lost.
+
+use rand::Rng;
+
+use super::Result;
+use super::checks::{self, MEMBER_BOUND};
+use super::cluster::{Kind, Software, path_flag};
+use super::plan::{Beginning, Fault, Plan, Topology, pick};
+use super::recovery::{BUMP, Source};
+use super::run::Life;
+use super::setup_failed;
+use super::workload::RANGE_STARTS;
+use crate::rounds::names::key_name;
+use crate::rounds::record::Finding;
+
+/// The newest cluster version before the current repair protocol.
+const HELD_VERSION: u32 = 4;
+
+impl Life {
+    pub(super) async fn begin(&mut self, plan: &Plan) -> Result {
+        let software = Software { hold: plan.is_held.then_some(HELD_VERSION), ..self.current_software() };
+        let etcd = Software { binary: self.options.etcd.clone(), kind: Kind::Etcd, hold: None };
+        match plan.beginning {
+            Beginning::New => self.found(software, plan.members).await?,
+            Beginning::LastRelease => {
+                let binary = self.options.last_release.clone();
+                self.found(Software { binary, kind: Kind::LastRelease, hold: None }, plan.members).await?;
+            }
+            Beginning::Forced => {
+                self.found(software, plan.members).await?;
+                self.force_new_cluster().await?;
+            }
+            Beginning::Restored => {
+                self.found(software, 1).await?;
+                self.back_up().await?;
+                self.restore(plan.members).await?;
+            }
+            Beginning::Imported => {
+                self.found(etcd, 1).await?;
+                self.import(software, plan.members).await?;
+            }
+            Beginning::Switched => {
+                self.found(etcd, plan.members).await?;
+                self.switch(software).await?;
+            }
+            Beginning::Salvaged => {
+                self.found(software, 1).await?;
+                self.salvage(plan.members).await?;
+            }
+        }
+        if self.topology == Topology::Sets && self.cluster.second_set().is_none() {
+            self.settle().await?;
+            self.add_set().await?;
+        }
+        Ok(())
+    }
+
+    /// Registers the members of a new cluster, with its flags. Six members form two sets.
+    pub(super) fn register_founders(&mut self, members: usize) -> Result {
+        for place in 0..members {
+            self.cluster.insert(u64::from(members == 6 && place >= 3))?;
+        }
+        let mut flags = vec![self.cluster.initial_cluster()];
+        if self.cluster.software.kind != Kind::Etcd {
+            flags.extend(self.topology_flags());
+        }
+        self.cluster.members.values_mut().for_each(|member| member.flags.clone_from(&flags));
+        Ok(())
+    }
+
+    fn topology_flags(&self) -> Vec<String> {
+        let boundaries = Vec::from_iter(RANGE_STARTS[1..].iter().map(|key| key_text(*key))).join(",");
+        let layout = match self.topology {
+            Topology::Groups => "--raft-groups=3",
+            Topology::Sets if self.cluster.second_set().is_some() => "--replication-factor=3",
+            Topology::OneGroup | Topology::Sets => return Vec::new(),
+        };
+        vec![layout.to_owned(), format!("--raft-boundaries={boundaries}")]
+    }
+
+    /// Starts an empty cluster, grants the lease and starts the clients.
+    async fn found(&mut self, software: Software, members: usize) -> Result {
+        self.cluster.software = software;
+        self.register_founders(members)?;
+        self.cluster.numbers().into_iter().try_for_each(|number| self.cluster.start(number))?;
+        for number in self.cluster.numbers() {
+            checks::first_list(&mut self.cluster, number).await?;
+        }
+        checks::intact_members_serve(&mut self.cluster, &self.workload, MEMBER_BOUND).await?;
+        let endpoint = self.cluster.network.endpoint(1);
+        let granted =
+            self.cluster.wait("the lease is granted", MEMBER_BOUND, self.workload.grant(&endpoint)).await?;
+        granted.map_err(|failure| Finding::new("lease", format!("not granted: {failure}")))?;
+        self.start_clients();
+        self.settle().await
+    }
+
+    /// Imports a snapshot of etcd, or its data directory, on each member.
+    async fn import(&mut self, software: Software, members: usize) -> Result {
+        checks::whole_history(&mut self.cluster, &self.workload).await?;
+        let (from, revision) =
+            (self.cluster.directory.join("etcd-data"), self.workload.recorder.newest_revision());
+        if self.random.random() {
+            self.etcdctl(&["snapshot", "save", &from.to_string_lossy()], &[]).await?;
+        } else {
+            self.cluster.stop(1).await?;
+            self.copy_data_directory(1, &from)?;
+        }
+        self.cluster.software = software;
+        let command = vec!["import".to_owned(), path_flag("from", &from)];
+        self.replace_cluster(members, Source { command, revision, bump: 0 }).await
+    }
+
+    /// Salvages a stopped member, which has lost two files that this does not need, on each new member.
+    async fn salvage(&mut self, members: usize) -> Result {
+        self.compact().await?;
+        checks::whole_history(&mut self.cluster, &self.workload).await?;
+        let (from, revision) =
+            (self.cluster.directory.join("corrupt"), self.workload.recorder.newest_revision());
+        self.cluster.stop(1).await?;
+        self.copy_data_directory(1, &from)?;
+        for name in ["IDENTITY", "CURRENT"] {
+            std::fs::remove_file(from.join(name)).map_err(|error| setup_failed(name, error))?;
+        }
+        let command = vec!["salvage".to_owned(), path_flag("from", &from)];
+        self.replace_cluster(members, Source { command, revision, bump: BUMP }).await
+    }
+
+    /// Stops etcd's members, and starts Keelson on their directories. The watcher resumes.
+    async fn switch(&mut self, software: Software) -> Result {
+        self.stop_clients();
+        let flags = [self.topology_flags(), vec!["--import-etcd-data".to_owned()]].concat();
+        for number in self.cluster.numbers() {
+            if self.random.random() {
+                self.cluster.kill(number)?;
+            } else {
+                self.cluster.stop(number).await?;
+            }
+        }
+        self.faults.plan(pick(&mut self.random, &[None, Some(Fault::Kill), Some(Fault::SilentLink)]));
+        for number in self.cluster.numbers() {
+            let member = self.cluster.member(number);
+            member.software = software.clone();
+            member.flags.extend_from_slice(&flags);
+            self.cluster.start(number)?;
+            self.occasion().await?;
+        }
+        self.cluster.software = software;
+        self.faults.plan(None);
+        self.start_clients();
+        Ok(())
+    }
+}
+
+/// A key as the command line takes it.
+pub(super) fn key_text(key: crate::rounds::record::KeyId) -> String {
+    String::from_utf8_lossy(&key_name(key)).into_owned()
+}

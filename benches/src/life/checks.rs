@@ -1,0 +1,164 @@
+//! The checks of a life: bounds on when members serve, and what they serve against what the clients have seen.
+//!
+//! The bounds are generous, since lives share their cores. They tell a stranded cluster from a slow one; the simulator times requests.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use prost::Message as _;
+use tokio::time::{sleep, timeout};
+
+use super::Result;
+use super::cluster::{Cluster, State};
+use super::workload::{RANGE_STARTS, REQUEST_TIMEOUT, RETRY_PAUSE, VALUE_BYTES, Workload};
+use crate::client::wire::{self, frame, path, prefix_end};
+use crate::client::{Connection, Endpoint, Failure};
+use crate::rounds::check;
+use crate::rounds::follower::Follower;
+use crate::rounds::history::History;
+use crate::rounds::names::{PREFIX, row};
+use crate::rounds::record::{Finding, KeyId, Row};
+
+/// An intact majority acknowledges writes within this time of a fault.
+pub(super) const MAJORITY_BOUND: Duration = Duration::from_secs(20);
+/// A member serves within this time of its start or the end of its fault, even if it must copy a store.
+pub(super) const MEMBER_BOUND: Duration = Duration::from_secs(60);
+
+/// A revision, and all keys at it.
+pub(super) type Listing = (i64, Vec<(KeyId, Row)>);
+
+/// Each intact member acknowledges a put, and each range takes one.
+pub(super) async fn intact_members_serve(
+    cluster: &mut Cluster,
+    workload: &Workload,
+    bound: Duration,
+) -> Result {
+    let intact = cluster.intact();
+    let endpoints = cluster.endpoints(&intact);
+    let puts = async {
+        let count = endpoints.len().max(RANGE_STARTS.len());
+        for (endpoint, key) in endpoints.chunks(1).cycle().zip(RANGE_STARTS.iter().cycle()).take(count) {
+            workload.put(endpoint, *key, VALUE_BYTES).await;
+        }
+    };
+    cluster.wait(&format!("the intact members {intact:?} acknowledge writes"), bound, puts).await
+}
+
+/// Waits until a member serves a linearizable list, and returns it unchecked.
+pub(super) async fn first_list(cluster: &mut Cluster, number: u16) -> Result<Listing> {
+    let (endpoint, last_failure) = (cluster.network.endpoint(number), RefCell::new(String::new()));
+    let retried = async {
+        loop {
+            match timeout(REQUEST_TIMEOUT, list(&endpoint, false)).await {
+                Ok(Ok(listing)) => return listing,
+                Ok(Err(failure)) => last_failure.replace(failure.to_string()),
+                Err(_) => last_failure.replace("no response".to_owned()),
+            };
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    let listed = cluster.wait(&format!("m{number} serves"), MEMBER_BOUND, retried).await;
+    let listing = listed.map_err(|found| match found.rule {
+        "timeout" => Finding::new(found.rule, format!("{} ({})", found.detail, last_failure.borrow())),
+        _ => found,
+    })??;
+    // It may have served just before its fault.
+    if cluster.outage.is_none_or(|outage| outage.member != number) {
+        cluster.member(number).state = State::Serving;
+    }
+    Ok(listing)
+}
+
+/// A member serves every acknowledged write, and the keys that the watcher's events add up to. Returns its revision.
+pub(super) async fn member_serves(cluster: &mut Cluster, workload: &Workload, number: u16) -> Result<i64> {
+    let acknowledged = workload.recorder.newest_revision().max(workload.watcher.borrow().next - 1);
+    let (revision, rows) = first_list(cluster, number).await?;
+    if revision < acknowledged {
+        let detail = format!("m{number} serves revision {revision} after clients saw {acknowledged}");
+        return Err(Finding::new("lost", detail));
+    }
+    watcher_reaches(cluster, workload, revision).await?;
+    let difference = check::listed(&history(workload), revision, &rows);
+    difference
+        .map_or(Ok(revision), |found| Err(Finding::new(found.rule, format!("m{number} {}", found.detail))))
+}
+
+/// [`member_serves`] for all members. Returns the last one's revision.
+pub(super) async fn all_serve(cluster: &mut Cluster, workload: &Workload) -> Result<i64> {
+    let mut revision = 0;
+    for number in cluster.numbers() {
+        revision = member_serves(cluster, workload, number).await?;
+    }
+    Ok(revision)
+}
+
+/// Stops the writers, and checks the whole history: it is linearizable, and each member's watch repeats what is not compacted.
+pub(super) async fn whole_history(cluster: &mut Cluster, workload: &Workload) -> Result {
+    workload.recorder.stop.set(true);
+    let mut head = all_serve(cluster, workload).await?;
+    // A request that was in flight may have been acknowledged meanwhile.
+    while head < workload.recorder.newest_revision() {
+        head = all_serve(cluster, workload).await?;
+    }
+    let (seen, calls) = (history(workload), workload.recorder.calls());
+    let (base, rows) = &workload.base;
+    let (findings, _) =
+        check::round(&mut History::with_rows(*base, rows), head, seen.events(0, head), &calls);
+    first(findings)?;
+
+    let from = workload.compacted.get() + 1;
+    for number in cluster.numbers() {
+        let (mut follower, endpoint) = (Follower::new(from), cluster.network.endpoint(number));
+        follower.goal.set(head);
+        let followed = async {
+            while follower.follow(&endpoint).await.is_err() && follower.findings.is_empty() {
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        cluster
+            .wait(&format!("a watch at m{number} gets from {from} to {head}"), MEMBER_BOUND, followed)
+            .await?;
+        follower.events.retain(|event| event.revision <= head);
+        first(follower.findings.into_iter().chain(check::followed(&seen, from, head, &follower.events)))?;
+    }
+    Ok(())
+}
+
+/// What the watcher has seen.
+pub(super) fn history(workload: &Workload) -> History {
+    let mut history = History::with_rows(workload.base.0, &workload.base.1);
+    history.append(&workload.watcher.borrow().events);
+    history
+}
+
+/// Lists all keys. A response that is wrong in itself is the inner error.
+pub(super) async fn list(
+    endpoint: &Endpoint,
+    serializable: bool,
+) -> std::result::Result<Result<Listing>, Failure> {
+    let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()));
+    let request = frame(&wire::RangeRequest { key, range_end, serializable, ..Default::default() });
+    let response =
+        wire::RangeResponse::decode(Connection::open(endpoint).await?.unary(path::RANGE, request).await?)?;
+    let rows: Result<_> = response.kvs.iter().map(row).collect();
+    Ok(rows.map(|rows| (wire::revision_of(&response.header), rows)))
+}
+
+/// Waits for the watcher, and reports what the clients have found by themselves.
+pub(super) async fn watcher_reaches(cluster: &mut Cluster, workload: &Workload, revision: i64) -> Result {
+    let reached = async {
+        loop {
+            first(workload.recorder.findings.take())?;
+            first(workload.watcher.borrow().findings.clone())?;
+            if workload.watcher.borrow().next > revision {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    cluster.wait(&format!("the watcher reaches revision {revision}"), MEMBER_BOUND, reached).await?
+}
+
+fn first(findings: impl IntoIterator<Item = Finding>) -> Result {
+    findings.into_iter().next().map_or(Ok(()), Err)
+}

@@ -1,0 +1,294 @@
+//! The members as their operator knows them: flags, processes and disks. It knows no procedure and no client.
+//!
+//! All waiting goes through [`Cluster::wait`], which meanwhile ends an outage that is due and reports members that have exited.
+//!
+//! INVARIANTS
+//! * At most one member has an outage.
+//! * A member starts with a leftover `--force-new-cluster` only where the manual says that this is harmless.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use super::disk::Disk;
+use super::network::{MEMBERS_MAX, Network};
+use super::plan::Fault;
+use super::process::Process;
+use super::{Result, setup_failed};
+use crate::client::Endpoint;
+use crate::clock;
+use crate::rounds::record::Finding;
+
+const POLL: Duration = Duration::from_millis(40);
+const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
+/// A few megabytes of writes purge the log, and corruption is found within seconds.
+const KEELSON_FLAGS: [&str; 4] =
+    ["--log-segment-bytes=1MiB", "--memtable-bytes=64KiB", "--kept-log-bytes=256KiB", "--scrub-interval=2s"];
+
+/// What a member runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Software {
+    pub(super) binary: PathBuf,
+    pub(super) kind: Kind,
+    /// `--max-cluster-version`.
+    pub(super) hold: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Current,
+    LastRelease,
+    Etcd,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// It has not served since it was added, started or had a fault.
+    Unconfirmed,
+    Serving,
+    /// It is being removed, and may exit.
+    Leaving,
+}
+
+pub(super) struct Member {
+    pub(super) software: Software,
+    /// The flags that depend on how it entered the cluster.
+    pub(super) flags: Vec<String>,
+    /// Whether its flags include `--force-new-cluster`.
+    pub(super) has_force_flag: bool,
+    pub(super) set: u64,
+    pub(super) state: State,
+    pub(super) process: Option<Process>,
+    pub(super) disk: Disk,
+}
+
+/// A fault that is in effect.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Outage {
+    pub(super) member: u16,
+    pub(super) fault: Fault,
+    /// `None` until its end has been scheduled.
+    pub(super) until: Option<Instant>,
+}
+
+pub(super) struct Cluster {
+    pub(super) directory: PathBuf,
+    pub(super) network: Network,
+    /// What new members and the operator's commands run.
+    pub(super) software: Software,
+    pub(super) is_strict: bool,
+    /// By number, including those that were added and have not started.
+    pub(super) members: BTreeMap<u16, Member>,
+    pub(super) outage: Option<Outage>,
+}
+
+impl Cluster {
+    /// Registers a member with an empty disk under the lowest free number. The caller sets its flags.
+    pub(super) fn insert(&mut self, set: u64) -> Result<u16> {
+        let number = (1..=MEMBERS_MAX).find(|number| !self.members.contains_key(number));
+        let number = number.ok_or_else(|| setup_failed("a new member", "no free ports"))?;
+        let member = Member {
+            software: self.software.clone(),
+            flags: Vec::new(),
+            has_force_flag: false,
+            set,
+            state: State::Unconfirmed,
+            process: None,
+            disk: Disk::mount(self.directory.join(format!("m{number}")))?,
+        };
+        self.members.insert(number, member);
+        Ok(number)
+    }
+
+    /// Kills a member, and discards its disk.
+    pub(super) fn discard(&mut self, number: u16) -> Result {
+        self.kill(number)?;
+        self.members.remove(&number);
+        Ok(())
+    }
+
+    pub(super) fn member(&mut self, number: u16) -> &mut Member {
+        self.members.get_mut(&number).expect("the number is a member's")
+    }
+
+    pub(super) fn numbers(&self) -> Vec<u16> {
+        self.members.keys().copied().collect()
+    }
+
+    pub(super) fn in_set(&self, set: u64) -> Vec<u16> {
+        self.numbers().into_iter().filter(|number| self.members[number].set == set).collect()
+    }
+
+    /// The number of the replica set beside set 0.
+    pub(super) fn second_set(&self) -> Option<u64> {
+        self.members.values().map(|member| member.set).find(|set| *set != 0)
+    }
+
+    /// The members that have served since their last start or fault.
+    pub(super) fn intact(&self) -> Vec<u16> {
+        self.numbers().into_iter().filter(|number| self.members[number].state == State::Serving).collect()
+    }
+
+    /// Whether every set has an intact majority that does not include this member.
+    pub(super) fn can_spare(&self, spared: u16) -> bool {
+        let intact = self.intact();
+        self.members.values().map(|member| self.in_set(member.set)).all(|set| {
+            2 * set.iter().filter(|number| **number != spared && intact.contains(number)).count() > set.len()
+        })
+    }
+
+    pub(super) fn endpoints(&self, numbers: &[u16]) -> Vec<Endpoint> {
+        numbers.iter().map(|number| self.network.endpoint(*number)).collect()
+    }
+
+    pub(super) fn data_directory(&self, number: u16) -> PathBuf {
+        self.members[&number].disk.path.join("data")
+    }
+
+    /// The directory of the store's files, which a switch in place puts one level down.
+    pub(super) fn store_directory(&self, number: u16) -> PathBuf {
+        let data = self.data_directory(number);
+        Some(data.join("keelson-store")).filter(|store| store.exists()).unwrap_or(data)
+    }
+
+    /// `--initial-cluster` with all members.
+    pub(super) fn initial_cluster(&self) -> String {
+        let entries =
+            self.members.keys().map(|number| format!("m{number}={}", self.network.peer_url(*number)));
+        format!("--initial-cluster={}", Vec::from_iter(entries).join(","))
+    }
+
+    /// All flags of a member, for its start or for a command that writes its data directory.
+    pub(super) fn flags(&self, number: u16) -> Vec<String> {
+        let (member, client_url) = (&self.members[&number], self.network.endpoint(number));
+        let mut flags = vec![
+            format!("--name=m{number}"),
+            path_flag("data-dir", &self.data_directory(number)),
+            format!("--listen-client-urls={client_url}"),
+            format!("--advertise-client-urls={client_url}"),
+            format!("--listen-peer-urls={}", self.network.listen_peer_url(number)),
+            format!("--initial-advertise-peer-urls={}", self.network.peer_url(number)),
+            format!("--strict-reconfig-check={}", self.is_strict),
+            "--heartbeat-interval=200".to_owned(),
+        ];
+        flags.extend_from_slice(&member.flags);
+        if member.software.kind != Kind::Etcd {
+            flags.extend(KEELSON_FLAGS.map(String::from));
+        }
+        flags.extend(member.software.hold.map(|version| format!("--max-cluster-version={version}")));
+        flags.extend(member.has_force_flag.then(|| "--force-new-cluster".to_owned()));
+        flags
+    }
+
+    pub(super) fn start(&mut self, number: u16) -> Result {
+        let ignores_flag = self.members[&number].software.kind == Kind::Current && self.can_spare(number);
+        let may_keep_flag = ignores_flag || self.members.len() == 1;
+        self.member(number).has_force_flag &= may_keep_flag;
+        let (flags, log) = (self.flags(number), self.directory.join(format!("m{number}.log")));
+        let member = self.member(number);
+        assert!(member.process.is_none(), "m{number} runs already");
+        member.process = Some(Process::start(&member.software.binary, &flags, log)?);
+        Ok(())
+    }
+
+    /// SIGKILL. It ends the member's outage too.
+    pub(super) fn kill(&mut self, number: u16) -> Result {
+        self.check_exits()?;
+        self.take_process(number).map(drop)
+    }
+
+    /// SIGTERM, which must end the process in time. It ends the member's outage too.
+    pub(super) async fn stop(&mut self, number: u16) -> Result {
+        self.check_exits()?;
+        let Some(mut process) = self.take_process(number)? else { return Ok(()) };
+        process.signal(libc::SIGTERM);
+        self.wait_for_exit(&format!("m{number} shuts down"), SHUTDOWN_MAX, &mut process).await.map(drop)
+    }
+
+    pub(super) fn end_outage(&mut self) -> Result {
+        let Some(Outage { member: number, fault, .. }) = self.outage.take() else { return Ok(()) };
+        self.network.heal();
+        let member = self.member(number);
+        match (&mut member.process, fault) {
+            (None, _) => self.start(number)?,
+            (Some(process), Fault::Pause) => process.signal(libc::SIGCONT),
+            (Some(_), Fault::FullDisk) => member.disk.enlarge()?,
+            (Some(_), _) => {}
+        }
+        Ok(())
+    }
+
+    /// Runs `future`, which must complete within `limit`. `what` says what has then happened.
+    pub(super) async fn wait<T>(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        future: impl Future<Output = T>,
+    ) -> Result<T> {
+        let (deadline, mut future) = (clock::now() + limit, pin!(future));
+        loop {
+            if self.outage.and_then(|outage| outage.until).is_some_and(|until| until <= clock::now()) {
+                self.end_outage()?;
+            }
+            self.check_exits()?;
+            if let Ok(value) = tokio::time::timeout(POLL, &mut future).await {
+                return Ok(value);
+            }
+            if clock::now() > deadline {
+                return Err(Finding::new("timeout", format!("not within {limit:?}: {what}")));
+            }
+        }
+    }
+
+    pub(super) async fn sleep(&mut self, duration: Duration) -> Result {
+        self.wait("a timer fires", duration + SHUTDOWN_MAX, tokio::time::sleep(duration)).await
+    }
+
+    /// Returns whether the exit status was 0.
+    pub(super) async fn wait_for_exit(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        process: &mut Process,
+    ) -> Result<bool> {
+        let exit = async {
+            loop {
+                match process.exit_status() {
+                    Some(status) => return status.success(),
+                    None => tokio::time::sleep(POLL).await,
+                }
+            }
+        };
+        self.wait(what, limit, exit).await
+    }
+
+    fn take_process(&mut self, number: u16) -> Result<Option<Process>> {
+        if self.outage.is_some_and(|outage| outage.member == number) {
+            if self.member(number).process.is_some() {
+                self.end_outage()?;
+            }
+            self.outage = None;
+        }
+        let member = self.member(number);
+        member.state = State::Unconfirmed;
+        Ok(member.process.take())
+    }
+
+    fn check_exits(&mut self) -> Result {
+        for (number, member) in self.members.iter_mut().filter(|(_, member)| member.state != State::Leaving) {
+            if let Some(process) = &mut member.process
+                && let Some(status) = process.exit_status()
+            {
+                let output = process.read_output();
+                let last = output.lines().last().unwrap_or_default();
+                return Err(Finding::new("exited", format!("m{number}, {status}: {last}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn path_flag(name: &str, path: &Path) -> String {
+    format!("--{name}={}", path.display())
+}

@@ -1,0 +1,152 @@
+//! What a seed draws before the life begins: the beginning, the topology, and the steps with their faults.
+//!
+//! Each life has every kind of step at least once, except for an upgrade, which needs an old release or a held cluster version.
+//! Details that depend on the cluster's state, such as the member concerned, are drawn when the step runs.
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+
+/// How the cluster comes about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Beginning {
+    New,
+    Restored,
+    Imported,
+    Switched,
+    Forced,
+    Salvaged,
+    LastRelease,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topology {
+    OneGroup,
+    Groups,
+    /// One or two sets of three members. To add or remove means a whole set.
+    Sets,
+}
+
+/// A procedure of the manual.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    Add,
+    Replace,
+    Remove,
+    Restart,
+    Upgrade,
+    Backup,
+    Restore,
+    LoseQuorum,
+    Defragment,
+}
+
+/// What happens to one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fault {
+    Kill,
+    /// SIGSTOP, until the others have purged the log that it lacks.
+    Pause,
+    /// Its peer connections stay open, but deliver nothing.
+    SilentLink,
+    CorruptFile,
+    FullDisk,
+}
+
+/// A step, and the faults in and after it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Planned {
+    pub(super) step: Step,
+    pub(super) during: Option<Fault>,
+    pub(super) after: Option<Fault>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub(super) beginning: Beginning,
+    pub(super) topology: Topology,
+    /// Members at the beginning.
+    pub(super) members: usize,
+    /// Whether the cluster version is held until the upgrade.
+    pub(super) is_held: bool,
+    /// `--strict-reconfig-check`, which makes each change of members wait for 5 s.
+    pub(super) is_strict: bool,
+    pub(super) steps: Vec<Planned>,
+}
+
+const BEGINNINGS: [Beginning; 7] = {
+    use Beginning::*;
+    [New, Restored, Imported, Switched, Forced, Salvaged, LastRelease]
+};
+const STEPS: [Step; 8] = {
+    use Step::*;
+    [Add, Replace, Remove, Restart, Backup, Restore, LoseQuorum, Defragment]
+};
+const FAULTS: [Fault; 5] = {
+    use Fault::*;
+    [Kill, Pause, SilentLink, CorruptFile, FullDisk]
+};
+/// The last release has known bugs, so a life leaves it within this many steps.
+const STEPS_BEFORE_UPGRADE_MAX: usize = 4;
+
+impl Plan {
+    pub(super) fn draw(random: &mut StdRng, steps: usize) -> Plan {
+        let beginning = pick(random, &BEGINNINGS);
+        let topology = pick(random, &[Topology::OneGroup, Topology::Groups, Topology::Sets]);
+        let members = match (beginning, topology) {
+            (Beginning::Forced, _) | (Beginning::Switched, Topology::Sets) => 3,
+            (_, Topology::Sets) => 6,
+            _ => pick(random, &[1, 3, 3, 3]),
+        };
+        let is_held = beginning != Beginning::LastRelease && random.random_ratio(1, 3);
+
+        let mut kinds = STEPS.to_vec();
+        kinds.extend((STEPS.len()..steps).map(|_| pick(random, &STEPS)));
+        kinds.shuffle(random);
+        kinds.truncate(steps);
+        if is_held || beginning == Beginning::LastRelease {
+            // That release forces again whenever it rebuilds its store.
+            let force = kinds.iter().position(|step| *step == Step::LoseQuorum).filter(|_| !is_held);
+            let latest = force.unwrap_or(steps).min(STEPS_BEFORE_UPGRADE_MAX);
+            kinds.insert(random.random_range(0..=latest), Step::Upgrade);
+        }
+
+        let mut fault = || random.random_ratio(1, 3).then(|| pick(random, &FAULTS));
+        let mut steps: Vec<_> =
+            kinds.into_iter().map(|step| Planned { step, during: fault(), after: fault() }).collect();
+        // A process that has recovered a cluster may go on to rebuild its store.
+        for planned in steps.iter_mut().filter(|planned| planned.step == Step::LoseQuorum) {
+            if random.random_ratio(1, 3) {
+                planned.after = Some(Fault::Pause);
+            }
+        }
+        Plan { beginning, topology, members, is_held, is_strict: random.random_ratio(1, 5), steps }
+    }
+}
+
+/// One of `choices`, which must not be empty.
+pub(super) fn pick<T: Clone>(random: &mut StdRng, choices: &[T]) -> T {
+    choices[random.random_range(0..choices.len())].clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::load::payload::slot_random;
+
+    #[test]
+    fn every_life_has_every_step_and_every_beginning_meets_every_topology() {
+        let plans = Vec::from_iter((0..300).map(|seed| Plan::draw(&mut slot_random(seed, 0), 15)));
+        for plan in &plans {
+            let position = |step| plan.steps.iter().position(|planned| planned.step == step);
+            assert!(plan.steps.len() >= 15 && STEPS.iter().all(|step| position(*step).is_some()), "{plan:?}");
+            if plan.beginning == Beginning::LastRelease {
+                assert!(position(Step::Upgrade).unwrap() < position(Step::LoseQuorum).unwrap(), "{plan:?}");
+            }
+        }
+        let pairs = BTreeSet::from_iter(plans.iter().map(|plan| (plan.beginning, plan.topology)));
+        assert_eq!(pairs.len(), BEGINNINGS.len() * 3);
+    }
+}

@@ -1,0 +1,203 @@
+//! Backups, and the procedures that may lose writes: a restore, and the recovery from quorum loss.
+//!
+//! The manual bounds each loss. A backup has every write that was acknowledged before it began, and a survivor keeps every revision
+//! that it has served. Up to that revision the new cluster must have exactly what the clients saw.
+
+use std::path::{Path, PathBuf};
+
+use rand::Rng;
+use rand::seq::SliceRandom;
+
+use super::checks;
+use super::cluster::path_flag;
+use super::plan::pick;
+use super::run::Life;
+use super::tools::word_after;
+use super::workload::{REQUEST_TIMEOUT, Workload};
+use super::{Result, setup_failed};
+use crate::rounds::check;
+use crate::rounds::record::Finding;
+
+/// What the manual adds to the revision.
+pub(super) const BUMP: i64 = 1_000_000_000;
+
+pub(super) struct Backup {
+    location: PathBuf,
+    /// It has at least this revision.
+    revision: i64,
+}
+
+/// Where the data of a new cluster comes from.
+pub(super) struct Source {
+    /// The subcommand that writes a data directory, without the member's flags.
+    pub(super) command: Vec<String>,
+    /// The data has at least this revision of the current history.
+    pub(super) revision: i64,
+    /// What the command adds to the revision.
+    pub(super) bump: i64,
+}
+
+impl Life {
+    pub(super) async fn back_up(&mut self) -> Result {
+        self.report("step", "Backup");
+        let location = self.cluster.directory.join(format!("backups-{}", self.histories));
+        let revision = self.workload.recorder.newest_revision();
+        let command = ["backup", &path_flag("to", &location), "--keep=2"];
+        // A member without a quorum gives what it has, with a warning.
+        if self.keelson(&command, &[]).await?.contains("quorum") {
+            self.settle().await?;
+            self.keelson(&command, &[]).await?;
+        }
+        self.backup = Some(Backup { location, revision });
+        Ok(())
+    }
+
+    /// Restores the newest backup as a cluster of `members`.
+    pub(super) async fn restore(&mut self, members: usize) -> Result {
+        let bump = pick(&mut self.random, &[0, BUMP]);
+        self.report("step", format!("Restore: bump {bump}"));
+        let Backup { location, revision } = self.backup.take().expect("a backup was taken");
+        checks::whole_history(&mut self.cluster, &self.workload).await?;
+        let mut command = vec!["restore".to_owned(), path_flag("from", &location)];
+        if bump > 0 {
+            command.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
+        }
+        self.replace_cluster(members, Source { command, revision, bump }).await
+    }
+
+    /// Loses a majority under load, forces a new cluster from a survivor, and adds two members. The flag is often forgotten.
+    pub(super) async fn force_new_cluster(&mut self) -> Result {
+        let survivor = pick(&mut self.random, &self.cluster.numbers());
+        let is_forgotten = self.random.random_ratio(2, 3);
+        self.report(
+            "step",
+            format!("{}: m{survivor}", if is_forgotten { "ForceAndKeepFlag" } else { "Force" }),
+        );
+        let mut served = checks::member_serves(&mut self.cluster, &self.workload, survivor).await?;
+        for number in self.cluster.numbers().into_iter().filter(|number| *number != survivor) {
+            self.cluster.discard(number)?;
+        }
+        let endpoint = self.cluster.network.endpoint(survivor);
+        if let Ok(Ok(listing)) = tokio::time::timeout(REQUEST_TIMEOUT, checks::list(&endpoint, true)).await {
+            served = served.max(listing?.0);
+        }
+        self.stop_clients();
+        self.workload.rewind(served);
+        if self.random.random() {
+            self.cluster.kill(survivor)?;
+        } else {
+            self.cluster.stop(survivor).await?;
+        }
+
+        self.cluster.member(survivor).has_force_flag = true;
+        self.cluster.start(survivor)?;
+        self.occasion().await?;
+        self.resume_clients(served).await?;
+        if !is_forgotten {
+            self.cluster.stop(survivor).await?;
+            let member = self.cluster.member(survivor);
+            member.has_force_flag = false;
+            member.flags.retain(|flag| !flag.starts_with("--initial-cluster-state"));
+            member.flags.push("--initial-cluster-state=existing".to_owned());
+            self.cluster.start(survivor)?;
+            self.settle().await?;
+        }
+        self.grow_to(3).await
+    }
+
+    /// Loses the majority of a set under load, backs up one data directory of each set, and restores that. The watcher resumes.
+    pub(super) async fn recover_from_lost_set(&mut self) -> Result {
+        let mut sets = [0, self.cluster.second_set().expect("there are two sets")];
+        sets.shuffle(&mut self.random);
+        self.report("step", format!("RecoverFromLostSet: {}", sets[0]));
+        let survivors = sets.map(|set| pick(&mut self.random, &self.cluster.in_set(set)));
+        let mut served = i64::MAX;
+        for number in survivors {
+            served = served.min(checks::member_serves(&mut self.cluster, &self.workload, number).await?);
+        }
+        for number in self.cluster.in_set(sets[0]).into_iter().filter(|number| *number != survivors[0]) {
+            self.cluster.discard(number)?;
+        }
+        self.cluster.sleep(REQUEST_TIMEOUT / 4).await?;
+        self.stop_clients();
+        self.workload.rewind(served);
+
+        self.histories += 1;
+        let location = self.cluster.directory.join(format!("rescue-{}", self.histories));
+        let mut backup = vec!["backup".to_owned(), path_flag("to", &location)];
+        for number in self.cluster.numbers() {
+            if self.random.random_ratio(1, 4) {
+                self.cluster.stop(number).await?;
+            } else {
+                self.cluster.kill(number)?;
+            }
+        }
+        backup
+            .extend(survivors.map(|number| path_flag("from-data-dir", &self.cluster.data_directory(number))));
+        self.offline(&backup).await?;
+        let restore = ["restore".to_owned(), path_flag("from", &location), "--bump-revision=0".to_owned()];
+        self.start_new_cluster(6, restore.to_vec()).await?;
+        self.resume_clients(served).await
+    }
+
+    /// Replaces the cluster by one with the data of `source`, and begins a new history. The old one must have been checked.
+    pub(super) async fn replace_cluster(&mut self, members: usize, source: Source) -> Result {
+        self.stop_clients();
+        self.start_new_cluster(members, source.command).await?;
+        let (revision, rows) = checks::first_list(&mut self.cluster, 1).await?;
+        if revision - source.bump < source.revision {
+            let detail =
+                format!("the new cluster has revision {revision}, its source had {}", source.revision);
+            return Err(Finding::new("lost", detail));
+        }
+        check::listed(&checks::history(&self.workload), revision - source.bump, &rows).map_or(Ok(()), Err)?;
+        self.workload = Workload::new(revision, rows);
+        self.start_clients();
+        Ok(())
+    }
+
+    /// Copies a stopped member's files off its disk.
+    pub(super) fn copy_data_directory(&self, number: u16, to: &Path) -> Result {
+        let status = std::process::Command::new("cp")
+            .arg("-aT")
+            .arg(self.cluster.data_directory(number))
+            .arg(to)
+            .status();
+        match status {
+            Ok(status) if status.success() => Ok(()),
+            failed => Err(setup_failed("cp", format!("{failed:?}"))),
+        }
+    }
+
+    /// Discards all members, runs `command` for each new one, and then starts them.
+    async fn start_new_cluster(&mut self, members: usize, mut command: Vec<String>) -> Result {
+        self.cluster.numbers().into_iter().try_for_each(|number| self.cluster.discard(number))?;
+        (self.backup, self.histories) = (None, self.histories + 1);
+        self.register_founders(members)?;
+        for number in self.cluster.numbers() {
+            let output = self.offline(&[command.clone(), self.cluster.flags(number)].concat()).await?;
+            if command[0] == "restore" && number == 1 && members > 1 {
+                command.push(format!("--at={}", word_after(&output, " --at ")?));
+            }
+        }
+        for number in self.cluster.numbers() {
+            self.cluster.start(number)?;
+            self.occasion().await?;
+        }
+        Ok(())
+    }
+
+    /// Continues the history on a cluster that must have kept it up to `served`.
+    async fn resume_clients(&mut self, served: i64) -> Result {
+        let number = self.cluster.numbers()[0];
+        let (revision, _) = checks::first_list(&mut self.cluster, number).await?;
+        if revision < served {
+            return Err(Finding::new(
+                "lost",
+                format!("revision {revision} is left, the survivor had served {served}"),
+            ));
+        }
+        self.start_clients();
+        self.settle().await
+    }
+}

@@ -1,0 +1,174 @@
+//! The main loop of a life: the beginning, then each step with its faults, and a check of every member after each.
+//!
+//! Each line of output is `SECONDS KIND NAME`, and perhaps `: DETAILS`. `scripts/tests/faults/lives.sh` counts the kinds and names.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Instant;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use tokio::task::JoinSet;
+
+use super::checks::{self, MEMBER_BOUND};
+use super::cluster::{Cluster, Kind, Software};
+use super::faults::Faults;
+use super::network::Network;
+use super::plan::{Plan, Planned, Topology};
+use super::recovery::Backup;
+use super::workload::{LEASED_KEY, Workload};
+use super::{Result, setup_failed};
+use crate::clock;
+use crate::load::payload::slot_random;
+use crate::rounds::record::Finding;
+
+/// What to run, and where.
+#[derive(Debug, Clone)]
+pub(crate) struct Options {
+    pub(crate) seed: u64,
+    /// Steps after the beginning, besides an upgrade.
+    pub(crate) steps: usize,
+    /// The binary under test.
+    pub(crate) server: PathBuf,
+    pub(crate) last_release: PathBuf,
+    pub(crate) etcd: PathBuf,
+    pub(crate) etcdctl: PathBuf,
+    /// For logs, backups and the members' disks.
+    pub(crate) directory: PathBuf,
+    pub(crate) first_port: u16,
+}
+
+/// What the procedures work on.
+pub(super) struct Life {
+    pub(super) options: Options,
+    pub(super) topology: Topology,
+    /// For the details of steps. No draw depends on timing.
+    pub(super) random: StdRng,
+    pub(super) cluster: Cluster,
+    pub(super) workload: Rc<Workload>,
+    /// Empty while the clients are stopped.
+    clients: JoinSet<()>,
+    pub(super) faults: Faults,
+    /// The newest backup of the current history.
+    pub(super) backup: Option<Backup>,
+    /// Restores and imports so far. Each history has a backup location of its own.
+    pub(super) histories: u32,
+    started: Instant,
+}
+
+/// Runs one life. After a finding, each member's files are copied to `mN.kept` in the directory.
+pub(crate) async fn run(options: Options) -> Result {
+    let mut random = slot_random(options.seed, 0);
+    let plan = Plan::draw(&mut random, options.steps);
+    let directory = options.directory.clone();
+    std::fs::create_dir_all(&directory).map_err(|error| setup_failed(directory.display(), error))?;
+    let cluster = Cluster {
+        directory,
+        network: Network::start(options.first_port).await?,
+        software: Software { binary: options.server.clone(), kind: Kind::Current, hold: None },
+        is_strict: plan.is_strict,
+        members: BTreeMap::new(),
+        outage: None,
+    };
+    let mut life = Life {
+        faults: Faults::new(slot_random(options.seed, 1)),
+        options,
+        topology: plan.topology,
+        random,
+        cluster,
+        workload: Workload::new(1, Vec::new()),
+        clients: JoinSet::new(),
+        backup: None,
+        histories: 0,
+        started: clock::now(),
+    };
+    let result = life.live(&plan).await;
+    if result.is_err() {
+        life.stop_clients();
+        life.cluster.members.values_mut().for_each(|member| member.process = None);
+        for error in life.cluster.members.values().filter_map(|member| member.disk.keep().err()) {
+            life.report("note", format!("files not kept: {}", error.detail));
+        }
+    }
+    result
+}
+
+impl Life {
+    pub(super) fn report(&self, kind: &str, text: impl Display) {
+        let seconds = (clock::now() - self.started).as_secs_f64();
+        println!("{seconds:6.1} {kind} {text}");
+    }
+
+    pub(super) fn start_clients(&mut self) {
+        self.update_endpoints();
+        self.clients = self.workload.start(self.random.random());
+    }
+
+    /// The outcome of requests in flight stays unknown.
+    pub(super) fn stop_clients(&mut self) {
+        self.clients = JoinSet::new();
+    }
+
+    /// Points the clients at the current members.
+    pub(super) fn update_endpoints(&self) {
+        self.workload.endpoints.replace(self.cluster.endpoints(&self.cluster.numbers()));
+    }
+
+    /// The binary under test, without a hold.
+    pub(super) fn current_software(&self) -> Software {
+        let Options { server, last_release, .. } = &self.options;
+        let kind = if server == last_release { Kind::LastRelease } else { Kind::Current };
+        Software { binary: server.clone(), kind, hold: None }
+    }
+
+    /// Waits for the end of any fault. Then every member must serve reads and writes.
+    pub(super) async fn settle(&mut self) -> Result {
+        self.recover_from_fault().await?;
+        checks::all_serve(&mut self.cluster, &self.workload).await?;
+        checks::intact_members_serve(&mut self.cluster, &self.workload, MEMBER_BOUND).await
+    }
+
+    async fn live(&mut self, plan: &Plan) -> Result {
+        let Plan { beginning, topology, members, is_held, is_strict, .. } = plan;
+        self.report("topology", format!("{topology:?}"));
+        self.report(
+            "beginning",
+            format!("{beginning:?}: {members} members, held {is_held}, strict {is_strict}"),
+        );
+        self.begin(plan).await?;
+        self.settle().await?;
+        for Planned { step, during, after } in plan.steps.iter().copied() {
+            self.faults.plan(during);
+            self.step(step).await?;
+            self.settle().await?;
+            // A fault for which the step had no occasion follows it.
+            for fault in self.faults.take_planned().into_iter().chain(after) {
+                self.fault_between_steps(fault).await?;
+                self.settle().await?;
+            }
+        }
+        checks::whole_history(&mut self.cluster, &self.workload).await?;
+        self.revoke_lease().await?;
+        self.report("end", format!("Clean: revision {}", self.workload.recorder.newest_revision()));
+        Ok(())
+    }
+
+    /// The lease's key has lasted until now. It must also still be attached.
+    async fn revoke_lease(&mut self) -> Result {
+        self.stop_clients();
+        let number = self.cluster.numbers()[0];
+        let has_key = |(_, rows): checks::Listing| rows.iter().any(|(key, _)| *key == LEASED_KEY);
+        if !has_key(checks::first_list(&mut self.cluster, number).await?) {
+            return Err(Finding::new("lease", "its key is gone"));
+        }
+        let endpoint = self.cluster.network.endpoint(number);
+        let revoked =
+            self.cluster.wait("the lease is revoked", MEMBER_BOUND, self.workload.revoke(&endpoint)).await?;
+        if has_key(checks::first_list(&mut self.cluster, number).await?) {
+            return Err(Finding::new("lease", format!("its key outlasts its revocation: {revoked:?}")));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! The operator's commands: `etcdctl` and the subcommands of `keelson`. Their output goes to `commands.log`.
+//!
+//! A command for a running cluster is retried at one member after the other, since a fault may make it fail. One that works on files
+//! must succeed at once.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::Result;
+use super::checks::{self, MEMBER_BOUND};
+use super::cluster::State;
+use super::process::Process;
+use super::run::Life;
+use super::workload::{REQUEST_TIMEOUT, RETRY_PAUSE, VALUE_BYTES};
+use crate::client::wire::{CompactionRequest, frame, path};
+use crate::client::{Connection, Failure};
+use crate::clock;
+use crate::rounds::record::Finding;
+
+/// A command succeeds within this time, with all retries.
+const COMMAND_BOUND: Duration = Duration::from_secs(90);
+const COMMAND_PAUSE: Duration = Duration::from_millis(700);
+/// gRPC's code for a revision that is compacted already.
+const OUT_OF_RANGE: i32 = 11;
+
+impl Life {
+    /// Runs `etcdctl` until it succeeds or prints one of `done`, which shows that an earlier attempt took effect. Returns the output.
+    pub(super) async fn etcdctl(&mut self, arguments: &[&str], done: &[&str]) -> Result<String> {
+        self.retry(self.options.etcdctl.clone(), arguments, done).await
+    }
+
+    /// As [`Life::etcdctl`], for a subcommand of `keelson`.
+    pub(super) async fn keelson(&mut self, arguments: &[&str], done: &[&str]) -> Result<String> {
+        self.retry(self.cluster.software.binary.clone(), arguments, done).await
+    }
+
+    /// Runs a subcommand of `keelson` that needs no running member. Returns the output.
+    pub(super) async fn offline(&mut self, arguments: &[String]) -> Result<String> {
+        let log = self.cluster.directory.join("commands.log");
+        let mut process = Process::start(&self.cluster.software.binary, arguments, log)?;
+        let what = format!("`keelson {}`", arguments[0]);
+        let succeeded =
+            self.cluster.wait_for_exit(&format!("{what} ends"), COMMAND_BOUND, &mut process).await?;
+        let output = process.read_output();
+        if succeeded { Ok(output) } else { Err(Finding::new("command", format!("{what} failed: {output}"))) }
+    }
+
+    /// Writes a key, and compacts at that revision once the watcher has it. An intact majority must be up.
+    pub(super) async fn compact(&mut self) -> Result {
+        let endpoints = self.cluster.endpoints(&self.cluster.intact());
+        self.cluster
+            .wait("a put is acknowledged", MEMBER_BOUND, self.workload.put(&endpoints, 0, VALUE_BYTES))
+            .await?;
+        let revision = self.workload.recorder.newest_revision();
+        checks::watcher_reaches(&mut self.cluster, &self.workload, revision).await?;
+        self.workload.compacted.set(revision);
+        let request = frame(&CompactionRequest { revision, physical: false });
+        let compacted = async {
+            for endpoint in endpoints.iter().cycle() {
+                let call =
+                    async { Connection::open(endpoint).await?.unary(path::COMPACT, request.clone()).await };
+                match tokio::time::timeout(REQUEST_TIMEOUT, call).await {
+                    Ok(Ok(_) | Err(Failure::Status { code: OUT_OF_RANGE, .. })) => return,
+                    _ => tokio::time::sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        self.cluster.wait("a compaction is acknowledged", MEMBER_BOUND, compacted).await
+    }
+
+    async fn retry(&mut self, program: PathBuf, arguments: &[&str], done: &[&str]) -> Result<String> {
+        let (what, mut deadline) = (format!("`{}`", arguments.join(" ")), None);
+        let mut attempts = 0;
+        loop {
+            let mut members = self.cluster.intact();
+            if members.is_empty() {
+                members = self.cluster.numbers();
+                members.retain(|number| self.cluster.members[number].state != State::Leaving);
+            }
+            let endpoint = self.cluster.network.endpoint(members[attempts % members.len()]);
+            let mut line = Vec::from_iter(arguments.iter().map(|argument| (*argument).to_owned()));
+            line.push(format!("--endpoints={endpoint}"));
+            let mut process = Process::start(&program, &line, self.cluster.directory.join("commands.log"))?;
+            if attempts == 0 {
+                self.occasion().await?;
+            }
+            let deadline = *deadline.get_or_insert(clock::now() + COMMAND_BOUND);
+            let succeeded =
+                self.cluster.wait_for_exit(&format!("{what} ends"), COMMAND_BOUND, &mut process).await?;
+            let output = process.read_output();
+            if succeeded || done.iter().any(|text| output.contains(text)) {
+                return Ok(output);
+            }
+            if clock::now() > deadline {
+                return Err(Finding::new("command", format!("{what} fails for {COMMAND_BOUND:?}: {output}")));
+            }
+            attempts += 1;
+            self.cluster.sleep(COMMAND_PAUSE).await?;
+        }
+    }
+}
+
+/// The word that follows the last `marker` in a command's output.
+pub(super) fn word_after<'a>(output: &'a str, marker: &str) -> Result<&'a str> {
+    let word = output.rsplit_once(marker).and_then(|(_, rest)| rest.split_whitespace().next());
+    word.ok_or_else(|| unexpected(output, marker))
+}
+
+/// A command's output lacks what the manual says that it prints.
+pub(super) fn unexpected(output: &str, missing: &str) -> Finding {
+    Finding::new("command", format!("no `{missing}` in the output: {output}"))
+}
