@@ -15,7 +15,7 @@ use crate::local::identity::Identity;
 use crate::replica::Replacement;
 use crate::types::request::Member;
 use crate::types::sets::SetId;
-use crate::types::{Dialer, Result};
+use crate::types::{Dialer, Error, Result};
 
 /// The member in `disk`, if its store must be rebuilt: [`join`] or [`Rebuild`] is due.
 ///
@@ -46,7 +46,7 @@ pub fn cancel_rebuild(disk: &dyn Disk) -> Result<()> {
     if files::exists(disk, JOINING).map_err(failed)? {
         Ok(())
     } else if Mark::load(disk)?.is_some_and(|mark| mark.replacement.has_image) {
-        Err(crate::Error::Storage(
+        Err(Error::Storage(
             "this member was repairing its store, and has a complete copy; start it without --force-new-cluster until it logs \
              `snapshot installed`, or use `keelson salvage`"
                 .to_owned(),
