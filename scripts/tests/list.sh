@@ -85,7 +85,7 @@ define kube/ranges "$kube" 'No request fails and no watch restarts while ranges 
 define kube/rolling "$kube kwok go" 'Certificates and members are replaced under Kubernetes'
 define kube/rounds "$kube kwok go" 'Kubernetes on three members whose leader is killed every 20 s'
 define kube/sets "$kube" 'A cluster grows to two replica sets, loses its leader in a move, and shrinks back'
-define kube/undo "$kube" 'A deleted namespace is restored from history and from a backup, under running controllers'
+define kube/undo "$kube" 'A deleted or reinstalled namespace is restored from history and from a backup, under running controllers'
 
 define operator/e2e "$kube keelson-operator kwok go helm python3" 'The node operator on a real control plane'
 define operator/ec2 "$member openssl kubernetes keelson-operator moto root ip" "The node operator's EC2 provider against moto, without a network"

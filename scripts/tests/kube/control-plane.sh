@@ -8,8 +8,8 @@
 #   control-plane.sh down            stop what `up` started (by pid)
 # env: PEERS (default ~/.cache/keelson-peers) has the programs in bin/, RUN ($PEERS/kube/run) gets keys, logs and pids.
 #      APIPORT=26443 is the first of four ports. ETCD=start starts etcd too, at ETCDPORT=32379. NODES=10, REPLICAS=5, KUBECTL,
-#      KWOK_VERSION=0.8.0; APISERVER_EXTRA and KWOK_EXTRA are further flags. With APISERVER_ONLY=1, `up` starts nothing else;
-#      KWOK=off leaves out kwok alone.
+#      KWOK_VERSION=0.8.0; APISERVER_EXTRA, CONTROLLER_MANAGER_EXTRA and KWOK_EXTRA are further flags.
+#      With APISERVER_ONLY=1, `up` starts nothing else; KWOK=off leaves out kwok alone.
 # --advertise-address must not be loopback with the lease reconciler: 192.0.2.1 (TEST-NET-1) is only published, never dialled.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -18,6 +18,7 @@ BIN=$PEERS/bin; RUN=${RUN:-$PEERS/kube/run}; APIPORT=${APIPORT:-26443}
 NODES=${NODES:-10}; ETCDPORT=${ETCDPORT:-32379}
 if [ -x "$BIN/kubectl" ]; then : "${KUBECTL:=$BIN/kubectl}"; else : "${KUBECTL:=kubectl}"; fi
 read -ra apiserver_extra <<<"$(tr '\n' ' ' <<<"${APISERVER_EXTRA:-}")"
+read -ra controller_manager_extra <<<"$(tr '\n' ' ' <<<"${CONTROLLER_MANAGER_EXTRA:-}")"
 read -ra kwok_extra <<<"$(tr '\n' ' ' <<<"${KWOK_EXTRA:-}")"
 case ${1:-} in up | components | nodes | smoke | k | down) ;; *) usage ;; esac
 mkdir -p "$RUN"; cd "$RUN"
@@ -63,7 +64,7 @@ running() { [ -f "$1.pid" ] && kill -0 "$(cat "$1.pid")" 2>/dev/null; }
 components() { # controller-manager, scheduler, kwok: whichever is built and not yet running
   [ -x "$BIN/kube-controller-manager" ] && ! running kube-controller-manager && bg kube-controller-manager "$BIN/kube-controller-manager" --kubeconfig=pki/kcm.kubeconfig --authentication-kubeconfig=pki/kcm.kubeconfig --authorization-kubeconfig=pki/kcm.kubeconfig \
     --service-account-private-key-file=pki/sa.key --root-ca-file=pki/ca.crt --cluster-signing-cert-file=pki/ca.crt --cluster-signing-key-file=pki/ca.key \
-    --use-service-account-credentials=false --bind-address=127.0.0.1 --secure-port=$((APIPORT+1)) --leader-elect=true
+    --use-service-account-credentials=false --bind-address=127.0.0.1 --secure-port=$((APIPORT+1)) --leader-elect=true "${controller_manager_extra[@]}"
   k create clusterrolebinding kcm-admin --clusterrole=cluster-admin --user=system:kube-controller-manager >/dev/null 2>&1 || true
   [ -x "$BIN/kube-scheduler" ] && ! running kube-scheduler && bg kube-scheduler "$BIN/kube-scheduler" --kubeconfig=pki/sched.kubeconfig --authentication-kubeconfig=pki/sched.kubeconfig --authorization-kubeconfig=pki/sched.kubeconfig \
     --bind-address=127.0.0.1 --secure-port=$((APIPORT+2)) --leader-elect=true

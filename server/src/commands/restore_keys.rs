@@ -2,8 +2,9 @@
 //! changes. `keelson restore` does this if its flags select keys, prefixes or namespaces.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use server::backup::undo::{Plan, Point, Selection, Source};
+use server::backup::undo::{Controllers, Options, Plan, Point, Selection, Source};
 use server::backup::{Catalogue, ExpiredKeys};
 use server::client::Client;
 use server::diff::{Change, Counts};
@@ -22,9 +23,42 @@ pub(super) struct WriteFlags {
     /// Also restore keys whose lease has expired or been revoked, without that lease. By default they are skipped and listed
     #[arg(long, requires = "selection")]
     include_expired: bool,
-    /// Confirm that kube-controller-manager is stopped, which --namespace requires if objects are encrypted at rest
+    /// Also make changes that Kubernetes never would, such as overwriting an object with another UID. This can delete volumes and crash
+    /// controllers. By default such objects, and live ones that are encrypted at rest, are skipped and listed
+    #[arg(long, requires = "selection")]
+    overwrite_objects: bool,
+    /// Also restore values whose encryption key no live object of their resource uses. kube-apiserver must still have that key
+    #[arg(long, requires = "selection")]
+    allow_unused_encryption_keys: bool,
+    /// Confirm that every kube-controller-manager is stopped. By default, a restore that recreates Kubernetes objects restarts it, by
+    /// taking its leader lease
     #[arg(long, requires = "selection")]
     controllers_stopped: bool,
+    /// Leave kube-controller-manager running, although its garbage collector may delete restored objects at any later time
+    #[arg(long, requires = "selection", conflicts_with = "controllers_stopped")]
+    no_controller_restart: bool,
+    /// How long to wait for kube-controller-manager to come back
+    #[arg(long, value_name = "DURATION", default_value = "6m", value_parser = humantime::parse_duration, requires = "selection")]
+    restart_timeout: Duration,
+    /// How long controllers run before recreated Kubernetes objects are verified. The command fails if any has gone again
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration, requires = "selection")]
+    verify_after: Duration,
+}
+
+impl WriteFlags {
+    fn options(&self) -> Options {
+        let mut options = Options::default();
+        options.deletes_new = self.delete_new;
+        options.overwrites_objects = self.overwrite_objects;
+        options.allows_unused_keys = self.allow_unused_encryption_keys;
+        options.verify_after = self.verify_after;
+        options.controllers = match (self.controllers_stopped, self.no_controller_restart) {
+            (true, _) => Controllers::Stopped,
+            (_, true) => Controllers::Running,
+            _ => Controllers::Restart(self.restart_timeout),
+        };
+        options
+    }
 }
 
 /// Restores from `backups`, or else from the cluster's history.
@@ -36,20 +70,13 @@ pub(super) async fn run(
     has_namespace: bool,
 ) -> Result<String, Failure> {
     let source = backups.map_or_else(|| Source::cluster(client), Source::backups);
-    let plan = Plan::read(client, &source, selection, point, flags.delete_new).await;
+    let plan = Plan::read_with(client, &source, selection, point, flags.options()).await;
     let mut plan = plan.map_err(|error| Failure::failed(&error))?;
-    plan.warnings().iter().for_each(|warning| output::warn(warning));
-    if plan.opaque_objects() > 0 && !flags.controllers_stopped {
-        let advice = format!(
-            "cannot read the owners of objects that are encrypted at rest or in CBOR ({} selected), so the garbage collector may delete \
-             restored objects: stop kube-controller-manager first, and pass --controllers-stopped",
-            plan.opaque_objects()
-        );
-        if has_namespace && !flags.dry_run {
-            return Err(Failure::failed(&advice));
-        }
-        output::warn(&advice);
+    if !flags.dry_run && !plan.objections().is_empty() {
+        return Err(Failure::failed(&format!("nothing was restored: {}", plan.objections().join("\n"))));
     }
+    plan.warnings().iter().for_each(|warning| output::warn(warning));
+    plan.objections().iter().for_each(|it| output::warn(&format!("the restore would be rejected: {it}")));
 
     let mut resources = BTreeMap::<_, Counts>::new();
     let mut each = |change: &Change| {
@@ -83,7 +110,30 @@ pub(super) async fn run(
     for key in outcome.conflicts {
         text += &format!("skipped, modified during the restore: {}\n", key.escape_ascii());
     }
-    Ok(text)
+    for (key, reason) in &outcome.skipped {
+        text += &format!("skipped, {reason}: {}\n", key.escape_ascii());
+    }
+    if !outcome.skipped.is_empty() {
+        text += &format!(
+            "{} Kubernetes objects {would}skipped (see --overwrite-objects)\n",
+            outcome.skipped.len()
+        );
+    }
+    for key in &outcome.gone {
+        text += &format!("deleted again after the restore: {}\n", key.escape_ascii());
+    }
+    let problem = match (outcome.restart_failure, outcome.gone.len()) {
+        (None, 0) => return Ok(text),
+        (Some(failure), _) => format!("the objects are restored, but not verified: {failure}"),
+        (None, count) => {
+            format!("{count} restored objects were deleted again; their owners and Events may say why")
+        }
+    };
+    // The command fails anyway, and with the more important message.
+    let _ = output::print(&text);
+    Err(Failure::failed(&format!(
+        "{problem}. To see what is missing, repeat the command with --at {revision} --dry-run"
+    )))
 }
 
 /// A table of the changes by resource; nothing if no key is a Kubernetes object.

@@ -19,6 +19,9 @@ use crate::common::members::Members;
 use crate::common::program::keelson;
 use crate::common::until;
 
+mod controllers;
+mod objects;
+
 const SHOP: &str = "/registry/namespaces/shop";
 
 struct Cluster {
@@ -146,7 +149,7 @@ async fn a_namespace_comes_back_alone_and_owners_first() {
     assert_eq!(cluster.listed(&format!("restore {shop} --from backups --dry-run")), keys);
     let diffs =
         ["", " --from backups", " --at 14"].map(|flags| cluster.listed(&format!("diff {shop}{flags}")));
-    assert_eq!(cluster.listed(&format!("restore {shop}")), keys);
+    assert_eq!(cluster.listed(&format!("restore {shop} --controllers-stopped")), keys);
     assert_eq!(cluster.values("/k/").await.len(), keys.len());
     assert_eq!(cluster.values("/k/namespaces/").await, [built_in("shop", b"")]);
     keys.sort_unstable();
@@ -176,7 +179,8 @@ async fn a_namespace_that_cannot_be_restored_is_rejected_with_the_reason() {
     expect(restore(" --at 3"), Err("has been compacted in the cluster; use a backup"));
     assert!(cluster.values("/registry/").await.is_empty());
     expect(cluster.run("backup --to backups"), Ok(""));
-    expect(restore(" --from backups --controllers-stopped"), Ok("between it and the deletion are missing"));
+    let flags = " --from backups --controllers-stopped --allow-unused-encryption-keys";
+    expect(restore(flags), Ok("between it and the deletion are missing"));
     assert_eq!(cluster.values("/registry/").await.len(), 2);
 }
 
@@ -190,7 +194,8 @@ async fn a_point_that_would_lose_later_changes_is_reported() {
     cluster.delete(SHOP).await;
     cluster.delete(other).await;
     expect(cluster.run("backup --to early"), Ok(""));
-    expect(cluster.run("restore --namespace shop --namespace other"), Ok("select it alone with --at 5"));
+    let both = "restore --namespace shop --namespace other --controllers-stopped";
+    expect(cluster.run(both), Ok("select it alone with --at 5"));
     cluster.put(secret, object("rotated", &[])).await;
     expect(cluster.run("backup --to late"), Ok(""));
     for source in ["", " --from late"] {
@@ -217,6 +222,16 @@ async fn losses_outside_the_namespace_are_named() {
         ("persistentvolumeclaims/shop/data", with_spec(json!({"volumeName": "disk"}))),
         ("example.com/widgets/shop/a", object("a", &["b", "tenant"])),
         ("example.com/widgets/shop/b", object("b", &["a"])),
+        ("jobs/shop/once", json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"uid": "j"}}).to_string().into()),
+        (
+            "resourceclaims/shop/gpu",
+            json!({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim", "metadata": {"uid": "r"}, "status": {"allocation": {}}})
+                .to_string()
+                .into(),
+        ),
+        ("clusterroles/owned", object("owned", &["shop"])),
+        ("clusterrolebindings/subject", built_in("subject", &field(4, b"shop"))),
+        ("clusterroles/unrelated", built_in("unrelated", &field(4, b"shop-staging"))),
         ("namespaces/shop", object("shop", &[])),
     ] {
         cluster.put(format!("/registry/{key}"), value).await;
@@ -225,7 +240,12 @@ async fn losses_outside_the_namespace_are_named() {
     cluster.put("/registry/services/specs/other/web", service).await;
     let result = cluster.run("restore --namespace shop --dry-run");
     for want in [
-        "5 would be recreated",
+        "7 would be recreated",
+        "reserves the addresses and node ports",
+        "jobs/shop/once had not finished",
+        "gpu: its devices may have been allocated",
+        "clusterroles/owned refers to the namespace",
+        "clusterrolebindings/subject refers to the namespace",
         "volume disk was deleted",
         "10.0.0.7 was reassigned",
         "30007 was reassigned",
@@ -234,6 +254,9 @@ async fn losses_outside_the_namespace_are_named() {
     ] {
         expect(result.clone(), Ok(want));
     }
+    assert!(!result.1.contains("unrelated"), "{}", result.1);
+    let alone = "restore --prefix /registry/jobs/shop/ --before-delete --dry-run";
+    expect(cluster.run(alone), Ok("namespace shop is missing"));
 }
 
 #[tokio::test]

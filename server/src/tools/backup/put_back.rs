@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::catalogue::Catalogue;
 use super::undo::{ExpiredKeys, Plan, Point, Selection, Source};
-use super::{At, Result};
+use super::{At, BackupError, Result};
 use crate::client::Client;
 use crate::tools::diff::{Change, Counts};
 
@@ -28,7 +28,7 @@ pub struct Back {
     pub revision: i64,
     /// What was, or would have been, done.
     pub counts: Counts,
-    /// Keys that were left alone: somebody changed them meanwhile, or, from [`put_back`] only, their lease no longer exists.
+    /// Keys that were left alone: somebody changed them meanwhile, the change to a Kubernetes object is not safe, or, from [`put_back`] only, their lease no longer exists.
     pub left: Vec<Bytes>,
 }
 
@@ -85,5 +85,13 @@ pub async fn put_back_from(
     } else {
         plan.apply(expired_keys, each).await?
     };
-    Ok((Back { revision, counts: outcome.counts, left: outcome.conflicts }, outcome.expired))
+    if let Some(key) = outcome.gone.first() {
+        return Err(BackupError::NotThere(format!(
+            "{} restored objects were deleted again, such as {}",
+            outcome.gone.len(),
+            key.escape_ascii()
+        )));
+    }
+    let left = outcome.conflicts.into_iter().chain(outcome.skipped.into_iter().map(|(key, _)| key)).collect();
+    Ok((Back { revision, counts: outcome.counts, left }, outcome.expired))
 }

@@ -38,6 +38,12 @@ impl Layout {
         Some(&path[..first.len() + 1 + rest.find('/')?])
     }
 
+    /// The namespace that an object is in; `None` if it is cluster-scoped.
+    pub(crate) fn namespace<'a>(&self, key: &'a [u8]) -> Option<&'a str> {
+        let rest = &key[self.root.len() + self.resource(key)?.len() + 1..];
+        Some(std::str::from_utf8(rest).ok()?.split_once('/')?.0)
+    }
+
     pub(crate) fn is_namespace(&self, key: &[u8]) -> bool {
         self.resource(key) == Some("namespaces")
     }

@@ -1,9 +1,10 @@
-//! Decodes the fields of stored Kubernetes objects that a restore needs. Values are only read, never rewritten.
+//! Decodes the fields of stored Kubernetes objects that a restore needs.
 //!
 //! Built-in resources are `k8s\0` and a `runtime.Unknown` in protobuf; custom resources are JSON. Tags are those of Kubernetes'
 //! `generated.proto` files.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,11 +12,17 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 
-const PROTOBUF: &[u8] = b"k8s\0";
+pub(super) const PROTOBUF: &[u8] = b"k8s\0";
+pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
+
+/// Whether a value begins as only those of kube-apiserver do.
+pub(crate) fn has_magic(value: &[u8]) -> bool {
+    value.starts_with(PROTOBUF) || value.starts_with(ENCRYPTED)
+}
 
 /// Whether a value is an object that cannot be read here: encrypted at rest, or in CBOR.
 pub(crate) fn is_opaque(value: &[u8]) -> bool {
-    value.starts_with(b"k8s:enc:") || value.starts_with(b"\xd9\xd9\xf7")
+    value.starts_with(ENCRYPTED) || value.starts_with(b"\xd9\xd9\xf7")
 }
 
 /// An object's metadata.
@@ -29,6 +36,8 @@ pub(crate) struct Object {
     deletion_timestamp: Option<()>,
     #[prost(message, repeated, tag = "13")]
     pub(crate) owner_references: Vec<Reference>,
+    #[prost(string, repeated, tag = "14")]
+    pub(super) finalizers: Vec<String>,
 }
 
 impl Object {
@@ -52,6 +61,13 @@ pub(crate) struct Reference {
     pub(crate) name: String,
     #[prost(string, tag = "4")]
     pub(crate) uid: String,
+}
+
+/// The kind and the name, as printable text.
+impl fmt::Display for Reference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind.as_bytes().escape_ascii(), self.name.as_bytes().escape_ascii())
+    }
 }
 
 #[derive(Clone, Message, Deserialize)]

@@ -9,16 +9,30 @@ use tempfile::SpooledTempFile;
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::diff::Change;
-use crate::tools::kube::{Object, is_opaque};
+use crate::tools::kube::{Object, Reference, is_opaque};
 
 /// Beyond this, the values move to an unnamed temporary file.
 const MEMORY_BYTES: usize = 64 << 20;
 
-/// One write.
+/// What a restore does with a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Action {
+    Write,
+    Unchanged,
+    /// With the reason, as printable text.
+    Skip(String),
+}
+
+/// One selected key.
 #[derive(Debug)]
 pub(super) struct Step {
     /// From the cluster's state to the restored one, without values.
     pub(super) change: Change,
+    pub(super) action: Action,
+    /// Whether the live or the restored value is a Kubernetes object.
+    pub(super) is_kubernetes: bool,
+    /// The metadata of the value that would be overwritten, if that is a readable Kubernetes object.
+    live: Option<Object>,
     /// The metadata of the restored value, if that is a readable Kubernetes object.
     pub(super) object: Option<Object>,
     pub(super) is_opaque: bool,
@@ -32,6 +46,37 @@ impl Step {
     pub(super) fn recreates(&self) -> bool {
         matches!(self.change, Change::Created(_))
     }
+
+    /// Whether the restored value is a Kubernetes object that does not expire.
+    pub(super) fn is_lasting_object(&self) -> bool {
+        let is_object = self.is_kubernetes && (self.object.is_some() || self.is_opaque);
+        is_object && self.change.after().is_some_and(|pair| pair.lease == 0)
+    }
+
+    /// Whether the write may bring back a UID, or a reference to one, that the garbage collector knows as deleted.
+    pub(super) fn revives_uid(&self) -> bool {
+        self.is_lasting_object() && (!self.is_live() || self.new_owners().next().is_some())
+    }
+
+    /// Whether the object of the restore point is known to be gone or terminating after the restore.
+    pub(super) fn stays_deleted(&self) -> bool {
+        let versions = self.live.as_ref().zip(self.object.as_ref());
+        self.action != Action::Write
+            && (self.recreates()
+                || versions.is_some_and(|(live, old)| live.uid != old.uid || live.is_terminating()))
+    }
+
+    /// Whether the object of the restore point is still in the cluster.
+    pub(super) fn is_live(&self) -> bool {
+        self.live.as_ref().zip(self.object.as_ref()).is_some_and(|(live, old)| live.uid == old.uid)
+    }
+
+    /// The owners of the restored object that the live one does not have.
+    pub(super) fn new_owners(&self) -> impl Iterator<Item = &Reference> {
+        let live = self.live.as_ref().map_or(&[][..], |it| &it.owner_references);
+        let owners = self.object.iter().flat_map(|it| &it.owner_references);
+        owners.filter(move |owner| live.iter().all(|it| it.uid != owner.uid))
+    }
 }
 
 #[derive(Debug)]
@@ -42,7 +87,15 @@ impl Values {
         Values(SpooledTempFile::new(MEMORY_BYTES))
     }
 
-    pub(super) fn store(&mut self, mut change: Change) -> Result<Step> {
+    pub(super) fn store(&mut self, mut change: Change, action: Action, is_kubernetes: bool) -> Result<Step> {
+        let live = if let Change::Changed(live, _) = &mut change {
+            // A value that is not overwritten need not be buffered.
+            let value =
+                if action == Action::Write { live.value.clone() } else { std::mem::take(&mut live.value) };
+            Object::parse(&value)
+        } else {
+            None
+        };
         let restored = change.after().map(|pair| &pair.value);
         let (object, is_opaque) =
             (restored.and_then(Object::parse), restored.is_some_and(|it| is_opaque(it)));
@@ -53,7 +106,7 @@ impl Values {
             // The key shares its allocation with the whole page.
             pair.key = Bytes::copy_from_slice(&pair.key);
         }
-        Ok(Step { change, object, is_opaque, waits: false, offset, value_bytes })
+        Ok(Step { change, action, is_kubernetes, live, object, is_opaque, waits: false, offset, value_bytes })
     }
 
     pub(super) fn load(&mut self, step: &Step) -> Result<Change> {

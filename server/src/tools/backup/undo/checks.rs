@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use bytes::Bytes;
 
 use super::changes::{Step, Values};
+use super::outside::deleted_outside;
 use super::selection::Selection;
 use super::source::is_terminating;
-use super::view::View;
+use super::view::{View, is_denied};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::tools::backup::{BackupError, Result};
-use crate::tools::kube::{ClaimSpec, Layout, Object, ServiceSpec, VolumeSpec, spec};
+use crate::tools::kube::{
+    ClaimSpec, Layout, Object, ServiceSpec, VolumeSpec, is_allocated_claim, is_unfinished_job, spec,
+};
 use crate::tools::scan::{Scan, Snapshot as _, key_range, prefix_range};
 
 /// Rejects a namespace that is terminating in the cluster.
@@ -62,7 +65,9 @@ pub(super) async fn check_namespaces(selection: &Selection, then: &View<'_>, now
 
 /// Finds what a restore cannot bring back.
 pub(super) struct Losses<'a> {
+    pub(super) selection: &'a Selection,
     pub(super) layout: &'a Layout,
+    pub(super) then: &'a View<'a>,
     pub(super) now: &'a View<'a>,
     /// The UIDs of all selected objects at the restore point.
     pub(super) uids: &'a HashSet<String>,
@@ -75,7 +80,7 @@ impl Losses<'_> {
     pub(super) async fn find(&self, values: &mut Values) -> Result<Vec<String>> {
         let mut found = BTreeSet::new();
         match self.collect(values, &mut found).await {
-            Err(BackupError::Store(error)) if error.has_message("permission denied") => {
+            Err(error) if is_denied(&error) => {
                 found.insert("this user may not read the keys that show lost volumes, service addresses and definitions".to_owned());
             }
             other => other?,
@@ -86,12 +91,14 @@ impl Losses<'_> {
 
     async fn collect(&self, values: &mut Values, found: &mut BTreeSet<String>) -> Result<()> {
         let (mut allocations, mut custom) = (BTreeMap::new(), BTreeSet::new());
+        let mut namespaces = BTreeSet::new();
         for step in self.steps.iter().filter(|step| step.object.is_some() || step.is_opaque) {
             let (key, name) = (step.change.key(), String::from_utf8_lossy(step.change.key()));
             let owners = step.object.iter().flat_map(|object| &object.owner_references);
             found.extend(owners.filter(|it| step.recreates() && !self.uids.contains(&it.uid)).map(|it| {
                 format!("the owner {} {} was not found in the selection; unless it exists, its dependents are deleted again", it.kind, it.name)
             }));
+            namespaces.extend(self.layout.namespace(key).filter(|_| step.recreates() && step.is_kubernetes));
             let mut value =
                 || values.load(step).map(|it| it.after().map(|it| it.value.clone()).unwrap_or_default());
             match self.layout.resource(key) {
@@ -103,6 +110,13 @@ impl Losses<'_> {
                 Some("services/specs") => {
                     let Some(service) = spec::<ServiceSpec>(&value()?) else { continue };
                     allocations.extend(service.allocations().map(|allocation| (allocation, name.clone())));
+                    if step.recreates() && service.allocations().next().is_some() {
+                        found.insert(
+                            "kube-apiserver reserves the addresses and node ports of restored Services again within 3 minutes; until \
+                             then, a new Service may get the same"
+                                .to_owned(),
+                        );
+                    }
                     if step.recreates() && service.r#type == "LoadBalancer" {
                         found.insert(format!(
                             "{name}: its load balancer is created again, and may get another address"
@@ -118,6 +132,14 @@ impl Losses<'_> {
                         "restored Pods start new containers; their emptyDir volumes are lost".to_owned(),
                     );
                 }
+                Some("jobs") if is_unfinished_job(&value()?) => {
+                    found.insert(format!("{name} had not finished at the restore point, and runs again"));
+                }
+                Some("resourceclaims") if is_allocated_claim(&value()?) => {
+                    found.insert(format!(
+                        "{name}: its devices may have been allocated to another claim since"
+                    ));
+                }
                 // These two are built in, though stored under their group.
                 Some(
                     "apiextensions.k8s.io/customresourcedefinitions" | "apiregistration.k8s.io/apiservices",
@@ -125,6 +147,19 @@ impl Losses<'_> {
                 Some(resource) if resource.contains('.') => custom.extend(self.layout.resource_name(key)),
                 _ => {}
             }
+        }
+        for name in namespaces {
+            let key = self.selection.namespace_key(name);
+            if !self.is_written(&key)
+                && self.now.first(&key_range(&key)).await?.as_ref().is_none_or(is_terminating)
+            {
+                found.insert(format!(
+                    "namespace {name} is missing or terminating; to restore it with its objects, use --namespace"
+                ));
+            }
+        }
+        if !self.selection.namespaces.is_empty() {
+            found.extend(deleted_outside(self.selection, [self.then, self.now], self.uids).await?);
         }
         for name in custom {
             let key = self.layout.key("apiextensions.k8s.io/customresourcedefinitions", &name);

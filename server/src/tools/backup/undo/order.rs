@@ -7,11 +7,10 @@
 //!   Namespace is missing, kube-apiserver rejects creations in it, so no controller can recreate an object
 //!   under the same name with a new UID.
 //!
-//! Controllers watch each resource separately, and may see writes out of order. So the restore
+//! Controllers that keep running watch each resource separately, and may see writes out of order. So the restore
 //! [waits](Step::waits) for them in two places: before a Namespace, and before an object whose owner has an
-//! owner itself, such as a Pod of a Deployment's ReplicaSet. A garbage collector that saw the Pod first would
-//! check the ReplicaSet against its cache of deleted owners, find the Deployment there, and delete the
-//! ReplicaSet.
+//! owner itself, such as a Pod of a Deployment's ReplicaSet. That only makes harm less likely: the garbage
+//! collector is safe only after a restart, for which see `controllers`.
 
 use std::collections::{HashMap, HashSet};
 

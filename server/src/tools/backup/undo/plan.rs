@@ -1,21 +1,24 @@
 //! Plans and applies a restore of keys into a running cluster, in two phases: it first reads all changes, and
 //! then writes them.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
-use super::changes::{Step, Values};
 use super::checks::{Losses, check_namespaces, reject_terminating};
+use super::comparison::Comparison;
+use super::controllers::{Election, lease_key};
+use super::encryption::unused_keys;
+use super::history::newest;
+use super::options::{Controllers, Options};
 use super::order::arrange;
 use super::selection::Selection;
 use super::source::{Point, Source};
+use super::verify::gone_again;
 use super::view::View;
 use super::write::{ExpiredKeys, Outcome, Writer};
 use crate::client::{Client, Retrying};
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::diff::Change;
-use crate::tools::kube::Object;
-use crate::tools::scan::{Scan, Snapshot as _, key_range};
+use crate::tools::scan::{Snapshot as _, key_range};
 
 /// The time that controllers get to see earlier writes; the store cannot observe their caches. `order` says where it is needed.
 const WATCH_DELAY: Duration = Duration::from_secs(1);
@@ -25,13 +28,16 @@ const WATCH_DELAY: Duration = Duration::from_secs(1);
 pub struct Plan {
     cluster: Retrying,
     revision: i64,
-    steps: Vec<Step>,
-    values: Values,
+    selection: Selection,
+    options: Options,
+    comparison: Comparison,
     warnings: Vec<String>,
+    objections: Vec<String>,
 }
 
 impl Plan {
     /// Compares the selection at `point` with the cluster of `client`. With `deletes_new`, keys created since are to be deleted.
+    /// The other [`Options`] have their defaults, so kube-controller-manager keeps running.
     ///
     /// # Errors
     /// [`BackupError::NotThere`] if the source lacks the point, a part of the selection matches nothing, or a namespace is terminating or
@@ -42,6 +48,20 @@ impl Plan {
         selection: &Selection,
         point: &Point,
         deletes_new: bool,
+    ) -> Result<Plan> {
+        Plan::read_with(client, source, selection, point, Options { deletes_new, ..Options::default() }).await
+    }
+
+    /// As [`Plan::read`], with all options.
+    ///
+    /// # Errors
+    /// As [`Plan::read`].
+    pub async fn read_with(
+        client: &Client,
+        source: &Source<'_>,
+        selection: &Selection,
+        point: &Point,
+        options: Options,
     ) -> Result<Plan> {
         let (cluster, mut warnings) = (Retrying::new(client), Vec::new());
         let now = View::live(&cluster, 0);
@@ -57,30 +77,37 @@ impl Plan {
             }
         }
         for (range, label) in selection.explicit.iter().zip(&selection.labels) {
-            if then.first(range).await?.is_none() && !(deletes_new && now.first(range).await?.is_some()) {
+            if then.first(range).await?.is_none()
+                && !(options.deletes_new && now.first(range).await?.is_some())
+            {
                 return Err(BackupError::NotThere(format!(
                     "there was no {label} at revision {revision}: check the selection, or choose another --at"
                 )));
             }
         }
 
-        let ranges = selection.ranges([&then, &now]).await?;
-        let (mut past, mut present) = (Scan::new(&then, &ranges), Scan::new(&now, &ranges));
-        let (mut steps, mut values, mut uids) = (Vec::new(), Values::new(), HashSet::new());
-        loop {
-            let (current, old) = present.join(&mut past).await?;
-            uids.extend(old.as_ref().and_then(|old| Object::parse(&old.value)).map(|object| object.uid));
-            steps.push(values.store(match (current, old) {
-                (None, None) => break,
-                (None, Some(old)) => Change::Created(old),
-                (Some(current), Some(old)) if current.value != old.value => Change::Changed(current, old),
-                (Some(current), None) if deletes_new => Change::Deleted(current),
-                _ => continue,
-            })?);
+        let (ranges, layout) = (selection.ranges([&then, &now]).await?, &selection.layout);
+        let mut comparison = Comparison::read([&then, &now], ranges, layout, options).await?;
+        let (uids, steps) = (&comparison.uids(), &comparison.writes);
+        let losses = Losses { selection, layout, then: &then, now: &now, uids, steps };
+        warnings.extend(losses.find(&mut comparison.values).await?);
+        let mut objections = Vec::new();
+        for key in unused_keys(&mut comparison, layout, &now).await? {
+            // The cluster's own history is recent, whereas a backup may predate any number of key rotations.
+            if options.allows_unused_keys || key.is_resource_empty && matches!(then, View::Live(_)) {
+                warnings.push(key.message);
+            } else {
+                objections.push(format!(
+                    "{}. Make sure that its encryption configuration can read them, and pass --allow-unused-encryption-keys",
+                    key.message
+                ));
+            }
         }
-        let layout = &selection.layout;
-        warnings.extend(Losses { layout, now: &now, uids: &uids, steps: &steps }.find(&mut values).await?);
-        Ok(Plan { cluster, revision, steps: arrange(steps, layout), values, warnings })
+        comparison.writes = arrange(std::mem::take(&mut comparison.writes), layout);
+        let selection = selection.clone();
+        let mut plan = Plan { cluster, revision, selection, options, comparison, warnings, objections };
+        plan.check_controllers().await?;
+        Ok(plan)
     }
 
     /// The revision that the values come from.
@@ -89,16 +116,22 @@ impl Plan {
         self.revision
     }
 
-    /// What the restore cannot bring back, a line for each.
+    /// What the restore cannot bring back, and what it does to kube-controller-manager; a line for each.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
+    /// Why [`Plan::apply`] would write nothing and fail; a line for each reason, with the way out.
+    #[must_use]
+    pub fn objections(&self) -> &[String] {
+        &self.objections
+    }
+
     /// The number of objects to write whose owners cannot be read, because they are encrypted at rest or in CBOR.
     #[must_use]
     pub fn opaque_objects(&self) -> usize {
-        self.steps.iter().filter(|step| step.is_opaque).count()
+        self.comparison.writes.iter().filter(|step| step.is_opaque).count()
     }
 
     /// Reports what [`Plan::apply`] would write.
@@ -111,8 +144,9 @@ impl Plan {
         each: &mut dyn FnMut(&Change),
     ) -> Result<Outcome> {
         let mut writer = Writer::new(&self.cluster, expired_keys, each);
-        for step in &self.steps {
-            let mut change = self.values.load(step)?;
+        writer.outcome.skipped = self.comparison.skipped();
+        for step in &self.comparison.writes {
+            let mut change = self.comparison.values.load(step)?;
             if writer.admit(&mut change).await? {
                 writer.report(&change);
             }
@@ -121,26 +155,118 @@ impl Plan {
     }
 
     /// Writes the changes, owners first, and calls `each` after a key is written. Skips keys that have changed since they were read.
+    /// Then verifies the Kubernetes objects: see [`Outcome::gone`] and [`Outcome::restart_failure`].
     ///
     /// # Errors
-    /// [`BackupError`] if the cluster rejects a write, or is unavailable for a minute. The reported changes stay.
+    /// [`BackupError`] if there are [objections](Plan::objections), or the cluster rejects a write or is unavailable for a minute. The
+    /// reported changes stay.
     pub async fn apply(
         mut self,
         expired_keys: ExpiredKeys,
         each: &mut dyn FnMut(&Change),
     ) -> Result<Outcome> {
-        let mut writer = Writer::new(&self.cluster, expired_keys, each);
-        for step in &self.steps {
-            if step.waits {
-                writer.flush().await?;
-                tokio::time::sleep(WATCH_DELAY).await;
-            }
-            let mut change = self.values.load(step)?;
-            if writer.admit(&mut change).await? {
-                writer.push(change).await?;
-            }
+        if !self.objections.is_empty() {
+            return Err(BackupError::NotThere(self.objections.join("; ")));
         }
-        writer.flush().await?;
-        Ok(writer.outcome)
+        let revives_uids = self.revives_uids();
+        let Plan { cluster, selection, options, comparison, .. } = &mut self;
+        let (cluster, now) = (&*cluster, View::live(cluster, 0));
+        let (mut outcome, revision) = match options.controllers {
+            Controllers::Restart(timeout) if revives_uids => {
+                let election = Election::new(cluster, &selection.layout);
+                let previous = election.take().await?;
+                let work = async {
+                    refresh(comparison, selection, &now).await?;
+                    let written = write(cluster, comparison, expired_keys, each).await?;
+                    // The new process lists from kube-apiserver's caches.
+                    tokio::time::sleep(WATCH_DELAY).await;
+                    Ok(written)
+                };
+                let (mut outcome, revision) = election.hold(&previous, work).await?;
+                outcome.restart_failure = election.await_successor(&previous, timeout).await?;
+                (outcome, revision)
+            }
+            _ => write(cluster, comparison, expired_keys, each).await?,
+        };
+        if revives_uids && options.controllers != Controllers::Stopped && outcome.restart_failure.is_none() {
+            tokio::time::sleep(options.verify_after).await;
+        }
+        outcome.gone = gone_again(comparison, &outcome, &now, revision).await?;
+        Ok(outcome)
     }
+
+    fn revives_uids(&self) -> bool {
+        self.comparison.writes.iter().any(|step| step.revives_uid())
+    }
+
+    /// Says what will happen to kube-controller-manager, or objects if it cannot be restarted.
+    async fn check_controllers(&mut self) -> Result<()> {
+        const RISK: &str = "its garbage collector remembers deleted owners, and may delete restored objects at any later time";
+        match self.options.controllers {
+            _ if !self.revives_uids() => {}
+            Controllers::Stopped => {}
+            Controllers::Running => self.warnings.push(format!("kube-controller-manager is not restarted: {RISK}")),
+            Controllers::Restart(_) => match Election::new(&self.cluster, &self.selection.layout).inspect().await? {
+                Ok(wait) => self.warnings.push(format!(
+                    "this restarts kube-controller-manager, so that its garbage collector keeps the restored objects. The restore takes \
+                     its leader lease, waits {} for it to exit, writes, and releases the lease; its controllers pause in the whole \
+                     cluster meanwhile. The objects are verified {} after it is back",
+                    humantime::format_duration(wait),
+                    humantime::format_duration(self.options.verify_after)
+                )),
+                Err(reason) => self.objections.push(format!(
+                    "cannot restart kube-controller-manager, because {reason}. Without a restart, {RISK}: stop kube-controller-manager \
+                     first and pass --controllers-stopped, or accept that with --no-controller-restart"
+                )),
+            },
+        }
+        Ok(())
+    }
+}
+
+/// Updates the writes once the controllers have stopped.
+async fn refresh(comparison: &mut Comparison, selection: &Selection, now: &View<'_>) -> Result<()> {
+    reject_terminating(selection, now).await?;
+    for name in &selection.namespaces {
+        let key = selection.namespace_key(name);
+        if comparison.writes.iter().any(|step| step.recreates() && *step.change.key() == key)
+            && now.first(&key_range(&key)).await?.is_some()
+        {
+            return Err(BackupError::NotThere(format!(
+                "namespace {name} was created again during the restore"
+            )));
+        }
+    }
+    comparison.refresh(now).await?;
+    let (mut writes, lease) = (std::mem::take(&mut comparison.writes), lease_key(&selection.layout));
+    writes.retain(|step| *step.change.key() != lease);
+    comparison.writes = arrange(writes, &selection.layout);
+    Ok(())
+}
+
+/// Also returns a revision at which the writes were complete, or 0 if there is no Kubernetes object to verify.
+async fn write(
+    cluster: &Retrying,
+    comparison: &mut Comparison,
+    expired_keys: ExpiredKeys,
+    each: &mut dyn FnMut(&Change),
+) -> Result<(Outcome, i64)> {
+    let mut writer = Writer::new(cluster, expired_keys, each);
+    writer.outcome.skipped = comparison.skipped();
+    for step in &comparison.writes {
+        if step.waits {
+            writer.flush().await?;
+            tokio::time::sleep(WATCH_DELAY).await;
+        }
+        let mut change = comparison.values.load(step)?;
+        if writer.admit(&mut change).await? {
+            writer.push(change).await?;
+        }
+    }
+    writer.flush().await?;
+    let revision = match comparison.writes.iter().find(|step| step.is_lasting_object()) {
+        Some(step) => newest(cluster, &key_range(step.change.key())).await?,
+        None => 0,
+    };
+    Ok((writer.outcome, revision))
 }

@@ -8,11 +8,12 @@ use raft::Archive;
 use crate::client::{ClientError, Retrying};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::tools::backup::{BackupError, Result};
-use crate::tools::scan::{Live, Snapshot};
+use crate::tools::scan::{Live, Scan, Snapshot};
 
 pub(super) const USE_BACKUPS: &str = "use a backup, with --from DIR";
+const DENIED: &str = "permission denied: the user needs access to all selected keys";
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum View<'a> {
     Live(Live<'a>),
     Backup(Rc<Archive>, i64),
@@ -64,6 +65,32 @@ impl Snapshot for View<'_> {
     }
 }
 
+/// Looks up keys in ascending order, with one scan of their ranges.
+pub(super) struct Lookup<'a> {
+    scan: Scan<'a, View<'a>>,
+    /// The last pair that was read.
+    last: Option<KeyValue>,
+}
+
+impl<'a> Lookup<'a> {
+    pub(super) fn new(view: &'a View<'a>, ranges: &[KeyRange]) -> Lookup<'a> {
+        Lookup { scan: Scan::new(view, ranges), last: None }
+    }
+
+    pub(super) async fn get(&mut self, key: &[u8]) -> Result<Option<KeyValue>> {
+        while self.last.as_ref().is_none_or(|pair| pair.key < key) {
+            let Some(pair) = self.scan.next().await? else { return Ok(None) };
+            self.last = Some(pair);
+        }
+        Ok(self.last.clone().filter(|pair| pair.key == key))
+    }
+}
+
+/// Whether a read of a view failed for lack of permission.
+pub(super) fn is_denied(error: &BackupError) -> bool {
+    matches!(error, BackupError::NotThere(message) if message == DENIED)
+}
+
 fn explain(error: ClientError, revision: i64) -> BackupError {
     if error.has_message("revision has been compacted") {
         BackupError::NotThere(format!("revision {revision} has been compacted in the cluster; {USE_BACKUPS}"))
@@ -72,7 +99,7 @@ fn explain(error: ClientError, revision: i64) -> BackupError {
             "{error}; if no member has an intact copy, delete the selected keys that cannot be read, and {USE_BACKUPS} and --at"
         ))
     } else if error.has_message("permission denied") {
-        BackupError::NotThere("permission denied: the user needs access to all selected keys".to_owned())
+        BackupError::NotThere(DENIED.to_owned())
     } else {
         error.into()
     }

@@ -42,6 +42,12 @@ pub struct Outcome {
     pub conflicts: Vec<Bytes>,
     /// Keys whose lease no longer exists, whether skipped or restored.
     pub expired: Vec<Bytes>,
+    /// Kubernetes objects that were left alone because the change is not safe, each with the reason.
+    pub skipped: Vec<(Bytes, String)>,
+    /// Restored Kubernetes objects that were deleted again before they were verified.
+    pub gone: Vec<Bytes>,
+    /// Why kube-controller-manager is not known to have restarted, and what to do. The writes are complete.
+    pub restart_failure: Option<String>,
 }
 
 pub(super) struct Writer<'a> {
@@ -145,7 +151,7 @@ impl<'a> Writer<'a> {
 }
 
 /// Makes the changes if the keys are as they were read. Otherwise, a transaction of one key reads it.
-fn transaction(changes: &[Change]) -> pb::TxnRequest {
+pub(super) fn transaction(changes: &[Change]) -> pb::TxnRequest {
     let mut txn = pb::TxnRequest::default();
     for change in changes {
         let key = change.key().clone();

@@ -1,0 +1,170 @@
+//! Compares the selected keys at the restore point with the cluster, and decides which to write.
+//!
+//! A Kubernetes object is skipped if Kubernetes would never make the change, or if the garbage collector would delete
+//! the result. Unchanged objects are buffered too, so that the comparison can be repeated without the history.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use engine::KeyRange;
+
+use super::changes::{Action, Step, Values};
+use super::options::Options;
+use super::view::{Lookup, View};
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::tools::backup::Result;
+use crate::tools::diff::Change;
+use crate::tools::kube::{Layout, Object, has_magic, is_opaque, unsafe_change};
+use crate::tools::scan::Scan;
+
+#[derive(Debug)]
+pub(super) struct Comparison {
+    /// In key order, until the plan arranges them.
+    pub(super) writes: Vec<Step>,
+    /// The Kubernetes objects that are unchanged or skipped, in key order.
+    pub(super) kept: Vec<Step>,
+    pub(super) values: Values,
+    pub(super) ranges: Vec<KeyRange>,
+    layout: Layout,
+    options: Options,
+}
+
+impl Comparison {
+    pub(super) async fn read(
+        [then, now]: [&View<'_>; 2],
+        ranges: Vec<KeyRange>,
+        layout: &Layout,
+        options: Options,
+    ) -> Result<Comparison> {
+        let (mut past, mut present) = (Scan::new(then, &ranges), Scan::new(now, &ranges));
+        let (values, layout) = (Values::new(), layout.clone());
+        let mut this = Comparison { writes: Vec::new(), kept: Vec::new(), values, ranges, layout, options };
+        let mut steps = Vec::new();
+        while let pairs @ ((Some(_), _) | (_, Some(_))) = present.join(&mut past).await? {
+            steps.extend(this.step(pairs)?);
+        }
+        this.divide(steps);
+        Ok(this)
+    }
+
+    /// Compares the Kubernetes objects again, since controllers may have deleted or changed more of them.
+    pub(super) async fn refresh(&mut self, now: &View<'_>) -> Result<()> {
+        let mut earlier: Vec<_> = self.writes.drain(..).chain(self.kept.drain(..)).collect();
+        earlier.sort_by(|a, b| a.change.key().cmp(b.change.key()));
+        let (mut present, mut steps) = (Lookup::new(now, &self.ranges), Vec::new());
+        for step in earlier {
+            if step.is_kubernetes {
+                let current = present.get(step.change.key()).await?;
+                let old = self.values.load(&step)?.after().cloned();
+                steps.extend(self.step((current, old))?);
+            } else {
+                steps.push(step);
+            }
+        }
+        self.divide(steps);
+        Ok(())
+    }
+
+    /// The skipped keys, each with its reason.
+    pub(super) fn skipped(&self) -> Vec<(Bytes, String)> {
+        let with_reason = |step: &Step| match &step.action {
+            Action::Skip(reason) => Some((step.change.key().clone(), reason.clone())),
+            _ => None,
+        };
+        self.kept.iter().filter_map(with_reason).collect()
+    }
+
+    /// The UIDs of all selected objects at the restore point.
+    pub(super) fn uids(&self) -> HashSet<String> {
+        self.writes
+            .iter()
+            .chain(&self.kept)
+            .filter_map(|step| Some(step.object.as_ref()?.uid.clone()))
+            .collect()
+    }
+
+    fn step(&mut self, (current, old): (Option<KeyValue>, Option<KeyValue>)) -> Result<Option<Step>> {
+        if old.is_none() && !self.options.deletes_new {
+            return Ok(None);
+        }
+        let is_kubernetes = current.iter().chain(&old).any(|pair| self.is_object(pair));
+        let (live, restored) = (current.as_ref().map(|it| &it.value), old.as_ref().map(|it| &it.value));
+        let action = match (live == restored, is_kubernetes) {
+            (true, false) => return Ok(None),
+            (true, true) => Action::Unchanged,
+            (false, true) if !self.options.overwrites_objects => {
+                unsafe_change(live, restored).map_or(Action::Write, Action::Skip)
+            }
+            (false, _) => Action::Write,
+        };
+        let change = match (current, old) {
+            (None, None) => return Ok(None),
+            (None, Some(old)) => Change::Created(old),
+            (Some(current), Some(old)) => Change::Changed(current, old),
+            (Some(current), None) => Change::Deleted(current),
+        };
+        self.values.store(change, action, is_kubernetes).map(Some)
+    }
+
+    /// JSON and CBOR count only under kube-apiserver's prefix, since other applications store them too.
+    fn is_object(&self, pair: &KeyValue) -> bool {
+        has_magic(&pair.value)
+            || self.layout.resource(&pair.key).is_some()
+                && (is_opaque(&pair.value) || Object::parse(&pair.value).is_some())
+    }
+
+    fn divide(&mut self, mut steps: Vec<Step>) {
+        if !self.options.overwrites_objects {
+            skip_superseded(&mut steps, &self.layout);
+            skip_dependents(&mut steps);
+        }
+        (self.writes, self.kept) = steps.into_iter().partition(|step| step.action == Action::Write);
+    }
+}
+
+/// Skips the deleted Pods and Jobs of owners that still exist. Their work would run again, and an owner with too many
+/// Pods may delete those that really run.
+fn skip_superseded(steps: &mut [Step], layout: &Layout) {
+    let live: HashSet<_> = steps
+        .iter()
+        .filter(|step| step.is_live())
+        .filter_map(|step| Some(step.object.as_ref()?.uid.clone()))
+        .collect();
+    for step in steps.iter_mut().filter(|step| step.action == Action::Write && step.recreates()) {
+        let owner = step.new_owners().find(|it| live.contains(&it.uid));
+        if let (Some("pods" | "jobs"), Some(owner)) = (layout.resource(step.change.key()), owner) {
+            step.action = Action::Skip(format!("its owner {owner} still exists, and creates what it needs"));
+        }
+    }
+}
+
+/// Skips the writes that would leave an object with owners that no longer exist.
+fn skip_dependents(steps: &mut [Step]) {
+    let uid = |step: &Step| step.object.as_ref().map(|it| it.uid.clone());
+    let selected: HashSet<_> = steps.iter().filter_map(uid).collect();
+    let mut lost = HashSet::new();
+    loop {
+        lost.extend(steps.iter().filter(|step| step.stays_deleted()).filter_map(uid));
+        let mut has_skipped = false;
+        for step in steps.iter_mut().filter(|step| step.is_kubernetes && step.action == Action::Write) {
+            let owner = if step.recreates() {
+                let mut owners = step.new_owners();
+                owners
+                    .next()
+                    .filter(|first| lost.contains(&first.uid) && owners.all(|it| lost.contains(&it.uid)))
+            } else {
+                // A live object is at stake, so an owner outside the selection is not assumed to exist.
+                step.new_owners().find(|it| lost.contains(&it.uid) || !selected.contains(&it.uid))
+            };
+            if let Some(owner) = owner {
+                step.action = Action::Skip(format!(
+                    "its former owner {owner} is not restored, so the garbage collector could delete it"
+                ));
+                has_skipped = true;
+            }
+        }
+        if !has_skipped {
+            return;
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Restarts kube-controller-manager around a restore, by holding its leader lease.
+//!
+//! Its garbage collector caches the UIDs of deleted owners and never looks them up again, so it deletes a restored
+//! dependent whenever it examines one. Only a new process has an empty cache. A leader that cannot renew its lease
+//! exits, and a standby starts no controller until it leads.
+//!
+//! INVARIANTS
+//! * Nothing is restored until the lease has been held for twice its duration. A leader starts a renewal within its
+//!   retry period and gives up after its renew deadline, and both are shorter than the duration.
+//! * If the restore is killed, the lease expires after [`HOLD_SECONDS`], and the controllers resume.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::view::{View, is_denied};
+use super::write::transaction;
+use crate::client::Retrying;
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::tools::backup::{BackupError, Result};
+use crate::tools::diff::Change;
+use crate::tools::kube::{Layout, Lease};
+use crate::tools::scan::{Snapshot as _, key_range};
+
+/// The start of a restore's identity as the holder.
+const HOLDER: &str = "keelson-restore_";
+const HOLD_SECONDS: i32 = 30;
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+const POLL_EVERY: Duration = Duration::from_millis(250);
+
+/// kube-controller-manager's leader election.
+pub(super) struct Election<'a> {
+    cluster: &'a Retrying,
+    key: Bytes,
+    identity: String,
+}
+
+impl<'a> Election<'a> {
+    pub(super) fn new(cluster: &'a Retrying, layout: &Layout) -> Election<'a> {
+        let identity = format!("{HOLDER}{}-{}", std::process::id(), jiff::Timestamp::now().as_nanosecond());
+        Election { cluster, key: lease_key(layout), identity }
+    }
+
+    /// How long a restart would wait before the first write, or why there can be none.
+    pub(super) async fn inspect(&self) -> Result<std::result::Result<Duration, String>> {
+        Ok(self
+            .try_read()
+            .await?
+            .and_then(|(_, lease)| self.reject_other_restore(&lease).map(|()| exit_time(&lease))))
+    }
+
+    /// Takes the lease from its holder, and returns it as it was.
+    pub(super) async fn take(&self) -> Result<Lease> {
+        let mut previous = None;
+        loop {
+            let (pair, lease) = self.read().await?;
+            // Only a write whose response was lost gets here.
+            if let Some(previous) = previous.filter(|_| lease.holder == self.identity) {
+                return Ok(previous);
+            }
+            self.reject_other_restore(&lease).map_err(BackupError::NotThere)?;
+            if self.write(pair, lease.clone(), &self.identity, HOLD_SECONDS).await? {
+                return Ok(lease);
+            }
+            previous = Some(lease);
+        }
+    }
+
+    /// Runs `work` once the `previous` holder has exited, renews the lease meanwhile, and releases it even after an error.
+    pub(super) async fn hold<T>(&self, previous: &Lease, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let renew = async {
+            loop {
+                tokio::time::sleep(RENEW_EVERY).await;
+                if let Err(error) = self.update(&self.identity, HOLD_SECONDS).await {
+                    break error;
+                }
+            }
+        };
+        let work = async {
+            tokio::time::sleep(exit_time(previous)).await;
+            self.update(&self.identity, HOLD_SECONDS).await?;
+            let result = work.await?;
+            self.update(&self.identity, HOLD_SECONDS).await.map(|()| result)
+        };
+        let result = tokio::select! {
+            error = renew => Err(error),
+            result = work => result,
+        };
+        let released = self.update("", previous.duration_seconds).await;
+        result.and_then(|result| released.map(|()| result))
+    }
+
+    /// Waits for the next leader. Returns what is wrong, unless that is a new process.
+    pub(super) async fn await_successor(
+        &self,
+        previous: &Lease,
+        timeout: Duration,
+    ) -> Result<Option<String>> {
+        let leader = async {
+            loop {
+                let holder = self.read().await?.1.holder;
+                if !holder.is_empty() && !holder.starts_with(HOLDER) {
+                    break Ok::<_, BackupError>(holder);
+                }
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        };
+        Ok(match tokio::time::timeout(timeout, leader).await.ok().transpose()? {
+            None => Some(format!(
+                "no kube-controller-manager became the leader within {}; start it",
+                humantime::format_duration(timeout)
+            )),
+            Some(holder) if holder == previous.holder => Some(format!(
+                "kube-controller-manager {} did not exit, and may delete restored objects; restart it now",
+                holder.as_bytes().escape_ascii()
+            )),
+            Some(_) => None,
+        })
+    }
+
+    /// Renews or releases the lease that this restore holds.
+    async fn update(&self, holder: &str, duration_seconds: i32) -> Result<()> {
+        let mut has_tried = false;
+        loop {
+            let (pair, lease) = self.read().await?;
+            if lease.holder != self.identity {
+                // A release whose response was lost has taken effect.
+                return (has_tried && holder.is_empty()).then_some(()).ok_or_else(|| {
+                    let holder = lease.holder.as_bytes().escape_ascii();
+                    BackupError::NotThere(format!(
+                        "lost kube-controller-manager's leader lease to \"{holder}\""
+                    ))
+                });
+            }
+            if self.write(pair, lease, holder, duration_seconds).await? {
+                return Ok(());
+            }
+            has_tried = true;
+        }
+    }
+
+    /// Whether the lease was still as in `pair`.
+    async fn write(
+        &self,
+        pair: KeyValue,
+        mut lease: Lease,
+        holder: &str,
+        duration_seconds: i32,
+    ) -> Result<bool> {
+        (lease.holder, lease.duration_seconds) = (holder.to_owned(), duration_seconds);
+        let new = KeyValue { value: lease.encode(jiff::Timestamp::now()), ..pair.clone() };
+        let request = transaction(&[Change::Changed(pair, new)]);
+        Ok(self
+            .cluster
+            .call(async |client| client.kv().txn(request.clone()).await)
+            .await?
+            .get_ref()
+            .succeeded)
+    }
+
+    async fn read(&self) -> Result<(KeyValue, Lease)> {
+        self.try_read().await?.map_err(BackupError::NotThere)
+    }
+
+    async fn try_read(&self) -> Result<std::result::Result<(KeyValue, Lease), String>> {
+        let problem = match View::live(self.cluster, 0).first(&key_range(&self.key)).await {
+            Ok(Some(pair)) => match Lease::parse(&pair.value) {
+                Some(lease) => return Ok(Ok((pair, lease))),
+                None => "is encrypted at rest or cannot be decoded",
+            },
+            Ok(None) => "does not exist (check --etcd-prefix)",
+            Err(error) if is_denied(&error) => "may not be read by this user",
+            Err(error) => return Err(error),
+        };
+        Ok(Err(format!("the leader lease {} {problem}", self.key.escape_ascii())))
+    }
+
+    fn reject_other_restore(&self, lease: &Lease) -> std::result::Result<(), String> {
+        if lease.holder.starts_with(HOLDER) {
+            return Err(format!(
+                "another restore holds the leader lease {} (if it was killed, the lease expires after {HOLD_SECONDS}s)",
+                self.key.escape_ascii()
+            ));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn lease_key(layout: &Layout) -> Bytes {
+    layout.key("leases", "kube-system/kube-controller-manager")
+}
+
+fn exit_time(lease: &Lease) -> Duration {
+    Duration::from_secs(2 * u64::from(lease.duration_seconds.unsigned_abs()))
+}

@@ -1,0 +1,63 @@
+//! Finds the cluster-scoped objects that were deleted along with a namespace's content, such as its
+//! ClusterRoleBindings, webhook configurations and snapshot contents. A restore of the namespace only names them.
+
+use std::collections::HashSet;
+
+use super::selection::Selection;
+use super::view::View;
+use crate::tools::backup::Result;
+use crate::tools::diff::{Change, compare};
+use crate::tools::kube::Object;
+use crate::tools::scan::{Snapshot as _, key_range, prefix_range, successor};
+
+/// kube-apiserver recreates a Service's IPAddress, and a volume is reported with its claim.
+const REPORTED_ELSEWHERE: [&str; 3] = ["ipaddresses", "persistentvolumes", "namespaces"];
+
+/// A line for each unselected one that had an owner among `uids`, or a selected namespace as the value of a field.
+pub(super) async fn deleted_outside(
+    selection: &Selection,
+    [then, now]: [&View<'_>; 2],
+    uids: &HashSet<String>,
+) -> Result<Vec<String>> {
+    let (layout, keys) = (&selection.layout, [then, now].map(|view| view.clone().keys_only()));
+    let (mut rest, mut ranges) = (prefix_range(layout.root.as_bytes()), Vec::new());
+    while let Some(pair) = keys[0].first(&rest).await? {
+        let Some(resource) = layout.resource(&pair.key) else {
+            rest.start = successor(&pair.key);
+            continue;
+        };
+        let range = prefix_range(&layout.key(resource, ""));
+        rest.start = range.end.clone().expect("the prefix ends with a slash");
+        if layout.namespace(&pair.key).is_none() && !REPORTED_ELSEWHERE.contains(&resource) {
+            ranges.push(range);
+        }
+    }
+    let (mut deleted, mut lines) = (Vec::new(), Vec::new());
+    let mut each = |change: &Change| {
+        if matches!(change, Change::Deleted(_))
+            && !selection.explicit.iter().any(|it| it.contains(change.key()))
+        {
+            deleted.push(change.key().clone());
+        }
+    };
+    compare(&keys[0], &keys[1], &ranges, &mut each).await?;
+    for key in deleted {
+        let Some(pair) = then.first(&key_range(&key)).await? else { continue };
+        let owners = Object::parse(&pair.value).map(|it| it.owner_references).unwrap_or_default();
+        if owners.iter().any(|it| uids.contains(&it.uid))
+            || selection.namespaces.iter().any(|name| has_string(&pair.value, name))
+        {
+            lines.push(format!(
+                "{} refers to the namespace and was deleted too; to restore it, add it with --exact-key",
+                String::from_utf8_lossy(&key)
+            ));
+        }
+    }
+    Ok(lines)
+}
+
+/// Whether a value has `text` as a whole string: quoted as in JSON, or after its length as in protobuf.
+fn has_string(value: &[u8], text: &str) -> bool {
+    let forms = [format!(":\"{text}\"").into_bytes(), [&[text.len() as u8], text.as_bytes()].concat()];
+    forms.iter().any(|form| value.windows(form.len()).any(|window| window == form))
+}

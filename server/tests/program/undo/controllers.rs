@@ -1,0 +1,125 @@
+//! The restart of kube-controller-manager around a restore, and the verification. The tests play its part.
+
+use serde_json::{Value, json};
+
+use super::{Cluster, SHOP, object};
+use crate::backups::expect;
+use crate::common::program::keelson;
+use crate::common::until;
+
+const LEASE: &str = "/registry/leases/kube-system/kube-controller-manager";
+const OWNER: &str = "/registry/deployments/shop/web";
+const DEPENDENT: &str = "/registry/configmaps/shop/web";
+const RESTORE: &str = "restore --namespace shop --at 4 --verify-after 0s";
+
+impl Cluster {
+    /// The owner has been deleted, and the collector has yet to delete its dependent.
+    async fn with_backlog() -> Cluster {
+        let cluster = Cluster::new(1, "").await;
+        cluster.put(SHOP, object("shop", &[])).await;
+        cluster.put(OWNER, object("owner", &[])).await;
+        cluster.put(DEPENDENT, object("dependent", &["owner"])).await;
+        cluster.delete(OWNER).await;
+        cluster
+    }
+
+    async fn lead(&self, holder: &str) {
+        let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": 2, "leaseTransitions": 7});
+        self.put(LEASE, json!({"metadata": {"uid": "lease"}, "spec": spec}).to_string()).await;
+    }
+
+    async fn lease(&self) -> Value {
+        serde_json::from_slice::<Value>(&self.values(LEASE).await[0]).unwrap()["spec"].take()
+    }
+
+    /// Starts a restore, and waits until it holds the lease. The result waits for its end.
+    async fn start_restore(&self, flags: &str) -> impl FnOnce() -> (bool, String) {
+        self.lead("old").await;
+        let mut command = keelson(&[]);
+        command.args(format!("{RESTORE}{flags}").split(' ')).args(["--endpoints", self.client.endpoint()]);
+        let child = command
+            .stdout(std::process::Stdio::piped())
+            .stderr(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        until(async || self.lease().await["holderIdentity"] != "old").await;
+        || {
+            let output = child.wait_with_output().unwrap();
+            (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        }
+    }
+
+    async fn await_release(&self) {
+        until(async || self.lease().await["holderIdentity"] == "").await;
+    }
+}
+
+#[tokio::test]
+async fn objects_are_written_while_no_controller_manager_leads() {
+    let cluster = Cluster::with_backlog().await;
+    let finish = cluster.start_restore("").await;
+    // The old leader runs a little longer, and the history ends.
+    cluster.delete(DEPENDENT).await;
+    assert!(cluster.values(OWNER).await.is_empty());
+    cluster.compact().await;
+    cluster.await_release().await;
+    let lease = cluster.lease().await;
+    assert_eq!((&lease["leaseDurationSeconds"], &lease["leaseTransitions"]), (&json!(2), &json!(7)));
+    assert_eq!(cluster.values(DEPENDENT).await, [object("dependent", &["owner"])]);
+    cluster.lead("new").await;
+    let result = finish();
+    expect(result.clone(), Ok("this restarts kube-controller-manager"));
+    expect(result, Ok("2 recreated"));
+}
+
+#[tokio::test]
+async fn a_restore_fails_if_objects_have_gone_again() {
+    for (key, successor) in [(OWNER, None), (OWNER, Some("another")), (DEPENDENT, None)] {
+        let cluster = Cluster::with_backlog().await;
+        let finish = cluster.start_restore("").await;
+        cluster.await_release().await;
+        cluster.delete(key).await;
+        if let Some(uid) = successor {
+            cluster.put(key, object(uid, &[])).await;
+        }
+        cluster.lead("new").await;
+        expect(finish(), Err(&format!("deleted again after the restore: {key}")));
+    }
+}
+
+#[tokio::test]
+async fn a_restore_fails_unless_a_new_process_leads() {
+    let cluster = Cluster::with_backlog().await;
+    let finish = cluster.start_restore("").await;
+    cluster.await_release().await;
+    cluster.lead("old").await;
+    expect(finish(), Err("old did not exit"));
+
+    cluster.delete(OWNER).await;
+    let finish = cluster.start_restore(" --restart-timeout 1s").await;
+    expect(finish(), Err("became the leader within 1s"));
+
+    cluster.delete(OWNER).await;
+    let finish = cluster.start_restore("").await;
+    cluster.lead("intruder").await;
+    expect(finish(), Err("lost kube-controller-manager's leader lease"));
+    assert!(cluster.values(OWNER).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_restart_that_is_not_possible_needs_a_flag() {
+    let cluster = Cluster::with_backlog().await;
+    expect(cluster.run(RESTORE), Err("does not exist"));
+    cluster.put(LEASE, "k8s:enc:aescbc:v1:key:x").await;
+    expect(cluster.run(RESTORE), Err("is encrypted at rest"));
+    cluster.lead("keelson-restore_1").await;
+    expect(cluster.run(RESTORE), Err("another restore holds"));
+    cluster.lead("old").await;
+    expect(cluster.run(format!("{RESTORE} --dry-run")), Ok("waits 4s for it to exit"));
+    assert!(cluster.values(OWNER).await.is_empty());
+    expect(cluster.run(format!("{RESTORE} --no-controller-restart")), Ok("is not restarted"));
+    // An edit is reverted without a restart.
+    cluster.put(DEPENDENT, [object("dependent", &["owner"]), b" ".into()].concat()).await;
+    expect(cluster.run(RESTORE), Ok("1 reverted"));
+    assert_eq!(cluster.lease().await["holderIdentity"], "old");
+}
