@@ -16,7 +16,7 @@ set -euo pipefail
 cd "$ROOT"
 PORT=${PORT:-25790}
 export APIPORT=${APIPORT:-25870} APISERVER_ONLY=1 KWOK=off APISERVER_EXTRA=--etcd-compaction-interval=0
-export CONTROLLER_MANAGER_EXTRA="--leader-elect-lease-duration=5s --leader-elect-renew-deadline=4s --leader-elect-retry-period=1s"
+export CONTROLLER_MANAGER_EXTRA="--leader-elect-lease-duration=8s --leader-elect-renew-deadline=7s --leader-elect-retry-period=1s"
 need "scripts/peers/kube.sh builds it" "$PEERS/bin/kube-controller-manager"
 need "install it" jq
 . scripts/tests/kube/common.sh
@@ -28,11 +28,14 @@ is_running() { kill -0 "$(cat "$RUN/$1.pid")" 2>/dev/null; }
 # Starts kube-controller-manager again whenever it exits, as a kubelet would.
 supervise() {
   until [ -e "$DIR/over" ]; do
-    is_running kube-controller-manager || kube components || true
+    if ! is_running kube-controller-manager; then
+      say "kube-controller-manager has exited: $(tail -1 "$RUN/kube-controller-manager.log" | cut -c1-200)"
+      kube components || true
+    fi
     sleep 0.2
   done
 }
-trap 'touch "$DIR/over"; [ -z "${SUPERVISOR:-}" ] || wait "$SUPERVISOR" || true; clean_up' EXIT
+trap '[ $? = 0 ] || KEEP=1; touch "$DIR/over"; [ -z "${SUPERVISOR:-}" ] || wait "$SUPERVISOR" || true; clean_up' EXIT
 # define KIND SCOPE
 define() {
   create -f - <<EOF
