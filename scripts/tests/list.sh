@@ -30,7 +30,10 @@ define compat/etcdctl "$member etcd" 'etcdctl prints the same for etcd and Keels
 quick
 define compat/migrate "$loaded etcd" 'Live migration from etcd, and back' env LOAD="$BIN" scripts/tests/compat/migrate.sh
 quick --keys 2000 --rate 200
+define compat/mirror-rate "$loaded etcd python3" 'Revisions a second that the mirror copies across a round trip of 20 ms'
 define compat/move-in "$member etcd" "Import of a stopped, a killed and a restored etcd's directory"
+define compat/old-etcd "$member etcd old-etcd" 'Migration from etcd 3.4 to 3.7, and restores that mix their tools'
+define compat/round-trip "$member etcd old-etcd python3" 'Migration and mirror under writes, expiry, compaction and member faults, from six seeds'
 define compat/s3 "$member etcd weed" 'Backup and restore on a real S3 server'
 define compat/snapshot-shapes "$member etcd" 'etcd restores, compacts and deletes in snapshots of unusual shapes'
 quick puts:370 users:3:2100

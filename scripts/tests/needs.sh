@@ -12,6 +12,7 @@ has() {
   keelson* | simtest) [[ -n $BUILT && -x $BIN/$1 ]] ;;
   etcd) [[ -x $PEERS/bin/etcd && -x $PEERS/bin/etcdctl && -x $PEERS/bin/etcdutl ]] ;;
   etcd-suite) has etcd && [ -x "$PEERS/etcd/common.test" ] ;;
+  old-etcd) [[ -x $PEERS/bin/etcd-3.4 && -x $PEERS/bin/etcdctl-3.4 && -x $PEERS/bin/etcd-3.5 ]] ;;
   kubernetes) [[ -x $PEERS/bin/kube-apiserver && -x $PEERS/bin/kube-controller-manager && -x $PEERS/bin/kube-scheduler && -x $PEERS/bin/kubectl ]] ;;
   kubeadm | kwok | helm) [ -x "$PEERS/bin/$1" ] ;;
   root) [ "$EUID" = 0 ] ;;
@@ -38,6 +39,7 @@ can_get() {
   case $1 in
   keelson* | simtest) [ -z "$PREBUILT" ] && has cargo ;;
   etcd | etcd-suite | kubernetes | kubeadm | kwok | helm) has go ;;
+  old-etcd) has go && { [ -n "${ETCD_3_4:-}" ] || apt-cache show etcd-server 2>/dev/null | grep '^Version: 3\.4\.' >/dev/null; } ;;
   playwright | moto) has python3 ;;
   promtool) has apt-get ;;
   *) false ;;
@@ -48,6 +50,7 @@ get() {
   case $1 in
   keelson* | simtest) step cargo build --locked --release --workspace && BUILT=1 ;;
   etcd | etcd-suite) step scripts/peers/etcd.sh ;;
+  old-etcd) step scripts/peers/old-etcd.sh ;;
   kubernetes) step scripts/peers/kube.sh ;;
   kubeadm) TARGETS=kubeadm step scripts/peers/kube.sh ;;
   # kwok is built against the modules that kube.sh resolves.

@@ -3,11 +3,13 @@
 //! `options` holds the endpoints and credentials, and `endpoint` parses and dials one address. `connection`
 //! runs HTTP/2 over it, and `diagnosis` explains a failed connection. [`rpc`] has the generated gRPC clients.
 //!
-//! A client has one connection and does not reconnect. `retrying` adds reconnection and retries.
+//! A client has one connection and does not reconnect. `retrying` adds reconnection and retries, and `failover` does so for
+//! commands that must outlast an outage.
 
 mod connection;
 mod diagnosis;
 mod endpoint;
+mod failover;
 mod options;
 mod retrying;
 
@@ -19,6 +21,7 @@ use tonic::Status;
 
 use crate::protocol::pb::etcdserverpb as pb;
 pub use connection::Connection;
+pub(crate) use failover::{Failover, REQUEST_TIMEOUT, within};
 pub use keelson_proto::rpc;
 pub use options::{ClientOptions, PemPaths};
 pub(crate) use retrying::Retrying;
@@ -59,6 +62,11 @@ impl ClientError {
     /// Whether the server's message contains `text`. etcd's API identifies errors by their messages.
     pub(crate) fn has_message(&self, text: &str) -> bool {
         matches!(self, ClientError::Refused(status) if status.message().contains(text))
+    }
+
+    /// Whether the requested revision has been compacted.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.has_message("revision has been compacted")
     }
 
     /// Whether the same may succeed over a new connection.

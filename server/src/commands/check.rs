@@ -1,13 +1,18 @@
-//! `keelson check DIR`: verifies a whole data directory, and reports corruption by file and offset.
+//! `keelson check DIR`: verifies a whole data directory, and reports corruption by file and offset. It also lists keys whose
+//! lease does not exist.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use engine::check::{Damage, Progress, Report};
+use engine::disk::{Disk, ShadowDisk};
 use raft::Identity;
 use raft::sets::SetId;
 use serde_json::json;
+use server::space::printable;
 
 /// Checks the directory; gives what to print, and whether all is whole.
 ///
@@ -42,10 +47,36 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
     }
     report.damages.extend(raft::check_member_files(&*disk).into_iter().map(Damage::from));
     let whole = report.damages.is_empty();
-    Ok((
-        if json { as_json(&report, set) } else { super::inspect::set_line(set) + &for_people(&report) },
-        whole,
-    ))
+    let orphans = if whole { keys_without_lease(&disk)? } else { Vec::new() };
+    let text = if json {
+        as_json(&report, set, &orphans)
+    } else {
+        super::inspect::set_line(set) + &orphan_lines(&orphans) + &for_people(&report)
+    };
+    Ok((text, whole))
+}
+
+/// The keys whose lease does not exist, with its ID. What opening the store writes stays in memory.
+fn keys_without_lease(disk: &Arc<dyn Disk>) -> engine::Result<Vec<(Bytes, i64)>> {
+    let failed = |error| engine::Error::io("data directory", &error);
+    let names = disk.list().map_err(failed)?.into_iter().filter(|name| engine::is_store_file(name));
+    let files = names.map(|name| disk.open(&name).map(|file| (name, file)));
+    let shadow = files.collect::<std::io::Result<Vec<_>>>().and_then(ShadowDisk::new).map_err(failed)?;
+    let mut options = engine::Options::default();
+    (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
+    raft::Archive::keys_without_lease(Arc::new(shadow), options)
+        .map_err(|error| engine::Error::Refused(format!("failed to read the leases: {error}")))
+}
+
+fn orphan_lines(orphans: &[(Bytes, i64)]) -> String {
+    let mut text = String::new();
+    for (key, lease) in orphans {
+        let _ = writeln!(text, "key without a lease: {} (lease {lease:016x})", printable(key));
+    }
+    if !orphans.is_empty() {
+        text += "warning: these keys never expire, because their lease does not exist; delete them with `etcdctl del`\n";
+    }
+    text
 }
 
 fn identity(reason: String) -> Damage {
@@ -109,7 +140,7 @@ fn for_people(report: &Report) -> String {
     text
 }
 
-fn as_json(report: &Report, set: Option<SetId>) -> String {
+fn as_json(report: &Report, set: Option<SetId>, orphans: &[(Bytes, i64)]) -> String {
     let damages: Vec<_> = report
         .damages
         .iter()
@@ -128,6 +159,7 @@ fn as_json(report: &Report, set: Option<SetId>) -> String {
         "revision": report.revision,
         "compacted": report.compacted,
         "bytes": report.bytes,
+        "keys_without_lease": Vec::from_iter(orphans.iter().map(|(key, lease)| json!({"key": printable(key), "lease": format!("{lease:016x}")}))),
     });
     if let Some(set) = set {
         value["replica_set"] = set.into();
@@ -158,7 +190,7 @@ mod tests {
         });
         let text = for_people(&report);
         assert!(text.starts_with("corrupt: 00000001.seg at offset 77: frame\nlog: 2 segments"), "{text}");
-        let value: serde_json::Value = serde_json::from_str(&as_json(&report, None)).unwrap();
+        let value: serde_json::Value = serde_json::from_str(&as_json(&report, None, &[])).unwrap();
         assert_eq!((&value["whole"], &value["damages"][0]["offset"]), (&json!(false), &json!(77)));
     }
 }

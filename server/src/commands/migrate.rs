@@ -4,13 +4,17 @@ use std::ffi::OsString;
 
 use clap::Parser;
 use server::config::{self, Invocation};
+use server::logging::Level;
 use server::migrate::{self, HandOver, Migrated};
 use server::serve::Settings;
 
 use super::Failure;
 use super::flags::{AccessFlags, parse_own};
-use super::progress::{Progress, Unit};
+use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, interrupted};
+
+/// Attempts at the cutover after which the user is told. The first few may have met expiring leases.
+const WAITS_BEFORE_NOTICE: u64 = 5;
 
 /// What the flags of the command do not say.
 const HOW: &str = "\
@@ -18,6 +22,7 @@ All other flags are server flags. The command copies the source while it serves,
 
   1. Stop all writes to the source, or use --stop-writes.
   2. Press Enter or send SIGUSR1 to cut over: the last changes are copied, and the full history of both stores is compared.
+     A request that comes earlier takes effect once the command has caught up.
   3. Start the member with the same server flags, and point the clients to it.
 
 Revisions are preserved, so watches and client caches stay valid. Until the cutover, only the new directory is modified.
@@ -58,7 +63,17 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let source = flags.access.store(&flags.from);
     let mut progress = Progress::new();
-    let mut told = |step| tell(&mut progress, step, flags.at_once);
+    let _log = log_to_stderr(Level::Warn)?;
+    let mut waits = 0;
+    let mut told = |step| {
+        if let migrate::Progress::Waiting(_) = step {
+            waits += 1;
+            if waits == WAITS_BEFORE_NOTICE {
+                progress.say("the source is still changing; waiting for its writers to stop");
+            }
+        }
+        tell(&mut progress, step, flags.at_once);
+    };
     let hand_over = HandOver { until_in_step: flags.at_once, stops_writes: flags.stop_writes };
     let run = async {
         tokio::select! {
@@ -117,7 +132,7 @@ fn report(settings: &Settings, migrated: &Migrated) -> String {
     );
     if let Some(now) = written_since {
         text += &format!(
-            "WARNING: the source is now at revision {now}: writes after the cutover were not migrated; stop the writers and migrate again\n"
+            "WARNING: the source is now at revision {now}: writes after the cutover were not migrated; stop the writers, delete {directory}, and migrate again\n"
         );
     }
     text

@@ -1,35 +1,41 @@
-//! `keelson mirror --to ENDPOINTS`: continuously replicates a running cluster to an etcd.
+//! `keelson mirror --to ENDPOINTS`: continuously replicates a running cluster to an etcd or a standby Keelson.
 
+use std::cell::Cell;
 use std::ffi::OsString;
+use std::net::SocketAddr;
 
 use clap::Parser;
-use server::mirror::{self, Mirrored};
+use server::logging::Level;
+use server::mirror::{self, MirrorOptions, Mirrored};
+use tokio::net::TcpListener;
 
 use super::Failure;
 use super::flags::{StoreFlags, parse};
-use super::progress::{Progress, Unit};
+use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, interrupted};
 
 /// What the flags do not say.
 const HOW: &str = "\
-Start the target etcd from a snapshot of the source:
+Start the target from a snapshot of the source. For a Keelson target, use `keelson import` in place of etcdutl.
 
   etcdctl --endpoints http://10.0.0.1:2379 snapshot save copy.db
   etcdutl snapshot restore copy.db --data-dir /var/lib/etcd
   etcd --data-dir /var/lib/etcd --listen-client-urls http://10.0.0.9:2379 --advertise-client-urls http://10.0.0.9:2379
   keelson mirror --endpoints http://10.0.0.1:2379 --to http://10.0.0.9:2379
 
-Revisions, versions and leases are identical in both, so you can cut over to etcd at any time: stop all writes, press Enter (or send
-SIGUSR1), wait until the histories are verified, and point the clients to etcd. Until then, no other client may write to etcd.
+Revisions, versions and leases are identical in both, so you can cut over at any time: stop all writes, press Enter (or send SIGUSR1),
+wait until the histories are verified, and point the clients to the target. Until then, no other client may write to the target.
+If the source is lost, stop the mirror with SIGTERM instead.
 
-While the mirror is not running, leases expire on the target, which consumes revisions. Start the mirror as soon as etcd serves.
-After an interruption, restart it before the shortest lease expires (15 s with Kubernetes).";
+The mirror retries for as long as either cluster is unavailable. But while it is not running, or cannot reach the target, leases expire
+there, which consumes revisions. So run it near the target, start it as soon as that serves, and restart it before the shortest lease
+expires (15 s with Kubernetes).";
 
-/// Replicate a running cluster to an etcd, revision by revision, to migrate back
+/// Replicate a running cluster to an etcd or a standby Keelson, revision by revision
 #[derive(Debug, Parser)]
 #[command(name = "keelson mirror", bin_name = "keelson mirror", after_help = HOW)]
 struct Flags {
-    /// Comma-separated client URLs of the target etcd
+    /// Comma-separated client URLs of the target
     #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
     to: Vec<String>,
     /// Value of --max-txn-ops on the target
@@ -38,6 +44,9 @@ struct Flags {
     /// Exit as soon as the target has caught up, without waiting for confirmation
     #[arg(long)]
     at_once: bool,
+    /// Serve Prometheus metrics at http://ADDRESS/metrics, for example 127.0.0.1:2381
+    #[arg(long, value_name = "ADDRESS")]
+    listen_metrics: Option<SocketAddr>,
     #[command(flatten)]
     store: StoreFlags,
 }
@@ -46,27 +55,43 @@ struct Flags {
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let (source, target) = (flags.store.store(), flags.store.same_access(&flags.to));
-    let mut progress = Progress::new();
+    let mut options = MirrorOptions::default();
+    options.ops_max = flags.max_txn_ops;
+    let _log = log_to_stderr(Level::Info)?;
+    let (mut progress, confirmed) = (Progress::new(), Cell::new(None));
     let mut told = |step| match step {
         mirror::Progress::Begun(revision) => {
             progress.say(&format!("the target matches the source at revision {revision}"));
         }
         mirror::Progress::Following(here, there) => {
+            confirmed.set(Some(here));
             progress.tell("replicating", here.cast_unsigned(), Unit::Count(there.cast_unsigned()));
         }
         mirror::Progress::InStep(revision) => progress.say(&format!("caught up at revision {revision}")),
     };
-    let asked = async {
-        if !flags.at_once {
-            asked().await;
-        }
-    };
     let run = async {
+        let asked = asked();
+        if let Some(address) = flags.listen_metrics {
+            let failed =
+                |error| Failure::failed(&format!("--listen-metrics: cannot listen on {address}: {error}"));
+            options.metrics_listener = Some(TcpListener::bind(address).await.map_err(failed)?);
+        }
+        let cutover = async {
+            if !flags.at_once {
+                asked.await;
+            }
+        };
         tokio::select! {
-            mirrored = mirror::run(&source, &target, flags.max_txn_ops, asked, &mut told) => {
+            mirrored = mirror::run_with(&source, &target, options, cutover, &mut told) => {
                 mirrored.map_err(|error| Failure::failed(&error))
             }
-            () = interrupted() => Err(Failure::failed(&"interrupted; to resume, run the same command before a lease expires on the target")),
+            () = interrupted() => {
+                let reached = confirmed.get().map(|it| format!(" with the target at revision {it} or later"));
+                Err(Failure::failed(&format!(
+                    "interrupted{}; to resume, run the same command before a lease expires on the target",
+                    reached.unwrap_or_default()
+                )))
+            }
         }
     };
     let Mirrored { revision, hash } = super::block_on(run)??;

@@ -5,6 +5,8 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use server::config::ConfigError;
+use server::logging::{self, Format, Guard, Level, LogConfig, Output};
 
 /// What is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,6 +15,16 @@ pub(super) enum Unit {
     Bytes(u64),
     /// Anything else; 0 if nobody knows of how many.
     Count(u64),
+}
+
+/// Sends the library's log to stderr, from `level` on, until the guard is dropped.
+pub(super) fn log_to_stderr(level: Level) -> Result<Guard, ConfigError> {
+    logging::init(&LogConfig {
+        level,
+        format: Format::Console,
+        outputs: vec![Output::Stderr],
+        rotation: None,
+    })
 }
 
 /// See the module's text. What goes to stderr is lost if somebody closed it.

@@ -1,11 +1,15 @@
 //! Lets a long-running command wait for confirmation (a line on stdin, or SIGUSR1) or for termination (SIGINT
 //! or SIGTERM).
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Ready once a line comes on stdin, or SIGUSR1.
+/// Ready once a line comes on stdin, or SIGUSR1. The signal is caught from this call on, even if the future is polled much later.
+pub(super) fn asked() -> impl Future<Output = ()> {
+    confirmed(signal(SignalKind::user_defined1()).ok())
+}
+
 #[allow(clippy::disallowed_methods, reason = "a command's, which no simulation runs")]
-pub(super) async fn asked() {
+async fn confirmed(mut signals: Option<Signal>) {
     let (entered, is_entered) = tokio::sync::oneshot::channel();
     // A read of a terminal cannot be given up, so a thread is left with it.
     let read = move || {
@@ -14,7 +18,6 @@ pub(super) async fn asked() {
         }
     };
     let started = std::thread::Builder::new().name("keelson-stdin".to_owned()).spawn(read);
-    let mut signals = signal(SignalKind::user_defined1()).ok();
     let signalled = async {
         match &mut signals {
             Some(signals) => _ = signals.recv().await,

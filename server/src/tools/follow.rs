@@ -1,23 +1,30 @@
 //! Streams all changes of another cluster, in revision order and without gaps.
 //!
 //! A watch of all keys delivers each revision in one response. After a disconnect, a new watch resumes at the
-//! next revision, so no change is lost or duplicated.
+//! next revision, on any member, so no change is lost or duplicated.
+//!
+//! The watch runs on a thread of its own and reads ahead into a queue (`backlog`), so the cluster may compact what the
+//! consumer has not reached yet.
 
+mod backlog;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use raft::ImportedChange;
 use raft::request::KeyValue;
-use tonic::Streaming;
+use tokio::sync::oneshot;
 
-use crate::client::{Client, ClientError, ClientOptions, interval};
+use crate::client::{Client, ClientError, Failover, REQUEST_TIMEOUT, interval, within};
 use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
-use crate::protocol::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::protocol::pb::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use crate::protocol::pb::mvccpb;
 
-/// How often a lost connection is made anew before it is given up, and the time between.
-const TRIES: u32 = 120;
-const TRY_EVERY: Duration = Duration::from_millis(500);
+/// After this long without a response, the member is probed: one that is cut off from its peers keeps its watches open.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+/// Probes in a row that may find the member ahead of a silent watch, before the watch is replaced.
+const SILENT_PROBES_MAX: u32 = 30;
 
 /// Why another store cannot be followed.
 #[derive(Debug, thiserror::Error)]
@@ -37,116 +44,151 @@ type Result<T> = std::result::Result<T, FollowError>;
 
 /// See the module's text.
 pub(crate) struct Follower {
-    options: ClientOptions,
-    client: Client,
-    answers: Streaming<WatchResponse>,
-    /// The newest that was given.
+    backlog: backlog::Receiver,
+    /// The newest that was returned or skipped.
     revision: i64,
+    /// Ends the thread when it is dropped.
+    _running: oneshot::Sender<()>,
 }
 
 impl Follower {
-    /// Begins behind `revision`.
-    pub(crate) async fn connect(options: &ClientOptions, revision: i64) -> Result<Follower> {
-        let (client, answers) = watch(options, revision + 1).await?;
-        Ok(Follower { options: options.clone(), client, answers, revision })
+    /// Begins after `revision`. What does not fit in memory goes to unnamed files in `spool`; without one, the watch waits.
+    #[allow(clippy::disallowed_methods, reason = "a command's, which no simulation runs")]
+    pub(crate) fn start(cluster: &Failover, revision: i64, spool: Option<PathBuf>) -> Result<Follower> {
+        let (sender, backlog) = backlog::channel(backlog::MEMORY_BYTES, spool);
+        let (running, dropped) = oneshot::channel();
+        let mut watcher = Watcher { cluster: cluster.fork(), backlog: sender, revision };
+        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(async {
+                tokio::select! {
+                    error = watcher.run() => watcher.backlog.fail(error),
+                    _ = dropped => {}
+                }
+            }),
+            Err(error) => watcher.backlog.fail(local_error("failed to start the watch", &error)),
+        };
+        let started = std::thread::Builder::new().name("keelson-follow".to_owned()).spawn(run);
+        started.map_err(|error| local_error("failed to start the watch", &error))?;
+        Ok(Follower { backlog, revision, _running: running })
     }
 
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
-    }
-
-    /// The newest revision that was given.
+    /// The newest revision that was returned or skipped.
     pub(crate) fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// The newest revision of the source.
-    pub(crate) async fn source_revision(&mut self) -> Result<i64> {
-        loop {
-            match self.client.revision().await {
-                Ok(revision) => return Ok(revision),
-                Err(error) => self.connect_again(error).await?,
-            }
-        }
+    /// Leaves out the changes up to `revision`.
+    pub(crate) fn skip_to(&mut self, revision: i64) {
+        self.revision = self.revision.max(revision);
     }
 
-    /// The next changes, of whole revisions. May be given up while it waits.
+    /// The next changes, of whole revisions; never none. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Vec<ImportedChange>> {
         loop {
-            let answer = match self.answers.message().await {
-                Ok(Some(answer)) => answer,
-                Ok(None) => {
-                    let ended = tonic::Status::unavailable("the watch was closed");
-                    self.connect_again(ended.into()).await?;
-                    continue;
-                }
-                Err(status) => {
-                    self.connect_again(status.into()).await?;
-                    continue;
-                }
-            };
-            if answer.compact_revision > 0 {
-                return Err(FollowError::Compacted(answer.compact_revision));
-            }
-            if answer.canceled {
-                let reason = tonic::Status::failed_precondition(answer.cancel_reason);
-                return Err(ClientError::from(reason).into());
-            }
-            if !answer.events.is_empty() {
-                return Ok(self.changes(answer.events));
+            let mut pairs = self.backlog.receive().await?;
+            pairs.retain(|event| event.kv.as_ref().is_some_and(|pair| pair.mod_revision > self.revision));
+            if !pairs.is_empty() {
+                return self.changes(pairs);
             }
         }
     }
 
-    fn changes(&mut self, events: Vec<mvccpb::Event>) -> Vec<ImportedChange> {
-        let mut sub = 0;
-        let changes = events.into_iter().filter_map(|event| {
+    fn changes(&mut self, events: Vec<mvccpb::Event>) -> Result<Vec<ImportedChange>> {
+        let (mut sub, mut changes) = (0, Vec::with_capacity(events.len()));
+        for event in events {
             let deleted = event.r#type == mvccpb::event::EventType::Delete as i32;
-            let pair = event.kv?;
-            let main = pair.mod_revision;
-            sub = if main == self.revision { sub + 1 } else { 0 };
-            self.revision = main;
-            let mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
+            let mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease } =
+                event.kv.unwrap_or_default();
+            if mod_revision > self.revision + 1 {
+                // Before 3.4.34 and 3.5.16, a compaction silently drops the deletions at its own revision.
+                return Err(FollowError::Compacted(mod_revision - 1));
+            }
+            sub = if mod_revision == self.revision { sub + 1 } else { 0 };
+            self.revision = mod_revision;
             let pair = if deleted {
                 KeyValue { key, ..KeyValue::default() }
             } else {
                 KeyValue { key, create_revision, mod_revision, version, value, lease }
             };
-            Some(ImportedChange { revision: engine::Revision { main, sub }, pair, deleted })
-        });
-        changes.collect()
-    }
-
-    async fn connect_again(&mut self, mut error: ClientError) -> Result<()> {
-        for _ in 0..TRIES {
-            if !error.is_transient() {
-                return Err(error.into());
-            }
-            match watch(&self.options, self.revision + 1).await {
-                Ok((client, answers)) => {
-                    (self.client, self.answers) = (client, answers);
-                    return Ok(());
-                }
-                Err(again) => error = again,
-            }
-            tokio::time::sleep(TRY_EVERY).await;
+            changes.push(ImportedChange {
+                revision: engine::Revision { main: mod_revision, sub },
+                pair,
+                deleted,
+            });
         }
-        Err(error.into())
+        Ok(changes)
     }
 }
 
-/// Connects, and watches all keys from `revision` on.
-async fn watch(
-    options: &ClientOptions,
+/// The producer of the backlog.
+struct Watcher {
+    cluster: Failover,
+    backlog: backlog::Sender,
+    /// The newest that was queued.
     revision: i64,
-) -> std::result::Result<(Client, Streaming<WatchResponse>), ClientError> {
-    let client = Client::connect(options).await?;
-    let (key, range_end) = interval(b"");
-    let create =
-        WatchCreateRequest { key, range_end, start_revision: revision, ..WatchCreateRequest::default() };
-    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    // The watch lasts as long as more may be asked.
-    let asked = stream::once(std::future::ready(create)).chain(stream::pending());
-    let answers = client.watch().watch(asked).await?.into_inner();
-    Ok((client, answers))
+}
+
+impl Watcher {
+    /// Watches until an error is permanent.
+    async fn run(&mut self) -> FollowError {
+        loop {
+            let error = match self.cluster.client().await {
+                Ok(client) => self.watch(&client).await,
+                Err(error) => return error.into(),
+            };
+            let Err(error) = error;
+            let FollowError::Store(error) = error else { return error };
+            if let Err(error) = self.cluster.recover(error).await {
+                return error.into();
+            }
+        }
+    }
+
+    async fn watch(&mut self, client: &Client) -> Result<std::convert::Infallible> {
+        let ((key, range_end), start_revision) = (interval(b""), self.revision + 1);
+        let create = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        // The watch lasts as long as the request stream.
+        let requests = stream::once(std::future::ready(create)).chain(stream::pending());
+        let mut responses = within(REQUEST_TIMEOUT, client.watch().watch(requests)).await?.into_inner();
+        loop {
+            let response = tokio::select! {
+                biased;
+                response = responses.message() => response.map_err(ClientError::from)?,
+                error = stalled(client, self.revision) => return Err(error.into()),
+            };
+            let closed = || ClientError::from(tonic::Status::unavailable("the watch was closed"));
+            let response = response.ok_or_else(closed)?;
+            if response.compact_revision > 0 {
+                return Err(FollowError::Compacted(response.compact_revision));
+            }
+            if response.canceled {
+                return Err(
+                    ClientError::from(tonic::Status::failed_precondition(response.cancel_reason)).into()
+                );
+            }
+            if let Some(last) = response.events.last().and_then(|event| event.kv.as_ref()) {
+                self.revision = last.mod_revision;
+                self.backlog.send(response).await?;
+            }
+        }
+    }
+}
+
+/// Ready once it is clear that a watch that is silent at `revision` will stay so.
+async fn stalled(client: &Client, revision: i64) -> ClientError {
+    let mut probes = 0;
+    while probes < SILENT_PROBES_MAX {
+        tokio::time::sleep(PROBE_AFTER).await;
+        match within(REQUEST_TIMEOUT, client.revision()).await {
+            Ok(newest) => probes += u32::from(newest > revision),
+            Err(error) => return error,
+        }
+    }
+    tonic::Status::unavailable(format!("the watch is stuck at revision {revision}")).into()
+}
+
+/// A failure on this host. It is permanent.
+fn local_error(action: &str, error: &dyn std::fmt::Display) -> FollowError {
+    ClientError::Options(format!("{action}: {error}")).into()
 }

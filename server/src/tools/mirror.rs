@@ -1,32 +1,40 @@
-//! `keelson mirror`: replicates a cluster to an etcd, so that a migration can be rolled back.
+//! `keelson mirror`: replicates a cluster to an etcd or to another Keelson, as the way back from a migration or as a warm standby.
 //!
-//! The target starts as an etcd that was restored from a snapshot of the source. Each later revision of the
-//! source becomes one request to the target (`target`), which makes the same changes and so gets the same
-//! revision. The histories stay identical, and clients can switch to the target at any time.
+//! The target starts from a snapshot of the source. Each later revision of the source becomes one request to the target, which
+//! makes the same changes and so gets the same revision. The histories stay identical, and clients can switch at any time. Users
+//! and roles remain those of the snapshot.
 //!
-//! INVARIANT: when revision N is sent, the target is at N - 1. If another client writes to the target, or a
-//! response has an unexpected revision, the mirror stops: revisions that have diverged cannot be realigned.
+//! READING ORDER
+//! 1. `request` makes the request of a revision, `guard` its comparisons, and `writer` sends them at the rate of `pace`.
+//! 2. `leases` grants, renews and revokes the target's leases, in the order of `schedule`.
+//! 3. `history` compares and compacts; `lag` and `metrics` report.
 //!
-//! Leases keep their IDs, and are renewed on the target while they exist on the source (`leases`). Users and
-//! roles remain those of the snapshot.
+//! These run side by side on their own connections, and retry for as long as a cluster is unavailable.
+//!
+//! INVARIANT: revision N is applied only when the target is at N - 1. If another client writes to the target, the mirror stops:
+//! revisions that have diverged cannot be realigned.
 
+mod guard;
+mod history;
+mod lag;
 mod leases;
-mod target;
+mod metrics;
+mod pace;
+mod request;
+mod schedule;
+mod writer;
 
-use std::time::Duration;
+use std::cell::RefCell;
 
-use crate::client::{Client, ClientError, ClientOptions};
-use crate::protocol::pb::etcdserverpb::{CompactionRequest, HashKvRequest, HashKvResponse, RangeRequest};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use crate::client::{Client, ClientError, ClientOptions, Failover};
 use crate::tools::follow::{FollowError, Follower};
-use target::Target;
-
-/// How often the source is asked how far it is.
-const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How often leases are compared and renewed. Shorter than half of the shortest lease that etcd grants.
-const TIDY_EVERY: Duration = Duration::from_millis(700);
-
-/// How often the target is compacted as the source was.
-const COMPACT_EVERY: Duration = Duration::from_secs(60);
+use lag::Lag;
+use leases::Leases;
+use metrics::Metrics;
+use writer::Writer;
 
 /// Why the target is no mirror, or no more.
 #[derive(Debug, thiserror::Error)]
@@ -52,8 +60,8 @@ pub enum MirrorError {
     #[error(
         "the histories up to revision {revision} differ: the target is not a copy of the source, or a \
          lease expired on it while no mirror was running. Save a snapshot with `etcdctl snapshot save`, \
-         restore it with `etcdutl snapshot restore` without --bump-revision, start etcd on it, and start \
-         the mirror immediately"
+         restore it with `etcdutl snapshot restore` or `keelson import` without --bump-revision, start the \
+         target on it, and start the mirror immediately"
     )]
     NoCopy {
         /// The target's.
@@ -62,7 +70,7 @@ pub enum MirrorError {
     /// Somebody else wrote to the target.
     #[error(
         "source revision {here} became revision {there} on the target: another client writes to the \
-         target, so it has diverged; restore it from a new snapshot"
+         target, or a lease expired on it, so it has diverged; restore it from a new snapshot"
     )]
     Strayed {
         /// What was sent.
@@ -103,7 +111,7 @@ pub enum Progress {
     Begun(i64),
     /// The newest revision there, and that of the source.
     Following(i64, i64),
-    /// The newest revision there when it was no more than half a second behind. Told once.
+    /// The newest revision there when it was less than a second behind. Told once.
     InStep(i64),
 }
 
@@ -116,11 +124,27 @@ pub struct Mirrored {
     pub hash: u32,
 }
 
+/// How to mirror.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct MirrorOptions {
+    /// The target's `--max-txn-ops`.
+    pub ops_max: usize,
+    /// Where `/metrics` is served, without TLS.
+    pub metrics_listener: Option<TcpListener>,
+}
+
+impl Default for MirrorOptions {
+    fn default() -> Self {
+        MirrorOptions { ops_max: 128, metrics_listener: None }
+    }
+}
+
 /// Makes `target` follow `source` until `asked` is ready; then until nothing is missing, and compares both. `ops_max` is the target's
 /// `--max-txn-ops`.
 ///
 /// # Errors
-/// [`MirrorError`]. The source is only read.
+/// [`MirrorError`]. The source is only read. Once the mirror has started, an unavailable cluster is logged and retried.
 pub async fn run(
     source: &ClientOptions,
     target: &ClientOptions,
@@ -128,94 +152,102 @@ pub async fn run(
     asked: impl Future<Output = ()>,
     told: &mut dyn FnMut(Progress),
 ) -> Result<Mirrored> {
-    let from = Client::connect(source).await.map_err(source_error)?;
-    let mut target = Target::connect(target, from.clone(), ops_max).await?;
-    let begun = target.revision();
-    let now = from.revision().await.map_err(source_error)?;
-    if begun > now {
-        return Err(MirrorError::Ahead { target: begun, source_revision: now });
+    run_with(source, target, MirrorOptions { ops_max, ..MirrorOptions::default() }, asked, told).await
+}
+
+/// As [`run`], with `options`.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_with(
+    source: &ClientOptions,
+    target: &ClientOptions,
+    options: MirrorOptions,
+    cutover: impl Future<Output = ()>,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Mirrored> {
+    let metrics = Metrics::new();
+    let failover =
+        |options, name| Failover::new(options, name, None, Some(metrics.errors.with_label_values(&[name])));
+    let (from, to) = (failover(source, "source"), failover(target, "target"));
+    Client::connect(target).await.map_err(target_error)?;
+    let leases = Leases::load(&to).await?;
+    // With leases to keep alive, the mirror must run even if the source is unavailable.
+    if leases.count() == 0 {
+        Client::connect(source).await.map_err(source_error)?;
     }
-    compare(&from, target.client(), begun).await?;
-    told(Progress::Begun(begun));
-    let mut follower = Follower::connect(source, begun).await?;
-    let (mut asked, mut is_asked, mut is_in_step) = (std::pin::pin!(asked), false, false);
-    // The source's revision when it was last asked.
-    let mut before = i64::MAX;
-    let mut asks = ticks(ASK_EVERY);
-    let mut tidies = ticks(TIDY_EVERY);
-    let (mut compactions, mut compacted) = (ticks(COMPACT_EVERY), 1);
-    loop {
+    let confirmed = watch::Sender::new(to.revision().await.map_err(target_error)?);
+    let progress = RefCell::new(progress);
+    let progress = |step| progress.borrow_mut()(step);
+    let mirror = Mirror { source: from, target: to, leases, metrics, confirmed, lag: Lag::default() };
+    tokio::select! {
+        biased;
+        never = mirror.metrics.serve(options.metrics_listener) => match never {},
+        Err(error) = mirror.leases.keep_alive(mirror.target.fork()) => Err(error),
+        never = mirror.lag.report(&mirror.confirmed, (&mirror.leases, &mirror.metrics), &progress) => match never {},
+        mirrored = Box::pin(mirror.replicate(options.ops_max, cutover, &progress)) => mirrored,
+    }
+}
+
+/// What the parts of a running mirror share.
+struct Mirror {
+    source: Failover,
+    target: Failover,
+    leases: Leases,
+    metrics: Metrics,
+    /// The newest revision that the target is known to have.
+    confirmed: watch::Sender<i64>,
+    lag: Lag,
+}
+
+impl Mirror {
+    /// Everything that needs the source.
+    async fn replicate(
+        &self,
+        ops_max: usize,
+        cutover: impl Future<Output = ()>,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Mirrored> {
+        let Mirror { source, target, leases, metrics, confirmed, lag } = self;
+        let (start, source_revision) = (*confirmed.borrow(), source.revision().await.map_err(source_error)?);
+        if start > source_revision {
+            return Err(MirrorError::Ahead { target: start, source_revision });
+        }
+        let follower = Follower::start(source, start, None)?;
+        history::verify(source, target, start).await?;
+        progress(Progress::Begun(start));
+        let mut writer = Writer::new((source, target), follower, leases, metrics, confirmed, ops_max);
+        let both = || (source.fork(), target.fork());
         tokio::select! {
-            biased;
-            () = &mut asked, if !is_asked => is_asked = true,
-            _ = tidies.tick() => target.tidy(follower.client()).await?,
-            _ = compactions.tick() => {
-                let here = target.revision();
-                let oldest = oldest(follower.client(), compacted, here).await.map_err(source_error)?;
-                if oldest > compacted {
-                    compacted = oldest;
-                    compact(target.client(), oldest).await?;
-                }
+            Err(error) = Box::pin(writer.run()) => Err(error),
+            Err(error) = leases.follow(both(), confirmed) => Err(error),
+            Err(error) = history::follow_compactions(both(), confirmed) => Err(error),
+            Err(error) = lag.poll(source.fork(), confirmed, metrics) => Err(error),
+            mirrored = async { cutover.await; self.cut_over().await } => mirrored,
+        }
+    }
+
+    /// Waits until the target lacks nothing, and compares both.
+    async fn cut_over(&self) -> Result<Mirrored> {
+        let Mirror { source, target, leases, confirmed, .. } = self;
+        loop {
+            let revision = source.revision().await.map_err(source_error)?;
+            reached(confirmed, revision).await;
+            if source.revision().await.map_err(source_error)? != revision {
+                continue;
             }
-            _ = asks.tick() => {
-                let there = follower.source_revision().await?;
-                let here = target.revision();
-                told(Progress::Following(here, there));
-                if here >= std::mem::replace(&mut before, there) && !is_in_step {
-                    is_in_step = true;
-                    told(Progress::InStep(here));
-                }
-                if is_asked && here == there {
-                    // What ended last at the source ends there too.
-                    target.tidy(follower.client()).await?;
-                    let hash = compare(follower.client(), target.client(), here).await?;
-                    return Ok(Mirrored { revision: here, hash });
-                }
+            leases.sync(source, target, confirmed).await?;
+            match history::verify(source, target, revision).await {
+                Ok(hash) => return Ok(Mirrored { revision, hash }),
+                Err(MirrorError::Source(FollowError::Compacted(_))) => {}
+                Err(error) => return Err(error),
             }
-            changes = follower.next() => target.follow(changes?, follower.client()).await?,
         }
     }
 }
 
-fn ticks(every: Duration) -> tokio::time::Interval {
-    let mut ticks = tokio::time::interval(every);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    ticks
-}
-
-/// Holds the histories up to `revision` against each other; gives their hash.
-async fn compare(source: &Client, target: &Client, revision: i64) -> Result<u32> {
-    let here = hash(source, revision).await.map_err(source_error)?;
-    let mut there = hash(target, revision).await.map_err(target_error)?;
-    if there.compact_revision < here.compact_revision && here.compact_revision <= revision {
-        compact(target, here.compact_revision).await?;
-        there = hash(target, revision).await.map_err(target_error)?;
-    }
-    if here.hash == there.hash { Ok(here.hash) } else { Err(MirrorError::NoCopy { revision }) }
-}
-
-async fn compact(target: &Client, revision: i64) -> Result<()> {
-    match target.kv().compact(CompactionRequest { revision, physical: true }).await {
-        // Its owner, or its copy, was there before.
-        Err(status) if status.code() != tonic::Code::OutOfRange => Err(target_error(status)),
-        _ => Ok(()),
-    }
-}
-
-/// The oldest revision between `from` and `to` that can still be read, or `to`: no request tells it, so it is tried out.
-async fn oldest(store: &Client, mut from: i64, mut to: i64) -> std::result::Result<i64, tonic::Status> {
-    while from < to {
-        let revision = from + (to - from) / 2;
-        let no_key = RangeRequest { key: "\0".into(), revision, ..RangeRequest::default() };
-        match store.kv().range(no_key).await {
-            Ok(_) => to = revision,
-            Err(status) if status.code() == tonic::Code::OutOfRange => from = revision + 1,
-            Err(status) => return Err(status),
-        }
-    }
-    Ok(from)
-}
-
-async fn hash(store: &Client, revision: i64) -> std::result::Result<HashKvResponse, tonic::Status> {
-    Ok(store.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner())
+/// Ready once the target has `revision`.
+async fn reached(confirmed: &watch::Sender<i64>, revision: i64) {
+    // The sender outlives the wait.
+    _ = confirmed.subscribe().wait_for(|confirmed| *confirmed >= revision).await;
 }

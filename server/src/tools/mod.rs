@@ -9,7 +9,7 @@
 //! 5. [`diff`]: what changed between two revisions.
 //! 6. [`salvage`]: create a data directory from the intact parts of a corrupt one.
 //!
-//! `scan` reads key ranges, and `kube` reads Kubernetes objects, for `diff` and `backup`.
+//! `scan` reads key ranges, and `kube` reads Kubernetes objects, for `diff` and `backup`. `leases` reads a cluster's leases.
 //!
 //! The crate root re-exports the public modules: users write `server::backup`.
 
@@ -18,6 +18,7 @@ pub mod diff;
 pub mod follow;
 pub mod import;
 mod kube;
+mod leases;
 pub mod migrate;
 pub mod mirror;
 pub mod salvage;

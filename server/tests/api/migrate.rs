@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "servers beside the test, whose start blocks")]
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -198,6 +199,101 @@ fn a_hand_over_that_fails_lets_the_source_take_puts_again() {
         let failed = soon(migrate::run(&source, &settings(target.path()), hand_over, asked, &mut told)).await;
         assert!(matches!(failed, Err(MigrateError::Users)), "{failed:?}");
         put(&mut KvClient::new(connection), "after".to_owned(), 1, 0).await;
+    });
+}
+
+/// Runs `requests` to their end, from a callback of the migration.
+fn meanwhile(source: &ClientOptions, requests: impl AsyncFnOnce(Client) + Send) {
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(async { requests(Client::connect(source).await.expect("connected")).await });
+    };
+    std::thread::scope(|scope| _ = scope.spawn(run));
+}
+
+#[test]
+fn a_copy_outlasts_a_compaction() {
+    let target = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        live(&Connection::new(running.client).await).await;
+        let (source, mut compacted) = (source(running), 0);
+        let mut told = |progress| {
+            if matches!(progress, Progress::Copying(..)) && compacted == 0 {
+                meanwhile(&source, async |client| {
+                    for _ in 0..5 {
+                        let put = pb::PutRequest { key: "late".into(), ..Default::default() };
+                        client.kv().put(put).await.expect("put");
+                    }
+                    compacted = client.revision().await.expect("a revision");
+                    let compact = pb::CompactionRequest { revision: compacted, physical: true };
+                    client.kv().compact(compact).await.expect("compacted");
+                });
+            }
+        };
+        let (now, new) = (HandOver { until_in_step: true, ..HandOver::default() }, settings(target.path()));
+        let migrated = soon(migrate::run(&source, &new, now, std::future::pending(), &mut told)).await;
+        assert_eq!(migrated.expect("migrated").revision, compacted);
+    });
+}
+
+#[test]
+fn a_write_during_the_comparison_is_migrated_too() {
+    let target = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        live(&Connection::new(running.client).await).await;
+        let source = source(running);
+        let mut told = |progress| {
+            if progress == Progress::Verifying(62) {
+                let delete = pb::DeleteRangeRequest { key: "k00".into(), ..Default::default() };
+                meanwhile(&source, async |client| {
+                    _ = client.kv().delete_range(delete).await.expect("deleted")
+                });
+            }
+        };
+        let (now, new) = (HandOver { until_in_step: true, ..HandOver::default() }, settings(target.path()));
+        let migrated = soon(migrate::run(&source, &new, now, std::future::pending(), &mut told)).await;
+        let Migrated { revision, written_since, .. } = migrated.expect("migrated");
+        assert_eq!((revision, written_since), (63, None));
+    });
+}
+
+#[test]
+fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
+    let target = tempfile::tempdir().expect("a directory");
+    let new = settings(target.path());
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let (mut kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection));
+        for id in 1..=100 {
+            leases.lease_grant(pb::LeaseGrantRequest { id, ttl: 1000 }).await.expect("granted");
+            put(&mut kv, format!("lock{id}"), 1, id).await;
+        }
+        let source = source(running);
+        let mut told = |progress| {
+            if let Progress::Verifying(_) = progress {
+                meanwhile(&source, async |client| {
+                    _ = client.lease().lease_revoke(pb::LeaseRevokeRequest { id: 100 }).await
+                });
+            }
+        };
+        let ending = async move {
+            for id in 1..99 {
+                leases.lease_revoke(pb::LeaseRevokeRequest { id }).await.expect("revoked");
+            }
+        };
+        let asked = async { drop(tokio::spawn(ending)) };
+        let migrated = soon(migrate::run(&source, &new, HandOver::default(), asked, &mut told)).await;
+        assert_eq!(migrated.expect("migrated").written_since, None);
+    });
+    served_with(new, target, async |running| {
+        let connection = Connection::new(running.client).await;
+        let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+        let keys = KvClient::new(connection.clone()).range(all).await.expect("read").into_inner().kvs;
+        let leases = LeaseClient::new(connection).lease_leases(pb::LeaseLeasesRequest {}).await;
+        let leases =
+            BTreeSet::from_iter(leases.expect("listed").into_inner().leases.iter().map(|lease| lease.id));
+        assert_eq!(BTreeSet::from_iter(keys.iter().map(|pair| pair.lease)), leases);
+        assert!(leases.contains(&99), "{leases:?}");
     });
 }
 

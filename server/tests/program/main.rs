@@ -20,6 +20,8 @@ mod founding;
 mod guards;
 mod hosting;
 mod logs;
+mod migrate;
+mod mirror;
 mod observed;
 mod peer_tls;
 mod policy;

@@ -10,6 +10,7 @@
 //! replayed first: see `offline`.
 
 mod offline;
+mod orphans;
 mod sets;
 mod times;
 mod verify;

@@ -163,6 +163,16 @@ impl ImportTail {
         }
     }
 
+    /// Goes back to taking in changes, from the next revision on.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn into_import(mut self) -> Result<Import> {
+        self.settle()?;
+        self.import.revision = self.revision;
+        Ok(self.import)
+    }
+
     /// As [`Import::finish`].
     ///
     /// # Errors

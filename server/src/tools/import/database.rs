@@ -47,7 +47,7 @@ pub(super) struct Position {
 
 /// A member as etcd stores it.
 #[derive(Deserialize)]
-struct StoredMember {
+pub(super) struct StoredMember {
     id: u64,
     #[serde(default)]
     name: String,
@@ -57,6 +57,12 @@ struct StoredMember {
     client_urls: Vec<String>,
     #[serde(rename = "isLearner", default)]
     is_learner: bool,
+}
+
+impl From<StoredMember> for Member {
+    fn from(StoredMember { id, name, peer_urls, is_learner, .. }: StoredMember) -> Member {
+        Member { id, name, peer_urls, is_learner, client_urls: Vec::new() }
+    }
 }
 
 /// An alarm: of which member, and etcd's number of its kind.
@@ -89,20 +95,24 @@ impl Database {
         Ok(None)
     }
 
-    /// # Errors
-    /// [`ReadError::Foreign`] if it does not tell, as before etcd 3.5.
-    pub(super) fn position(&self) -> Result<Position> {
-        let number = |name| -> Result<u64> {
-            let bytes: Option<[u8; 8]> = self.fact(name)?.and_then(|value| value.try_into().ok());
-            let bytes = bytes.ok_or(ReadError::Foreign("written by etcd 3.4 or older"))?;
-            Ok(u64::from_be_bytes(bytes))
+    /// The raft index of the last entry whose effects are in it.
+    pub(super) fn applied_index(&self) -> Result<u64> {
+        self.number("consistent_index")?.ok_or(ReadError::Foreign("consistent_index is missing"))
+    }
+
+    /// `None` if it does not record its term and voters, as before etcd 3.5.
+    pub(super) fn position(&self) -> Result<Option<Position>> {
+        let (Some(term), Some(members)) = (self.number("term")?, self.fact("confState")?) else {
+            return Ok(None);
         };
-        let (index, term) = (number("consistent_index")?, number("term")?);
-        let members = self.fact("confState")?.and_then(|text| serde_json::from_slice(&text).ok());
         let members: serde_json::Value =
-            members.ok_or(ReadError::Foreign("confState is missing or invalid"))?;
-        let voters = members["voters"].as_array().into_iter().flatten();
-        Ok(Position { index, term, voters: voters.filter_map(serde_json::Value::as_u64).collect() })
+            serde_json::from_slice(&members).map_err(|_| ReadError::Foreign("confState is invalid"))?;
+        let voters = members["voters"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_u64);
+        Ok(Some(Position { index: self.applied_index()?, term, voters: voters.collect() }))
+    }
+
+    fn number(&self, name: &str) -> Result<Option<u64>> {
+        Ok(self.fact(name)?.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes))
     }
 
     /// Every change of a key that is still there, oldest first, for [`change`].
@@ -112,14 +122,7 @@ impl Database {
 
     /// The members, without client URLs: each publishes its own when it starts.
     pub(super) fn members(&self) -> Result<Vec<Member>> {
-        let member = |StoredMember { id, name, peer_urls, is_learner, .. }| Member {
-            id,
-            name,
-            peer_urls,
-            is_learner,
-            client_urls: Vec::new(),
-        };
-        Ok(self.stored_members()?.into_iter().map(member).collect())
+        Ok(self.stored_members()?.into_iter().map(Member::from).collect())
     }
 
     /// Whether etcd has ever run as this member. One that etcdutl restored has no client URLs yet.

@@ -89,7 +89,9 @@ impl EtcdMember {
     fn of(data_dir: &Path, source: Source) -> Result<EtcdMember, String> {
         let tail = source.tail.as_ref().expect("a directory has a WAL");
         let Owner { member_id, cluster_id } = tail.owner().ok_or("its WAL has no member ID")?;
-        let members = source.database.members().map_err(|error| error.to_string())?;
+        let members = source.founders.clone().map_or_else(|| source.database.members(), Ok);
+        let members = members.map_err(|error| error.to_string())?;
+        let is_untouched = source.founders.as_ref().is_some_and(|it| tail.last().index == it.len() as u64);
         let Membership { members, voter_sets } =
             tail.membership(members).map_err(|error| error.to_string())?;
         if members.iter().all(|member| member.id != member_id) {
@@ -103,7 +105,8 @@ impl EtcdMember {
             voter_sets,
             last: tail.last(),
             committed: tail.committed(),
-            has_run: source.database.has_run(member_id).map_err(|error| error.to_string())?,
+            has_run: !is_untouched
+                && source.database.has_run(member_id).map_err(|error| error.to_string())?,
             is_corrupt: tail.is_corrupt(member_id),
             data_dir: data_dir.to_owned(),
             source,

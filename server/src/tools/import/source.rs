@@ -6,25 +6,30 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk as _, File};
+use raft::request::Member;
 use ring::digest::{Context, SHA256};
 
-use super::database::Database;
+use super::database::{Database, Position, StoredMember};
 use super::tail::{Extent, Tail, TailError};
 use crate::bolt::Reader;
 use crate::settings::Settings;
-use crate::tools::wal::Log;
+use crate::tools::wal::{ConfChangeKind, Log, Logged};
 
 /// Bytes of the sum behind a copy; a database without one is a whole number of these blocks long.
 const SUM_BYTES: u64 = 32;
 const BLOCK_BYTES: u64 = 512;
 /// Bytes read at once for the sum.
 const READ_BYTES: u64 = 1024 * 1024;
+/// More members than any etcd cluster begins with. It keeps a long WAL from being read twice.
+const FOUNDERS_MAX: u64 = 64;
 
 /// What is imported, looked through as far as can be done without reading all keys.
 pub(super) struct Source {
     pub(super) database: Database,
     /// What a member's log has beside.
     pub(super) tail: Option<Tail>,
+    /// The members of a directory that was just restored or created; those in its database may be another cluster's.
+    pub(super) founders: Option<Vec<Member>>,
     /// Keeps etcd from starting on a member's folder while it is read.
     _lock: Option<StdFile>,
 }
@@ -48,7 +53,7 @@ impl Source {
             check_sum(&*file, len)?;
         }
         let database = Reader::open(file, len).and_then(Database::new).map_err(|error| error.to_string())?;
-        Ok(Source { database, tail: None, _lock: None })
+        Ok(Source { database, tail: None, founders: None, _lock: None })
     }
 
     /// Opens a member's directory: the data directory or `member` in it.
@@ -92,12 +97,40 @@ fn folder(
     let len = file.len().map_err(|error| error.to_string())?;
     let text = |error: &dyn std::fmt::Display| format!("{}: {error}", database.display());
     let database = Reader::open(file, len).and_then(Database::new).map_err(|error| text(&error))?;
-    let position = database.position().map_err(|error| text(&error))?;
     let alarms = database.alarms().map_err(|error| text(&error))?;
+    let founders = founders(&log_folder, database.applied_index().map_err(|error| text(&error))?);
+    let position = match &founders {
+        Some(members) => {
+            Position { index: members.len() as u64, term: 1, voters: members.iter().map(|it| it.id).collect() }
+        }
+        None => database.position().map_err(|error| text(&error))?.ok_or(
+            "written by etcd 3.4 or older, which does not record how much of its WAL is applied. Start etcd on it, and use \
+             `keelson migrate` or import a snapshot from `etcdctl snapshot save`",
+        )?,
+    };
     let log = Log::open(&log_folder, position.index, position.term).map_err(|error| error.to_string())?;
     let tail = Tail::new(log, extent, position, alarms, ttl_seconds_min);
     tail.each(&mut |_, _| Ok(())).map_err(|error: TailError| error.to_string())?;
-    Ok(Source { database, tail: Some(tail), _lock: Some(lock) })
+    Ok(Source { database, tail: Some(tail), founders, _lock: Some(lock) })
+}
+
+/// The members that the WAL begins with, if the database has applied exactly their entries, as after a restore.
+///
+/// Such a database cannot be asked. etcdctl 3.4 leaves the old cluster's term, voters and members in it, and etcdutl adds no voters
+/// to a snapshot of 3.4. Whatever makes the WAL unreadable here is reported when it is opened for the import.
+fn founders(log_folder: &Path, applied_index: u64) -> Option<Vec<Member>> {
+    if !(1..=FOUNDERS_MAX).contains(&applied_index) {
+        return None;
+    }
+    let log = Log::open(log_folder, 0, 0).ok()?;
+    let founder = |index| {
+        log.term(index).filter(|term| *term == 1)?;
+        let Logged::Member { kind: ConfChangeKind::AddVoter, context, .. } = log.entry(index).ok()? else {
+            return None;
+        };
+        serde_json::from_slice::<StoredMember>(&context).ok().map(Member::from)
+    };
+    (1..=applied_index).map(founder).collect()
 }
 
 /// Takes the lock that etcd holds while it runs, beside others who only read.

@@ -3,25 +3,40 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use engine::disk::{DirDisk, Disk as _};
+use engine::disk::{DirDisk, Disk as _, File};
 use ring::digest::{Context, SHA256};
 
 use super::{MARK, MigrateError, Progress, Result};
 use crate::bolt::Reader;
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, Failover};
 use crate::protocol::pb::etcdserverpb::SnapshotRequest;
 use crate::tools::import::Database;
 
-/// Asks `client` for a copy and writes it to `disk`.
+/// Downloads that are started, if the member fails during each.
+const ATTEMPTS_MAX: u32 = 10;
+
+/// Downloads a snapshot of `source` to `disk`. If the member fails, another one is asked.
 pub(super) async fn save(
-    client: &Client,
+    source: &Failover,
     disk: &Arc<DirDisk>,
     told: &mut dyn FnMut(Progress),
 ) -> Result<Database> {
-    let failed = |error: std::io::Error| {
-        MigrateError::Store(format!("failed to write the source's snapshot: {error}"))
-    };
     let file = disk.create(MARK).map_err(failed)?;
+    let mut attempts = 1;
+    loop {
+        match download(&source.client().await?, Arc::clone(&file), told).await {
+            Err(MigrateError::Source(error)) if attempts < ATTEMPTS_MAX => source.recover(error).await?,
+            downloaded => return downloaded,
+        }
+        attempts += 1;
+    }
+}
+
+fn failed(error: std::io::Error) -> MigrateError {
+    MigrateError::Store(format!("failed to write the source's snapshot: {error}"))
+}
+
+async fn download(client: &Client, file: Arc<dyn File>, told: &mut dyn FnMut(Progress)) -> Result<Database> {
     let mut pieces =
         client.maintenance().snapshot(SnapshotRequest {}).await.map_err(ClientError::from)?.into_inner();
     let (mut len, mut sum, mut held) = (0u64, Context::new(&SHA256), Vec::new());

@@ -1,98 +1,235 @@
-//! Mirrors the source's leases to the target under the same IDs, and renews them while they exist on the
-//! source.
+//! Mirrors the source's leases to the target under the same IDs, and renews them there.
 //!
-//! INVARIANT: no lease expires on the target, since that would consume a revision. A lease that has ended on
-//! the source is revoked once the deletion of its keys has been mirrored like any other change.
+//! INVARIANTS
+//! * No lease expires on the target, since that would consume a revision. Renewals have their own connection and need only the
+//!   target, so they go on while the writer is behind or the source is unavailable.
+//! * A lease that has ended on the source is revoked only after the deletion of its keys has been mirrored like any other change,
+//!   and never while a write that uses it is unconfirmed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::future::try_join_all;
 use futures_util::stream;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
+use super::schedule::Schedule;
 use super::{Result, source_error, target_error};
-use crate::client::Client;
+use crate::client::{Client, ClientError, Failover, within};
 use crate::protocol::pb::etcdserverpb as pb;
+use crate::tools::leases::{CONCURRENCY, describe, list};
 
-/// Seconds for a lease that has ended at the source already, while its last changes still come.
-const LAST_SECONDS: i64 = 60;
+/// The TTL of a lease that has ended on the source already, while its last changes are still to come.
+const ENDED_TTL_SECONDS: i64 = 60;
+/// Renewals that are sent at once. A lease that becomes due waits for at most one such batch.
+const RENEWALS_MAX: usize = 256;
+/// How long the target may take for the next renewal, before another member is tried.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the schedule is consulted while nothing is due.
+const RENEW_EVERY: Duration = Duration::from_millis(100);
+/// The shortest pause between two comparisons with the source's leases. It is at least ten times what the listing took.
+const SYNC_EVERY: Duration = Duration::from_secs(1);
 
 /// See the module's text.
 pub(super) struct Leases {
-    /// Those of the target.
-    known: BTreeSet<i64>,
+    /// The target's leases.
+    known: Mutex<BTreeMap<i64, Lease>>,
+    schedule: Mutex<Schedule>,
+    /// Held while leases are granted or revoked.
+    changing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Lease {
+    /// The newest revision that was sent with it.
+    used_at: i64,
+    is_being_revoked: bool,
 }
 
 impl Leases {
-    /// What `target` has from its copy.
-    pub(super) async fn of(target: &Client, source: &Client) -> Result<Leases> {
-        let mut leases = Leases { known: all(target).await.map_err(target_error)? };
-        leases.tidy(target, source).await?;
-        Ok(leases)
+    /// Those that the target has.
+    pub(super) async fn load(target: &Failover) -> Result<Leases> {
+        let (ids, _) = list(target).await.map_err(target_error)?;
+        Ok(Leases {
+            known: Mutex::new(ids.iter().map(|id| (*id, Lease::default())).collect()),
+            schedule: Mutex::new(Schedule::new(&ids)),
+            changing: tokio::sync::Mutex::new(()),
+        })
     }
 
-    /// Makes sure that `target` has lease `id`.
-    pub(super) async fn grant(&mut self, target: &Client, source: &Client, id: i64) -> Result<()> {
-        if self.known.contains(&id) {
-            return Ok(());
+    pub(super) fn count(&self) -> usize {
+        self.known.lock().len()
+    }
+
+    /// Keeps `ids` until `revision` is confirmed. `false` if the target lacks one: see [`Leases::grant_needed`].
+    pub(super) fn reserve(&self, mut ids: impl Iterator<Item = i64>, revision: i64) -> bool {
+        let mut known = self.known.lock();
+        ids.all(|id| {
+            let lease = known.get_mut(&id).filter(|lease| !lease.is_being_revoked);
+            lease.map(|lease| lease.used_at = lease.used_at.max(revision)).is_some()
+        })
+    }
+
+    /// Records that the target does not have `ids`, or is about to lose them.
+    pub(super) fn forget(&self, ids: impl IntoIterator<Item = i64>) {
+        for id in ids {
+            self.known.lock().remove(&id);
+            self.schedule.lock().remove(id);
         }
-        let there = time_to_live(source, id, false).await.map_err(source_error)?;
-        let ttl = if there.ttl < 0 { LAST_SECONDS } else { there.granted_ttl };
-        target.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await.map_err(target_error)?;
-        self.known.insert(id);
+    }
+
+    /// Grants those of `ids` that the target lacks, with the source's TTL.
+    pub(super) async fn grant_needed(
+        &self,
+        ids: BTreeSet<i64>,
+        source: &Failover,
+        target: &Failover,
+    ) -> Result<()> {
+        let _changing = self.changing.lock().await;
+        for chunk in self.missing(ids).chunks(CONCURRENCY) {
+            let leases = describe(source, chunk, false).await.map_err(source_error)?;
+            let ttls = leases.iter().map(|it| it.as_ref().map_or(ENDED_TTL_SECONDS, |it| it.granted_ttl));
+            self.grant(&chunk.iter().copied().zip(ttls).collect::<Vec<_>>(), target).await?;
+        }
         Ok(())
     }
 
-    /// Grants and renews what the source has, and ends what it has no more.
-    pub(super) async fn tidy(&mut self, target: &Client, source: &Client) -> Result<()> {
-        let there = all(source).await.map_err(source_error)?;
-        for id in &there {
-            self.grant(target, source, *id).await?;
-        }
-        if self.known.is_empty() {
-            return Ok(());
-        }
-        let renewed: Vec<_> = self.known.iter().map(|id| pb::LeaseKeepAliveRequest { id: *id }).collect();
-        let answers = target.lease().lease_keep_alive(stream::iter(renewed)).await;
-        let mut answers = answers.map_err(target_error)?.into_inner();
-        while answers.message().await.map_err(target_error)?.is_some() {}
-        let ended: Vec<i64> = self.known.difference(&there).copied().collect();
-        for id in ended {
-            let lease = time_to_live(target, id, true).await.map_err(target_error)?;
-            // Its keys go when their deletion comes.
-            if lease.keys.is_empty() {
-                self.revoke(target, id).await?;
+    /// Renews the leases as they become due.
+    pub(super) async fn keep_alive(&self, target: Failover) -> Result<Infallible> {
+        loop {
+            let ids = self.schedule.lock().next(Instant::now(), RENEWALS_MAX);
+            if ids.is_empty() {
+                sleep(RENEW_EVERY).await;
+                continue;
+            }
+            let client = target.client().await.map_err(target_error)?;
+            if let Err(error) = self.renew(ids, &client).await {
+                target.recover(error).await.map_err(target_error)?;
             }
         }
+    }
+
+    /// Calls [`Leases::sync`] periodically.
+    pub(super) async fn follow(
+        &self,
+        (source, target): (Failover, Failover),
+        confirmed: &watch::Sender<i64>,
+    ) -> Result<Infallible> {
+        loop {
+            let took = self.sync(&source, &target, confirmed).await?;
+            sleep((10 * took).clamp(SYNC_EVERY, 30 * SYNC_EVERY)).await;
+        }
+    }
+
+    /// Grants the source's leases that no write has used yet, and revokes those that have ended. Returns how long the listing took.
+    pub(super) async fn sync(
+        &self,
+        source: &Failover,
+        target: &Failover,
+        confirmed: &watch::Sender<i64>,
+    ) -> Result<Duration> {
+        let (started, before) = (Instant::now(), self.known.lock().keys().copied().collect::<Vec<_>>());
+        let (mut listed, revision) = list(source).await.map_err(source_error)?;
+        listed.sort_unstable();
+        let ended: Vec<i64> = before.into_iter().filter(|id| listed.binary_search(id).is_err()).collect();
+        let (missing, took) = (self.missing(listed), started.elapsed());
+        for chunk in missing.chunks(CONCURRENCY) {
+            let leases = describe(source, chunk, false).await.map_err(source_error)?;
+            let grants: Vec<_> = leases.iter().flatten().map(|lease| (lease.id, lease.granted_ttl)).collect();
+            let _changing = self.changing.lock().await;
+            self.grant(&grants, target).await?;
+        }
+        super::reached(confirmed, revision).await;
+        for chunk in ended.chunks(CONCURRENCY) {
+            self.revoke(chunk, revision, target).await.map_err(target_error)?;
+        }
+        Ok(took)
+    }
+
+    fn missing(&self, ids: impl IntoIterator<Item = i64>) -> Vec<i64> {
+        let known = self.known.lock();
+        ids.into_iter().filter(|id| !known.contains_key(id)).collect()
+    }
+
+    /// Grants leases, given as ID and TTL.
+    async fn grant(&self, grants: &[(i64, i64)], target: &Failover) -> Result<()> {
+        let grant = async |client: &Client, id, ttl: i64| {
+            let (sent_at, full) = (Instant::now(), Duration::from_secs(ttl.unsigned_abs()));
+            let left = match client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await {
+                Ok(_) => full,
+                // From an earlier attempt, of unknown age.
+                Err(status) if status.message().contains("lease already exists") => Duration::ZERO,
+                Err(status) => return Err(ClientError::from(status)),
+            };
+            self.known.lock().entry(id).or_default();
+            self.schedule.lock().set(id, sent_at, full, left);
+            Ok(())
+        };
+        let all = target
+            .call(async |client| try_join_all(grants.iter().map(|&(id, ttl)| grant(&client, id, ttl))).await);
+        all.await.map(drop).map_err(target_error)
+    }
+
+    /// Revokes those of `ids` that have no keys, and no write after the confirmed `revision`: the source may have reused an ID.
+    async fn revoke(
+        &self,
+        ids: &[i64],
+        revision: i64,
+        target: &Failover,
+    ) -> std::result::Result<(), ClientError> {
+        let _changing = self.changing.lock().await;
+        let mark = |id: &i64, is_being_revoked| {
+            let mut known = self.known.lock();
+            let lease = known.get_mut(id).filter(|lease| lease.used_at <= revision);
+            lease.map(|lease| lease.is_being_revoked = is_being_revoked).is_some()
+        };
+        let ids: Vec<i64> = ids.iter().copied().filter(|id| mark(id, true)).collect();
+        let mut unused = Vec::new();
+        for (id, lease) in ids.iter().zip(describe(target, &ids, true).await?) {
+            if lease.is_none_or(|lease| lease.keys.is_empty()) {
+                unused.push(*id);
+            } else {
+                mark(id, false);
+            }
+        }
+        let revoke = async |client: &Client, id| match client
+            .lease()
+            .lease_revoke(pb::LeaseRevokeRequest { id })
+            .await
+        {
+            Err(status) if status.code() != tonic::Code::NotFound => Err(ClientError::from(status)),
+            _ => Ok(()),
+        };
+        target.call(async |client| try_join_all(unused.iter().map(|id| revoke(&client, *id))).await).await?;
+        self.forget(unused);
         Ok(())
     }
 
-    /// The lease that has `key` and `keys` keys in all; `None` if there is none such.
-    pub(super) async fn holds(&self, target: &Client, key: &Bytes, keys: usize) -> Result<Option<i64>> {
-        // With `keys_only` etcd does not tell the lease.
-        let one = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
-        let found = target.kv().range(one).await.map_err(target_error)?.into_inner().kvs;
-        let Some(id) = found.first().map(|pair| pair.lease).filter(|id| *id != 0) else { return Ok(None) };
-        let lease = time_to_live(target, id, true).await.map_err(target_error)?;
-        Ok((lease.keys.len() == keys).then_some(id))
+    async fn renew(&self, ids: Vec<i64>, client: &Client) -> std::result::Result<(), ClientError> {
+        let (sent_at, count) = (Instant::now(), ids.len());
+        let requests = stream::iter(ids.into_iter().map(|id| pb::LeaseKeepAliveRequest { id }));
+        let mut responses =
+            within(RENEWAL_TIMEOUT, client.lease().lease_keep_alive(requests)).await?.into_inner();
+        for _ in 0..count {
+            let response = within(RENEWAL_TIMEOUT, responses.message()).await?;
+            let pb::LeaseKeepAliveResponse { id, ttl, .. } =
+                response.ok_or_else(|| tonic::Status::unavailable("the keepalive stream was closed"))?;
+            if ttl > 0 && self.known.lock().contains_key(&id) {
+                let ttl = Duration::from_secs(ttl.unsigned_abs());
+                self.schedule.lock().set(id, sent_at, ttl, ttl);
+            } else if self.schedule.lock().is_set_after(id, sent_at) {
+                // It was granted again while the renewal was in flight.
+            } else {
+                if self.known.lock().get(&id).is_some_and(|lease| !lease.is_being_revoked) {
+                    tracing::warn!(lease = format!("{id:x}"), "lease expired on the target");
+                }
+                self.forget([id]);
+            }
+        }
+        // A stream that is dropped before its end counts as cancelled.
+        within(RENEWAL_TIMEOUT, responses.message()).await.map(drop)
     }
-
-    /// Ends a lease there, and deletes its keys in one revision.
-    pub(super) async fn revoke(&mut self, target: &Client, id: i64) -> Result<Option<pb::ResponseHeader>> {
-        self.known.remove(&id);
-        let revoked = target.lease().lease_revoke(pb::LeaseRevokeRequest { id }).await;
-        Ok(revoked.map_err(target_error)?.into_inner().header)
-    }
-}
-
-async fn all(store: &Client) -> std::result::Result<BTreeSet<i64>, tonic::Status> {
-    let leases = store.lease().lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner().leases;
-    Ok(leases.into_iter().map(|lease| lease.id).collect())
-}
-
-async fn time_to_live(
-    store: &Client,
-    id: i64,
-    keys: bool,
-) -> std::result::Result<pb::LeaseTimeToLiveResponse, tonic::Status> {
-    Ok(store.lease().lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys }).await?.into_inner())
 }

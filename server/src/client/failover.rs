@@ -1,0 +1,185 @@
+//! A connection to any working member of a cluster, for commands that run for a long time.
+//!
+//! Unlike `retrying`, it gives each request a time limit and dials all endpoints side by side, so a frozen member costs
+//! seconds. A member counts as working once it has served a linearizable read: it follows a quorum, and has every earlier write.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use parking_lot::Mutex;
+use prometheus::IntCounter;
+use tokio::time::{Instant, sleep};
+
+use super::{Client, ClientError, ClientOptions, Result};
+
+/// The time limit of an ordinary request. It is above etcd's own, so that the server's error comes first.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The head start of an endpoint over the next one, and the pause after a failure.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The shortest time between two log lines about one cluster.
+const LOG_EVERY: Duration = Duration::from_secs(5);
+
+/// See the module's text.
+#[derive(Debug)]
+pub(crate) struct Failover {
+    cluster: Arc<Cluster>,
+    client: Mutex<Option<Client>>,
+}
+
+/// What the connections to one cluster share.
+#[derive(Debug)]
+struct Cluster {
+    options: ClientOptions,
+    /// Its name in the log.
+    name: &'static str,
+    /// How long a request is retried after its first failure; `None` is for ever.
+    retry_for: Option<Duration>,
+    errors: Option<IntCounter>,
+    /// Index of the endpoint that is dialed first.
+    preferred: AtomicUsize,
+    logged_at: Mutex<Option<Instant>>,
+}
+
+impl Failover {
+    /// Connects at the first request. `errors` counts the failures that are retried.
+    pub(crate) fn new(
+        options: &ClientOptions,
+        name: &'static str,
+        retry_for: Option<Duration>,
+        errors: Option<IntCounter>,
+    ) -> Failover {
+        let (options, preferred, logged_at) = (options.clone(), AtomicUsize::new(0), Mutex::new(None));
+        let cluster = Arc::new(Cluster { options, name, retry_for, errors, preferred, logged_at });
+        Failover { cluster, client: Mutex::new(None) }
+    }
+
+    /// Another connection to the same cluster, whose requests do not queue behind those of this one.
+    pub(crate) fn fork(&self) -> Failover {
+        Failover { cluster: Arc::clone(&self.cluster), client: Mutex::new(None) }
+    }
+
+    /// The newest revision, as a quorum has it.
+    pub(crate) async fn revision(&self) -> Result<i64> {
+        self.call(async |client| client.revision().await).await
+    }
+
+    /// Runs `request`, which must be safe to repeat, with [`REQUEST_TIMEOUT`] for each attempt.
+    pub(crate) async fn call<T>(&self, mut request: impl AsyncFnMut(Client) -> Result<T>) -> Result<T> {
+        self.call_untimed(async |client| within(REQUEST_TIMEOUT, request(client)).await).await
+    }
+
+    /// As [`Failover::call`], for a request whose duration grows with the store. HTTP/2 pings detect a dead connection.
+    pub(crate) async fn call_untimed<T>(
+        &self,
+        mut request: impl AsyncFnMut(Client) -> Result<T>,
+    ) -> Result<T> {
+        let mut failed_at = None;
+        loop {
+            match request(self.client().await?).await {
+                Ok(response) => return Ok(response),
+                Err(error) if self.is_exhausted(*failed_at.get_or_insert_with(Instant::now)) => {
+                    return Err(error);
+                }
+                Err(error) => self.recover(error).await?,
+            }
+        }
+    }
+
+    /// The current connection, or a new one. Report its failures to [`Failover::recover`].
+    pub(crate) async fn client(&self) -> Result<Client> {
+        if let Some(client) = self.client.lock().clone() {
+            return Ok(client);
+        }
+        let count = self.cluster.options.endpoints.len();
+        if count == 0 {
+            return Client::connect(&self.cluster.options).await;
+        }
+        let preferred = self.cluster.preferred.load(Ordering::Relaxed);
+        let attempts = (0..count).map(|rank| Box::pin(self.dial((preferred + rank) % count, rank)));
+        let client = select_all(attempts).await.0?;
+        *self.client.lock() = Some(client.clone());
+        Ok(client)
+    }
+
+    /// Gives up the connection and pauses, if another attempt may succeed.
+    ///
+    /// # Errors
+    /// `error` itself, if it is permanent.
+    pub(crate) async fn recover(&self, error: ClientError) -> Result<()> {
+        // Authentication was enabled after this connection was made.
+        let needs_login = self.cluster.options.user.is_some() && error.has_message("user name is empty");
+        if !is_temporary(&error) && !needs_login {
+            return Err(error);
+        }
+        let failed = self.client.lock().take();
+        if let Some(failed) = failed {
+            let mut endpoints = self.cluster.options.endpoints.iter();
+            let index = endpoints.position(|endpoint| endpoint == failed.endpoint());
+            self.cluster.preferred.store(index.map_or(0, |index| index + 1), Ordering::Relaxed);
+            self.report(failed.endpoint(), &error);
+        }
+        sleep(PAUSE).await;
+        Ok(())
+    }
+
+    /// Dials one endpoint until it works.
+    async fn dial(&self, index: usize, rank: usize) -> Result<Client> {
+        let endpoint = &self.cluster.options.endpoints[index];
+        let options = ClientOptions { endpoints: vec![endpoint.clone()], ..self.cluster.options.clone() };
+        sleep(PAUSE.saturating_mul(rank.try_into().unwrap_or(u32::MAX))).await;
+        let started = Instant::now();
+        loop {
+            let attempt = async {
+                let client = Client::connect(&options).await?;
+                client.revision().await.map(|_| client)
+            };
+            match within(2 * REQUEST_TIMEOUT, attempt).await {
+                Ok(client) => {
+                    self.cluster.preferred.store(index, Ordering::Relaxed);
+                    return Ok(client);
+                }
+                Err(error) if !is_temporary(&error) || self.is_exhausted(started) => return Err(error),
+                Err(error) => self.report(endpoint, &error),
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn is_exhausted(&self, failed_at: Instant) -> bool {
+        self.cluster.retry_for.is_some_and(|limit| failed_at.elapsed() >= limit)
+    }
+
+    fn report(&self, endpoint: &str, error: &ClientError) {
+        self.cluster.errors.iter().for_each(IntCounter::inc);
+        let mut logged_at = self.cluster.logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(cluster = self.cluster.name, endpoint, %error, "request failed; retrying");
+        }
+    }
+}
+
+/// Fails `request` with a transient error once `limit` has passed.
+pub(crate) async fn within<T, E: Into<ClientError>>(
+    limit: Duration,
+    request: impl Future<Output = std::result::Result<T, E>>,
+) -> Result<T> {
+    match tokio::time::timeout(limit, request).await {
+        Ok(response) => response.map_err(Into::into),
+        Err(_) => Err(tonic::Status::deadline_exceeded(format!("no response within {limit:?}")).into()),
+    }
+}
+
+/// Whether time, another member or an operator may remove the cause.
+fn is_temporary(error: &ClientError) -> bool {
+    let causes = [
+        "too many requests",
+        "database space exceeded",
+        "not supported for learner",
+        "invalid auth token",
+        "revision of auth store is old",
+    ];
+    error.is_transient() || causes.iter().any(|cause| error.has_message(cause))
+}

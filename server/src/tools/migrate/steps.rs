@@ -1,0 +1,220 @@
+//! The steps of a migration: copying and rehearsing, following, and the cutover.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::Revision;
+use engine::disk::DirDisk;
+use futures_util::future::try_join_all;
+use raft::auth::Accounts;
+use raft::{GrantedLease, Import, ImportedChange};
+use tokio::time::Instant;
+
+use super::verify::verify;
+use super::{MigrateError, Migrated, Progress, Result, accounts, alarm, copy};
+use crate::client::Failover;
+use crate::protocol::pb::etcdserverpb::RangeRequest;
+use crate::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
+use crate::settings::Settings;
+use crate::tools::follow::Follower;
+use crate::tools::import::{Keys, keys};
+use crate::tools::leases::{self, CONCURRENCY};
+
+/// How often the source's revision is read.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// How often users and roles are compared before the cutover.
+const CHECK_ACCOUNTS_EVERY: Duration = Duration::from_secs(10);
+
+/// The source of a store that is being imported.
+pub(super) struct Migration<'a> {
+    source: &'a Failover,
+    pub(super) follower: Follower,
+    /// Changes that were read from the follower, and are not in the store yet.
+    held: Vec<ImportedChange>,
+    /// Users and roles of the copy.
+    accounts: Accounts,
+    /// See [`Keys::bump_marker`].
+    bump_marker: Option<Revision>,
+}
+
+impl<'a> Migration<'a> {
+    /// Copies the source into `disk`, catches up, and rehearses the cutover.
+    pub(super) async fn prepare(
+        source: &'a Failover,
+        disk: &Arc<DirDisk>,
+        identity: raft::Identity,
+        settings: &Settings,
+        told: &mut dyn FnMut(Progress),
+    ) -> Result<(Migration<'a>, Import)> {
+        let mut follower =
+            Follower::start(source, source.revision().await?, Some(settings.data_dir.clone()))?;
+        let database = copy::save(source, disk, told).await?;
+        let accounts = database.accounts().map_err(|error| MigrateError::Store(error.to_string()))?;
+        let mut imported = |changes| told(Progress::Importing(changes));
+        let Keys { mut import, bump_marker, .. } =
+            keys(&database, Arc::clone(disk), identity, settings, &mut imported)
+                .map_err(MigrateError::Store)?;
+        drop(database);
+        copy::empty(disk)?;
+        follower.skip_to(import.settle()?);
+        let mut migration = Migration { source, follower, held: Vec::new(), accounts, bump_marker };
+
+        alarm(source, AlarmAction::Get).await?;
+        accounts::check(source, &migration.accounts).await?;
+        let (ids, _) = leases::list(source).await?;
+        leases::describe(source, &ids[..ids.len().min(CONCURRENCY)], false).await?;
+        loop {
+            let revision = migration.catch_up(&mut import, told).await?;
+            let (store, hash) = verify(source, import.into_tail()?, revision, bump_marker).await?;
+            import = store.into_import()?;
+            if hash.is_some() {
+                break;
+            }
+        }
+        // So that little is left to be written at the end.
+        import.settle()?;
+        migration.catch_up(&mut import, told).await?;
+        Ok((migration, import))
+    }
+
+    /// Imports changes until the store is at most [`POLL_EVERY`] behind; returns its revision.
+    async fn catch_up(&mut self, import: &mut Import, told: &mut dyn FnMut(Progress)) -> Result<i64> {
+        loop {
+            let there = self.source.revision().await?;
+            let read_at = Instant::now();
+            while self.follower.revision() < there {
+                add(import, self.follower.next().await?)?;
+                told(Progress::Following(self.follower.revision(), there));
+            }
+            if read_at.elapsed() <= POLL_EVERY {
+                return Ok(self.follower.revision());
+            }
+        }
+    }
+
+    /// Imports changes until `cutover` is ready.
+    pub(super) async fn follow(
+        &mut self,
+        import: &mut Import,
+        mut cutover: Pin<&mut impl Future<Output = ()>>,
+        told: &mut dyn FnMut(Progress),
+    ) -> Result<()> {
+        let mut ticks = tokio::time::interval(POLL_EVERY);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut checked_at = Instant::now();
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut cutover => return Ok(()),
+                _ = ticks.tick() => {
+                    told(Progress::Following(self.follower.revision(), self.source.revision().await?));
+                    if checked_at.elapsed() >= CHECK_ACCOUNTS_EVERY {
+                        accounts::check(self.source, &self.accounts).await?;
+                        checked_at = Instant::now();
+                    }
+                    ticks.reset();
+                }
+                changes = self.follower.next() => add(import, changes?)?,
+            }
+        }
+    }
+
+    /// Imports the last changes and the leases, compares, and ends the store.
+    pub(super) async fn cut_over(
+        &mut self,
+        mut import: Import,
+        told: &mut dyn FnMut(Progress),
+    ) -> Result<Migrated> {
+        loop {
+            let (revision, leases) = self.last_changes(&mut import, told).await?;
+            accounts::check(self.source, &self.accounts).await?;
+            told(Progress::Verifying(revision));
+            let (mut store, hash) =
+                verify(self.source, import.into_tail()?, revision, self.bump_marker).await?;
+            if let Some(hash) = hash
+                && self.written_since(revision).await?.is_none()
+            {
+                store.set_leases(&leases)?;
+                store.finish()?;
+                let written_since = self.written_since(revision).await?;
+                return Ok(Migrated { revision, hash, pause: Duration::ZERO, written_since });
+            }
+            import = store.into_import()?;
+            told(Progress::Waiting(self.follower.revision()));
+        }
+    }
+
+    /// Imports changes until the source stands still while its leases are read. Returns its revision and those leases, so every key
+    /// has its lease. Each has its full TTL, as after a leader change in etcd.
+    async fn last_changes(
+        &mut self,
+        import: &mut Import,
+        told: &mut dyn FnMut(Progress),
+    ) -> Result<(i64, Vec<GrantedLease>)> {
+        add(import, std::mem::take(&mut self.held))?;
+        let mut known = BTreeMap::new();
+        loop {
+            let revision = self.source.revision().await?;
+            while self.follower.revision() < revision {
+                add(import, self.follower.next().await?)?;
+            }
+            let now = self.source.revision().await?;
+            if now != revision {
+                told(Progress::Waiting(now));
+                continue;
+            }
+            let (ids, now) = leases::list(self.source).await?;
+            let unknown: Vec<i64> = ids.iter().copied().filter(|id| !known.contains_key(id)).collect();
+            for lease in leases::describe(self.source, &unknown, false).await?.into_iter().flatten() {
+                let (id, ttl_seconds) = (lease.id, lease.granted_ttl);
+                // One that has expired, and waits for its revocation, must not come back to life.
+                let left_seconds = if lease.ttl < 0 { 1 } else { ttl_seconds };
+                known.insert(id, GrantedLease { id, ttl_seconds, left_seconds });
+            }
+            let leases: Option<Vec<_>> = ids.iter().map(|id| known.get(id).copied()).collect();
+            match leases {
+                _ if now != revision => told(Progress::Waiting(now)),
+                Some(leases) => return Ok((revision, leases)),
+                // One has ended since it was listed.
+                None => {}
+            }
+        }
+    }
+
+    /// The source's revision, if its changes after `revision` are more than the ends of leases. They are kept in `held`.
+    async fn written_since(&mut self, revision: i64) -> Result<Option<i64>> {
+        let now = self.source.revision().await?;
+        while self.follower.revision() < now {
+            self.held.extend(self.follower.next().await?);
+        }
+        let now = self.follower.revision();
+        if self.held.iter().any(|change| !change.deleted) {
+            return Ok(Some(now));
+        }
+        let mut ids = BTreeSet::new();
+        for chunk in self.held.chunks(CONCURRENCY) {
+            let before = self.source.call(async |client| {
+                let each = chunk.iter().map(async |change| {
+                    let key = change.pair.key.clone();
+                    client.kv().range(RangeRequest { key, revision, ..RangeRequest::default() }).await
+                });
+                Ok(try_join_all(each).await?)
+            });
+            match before.await {
+                Ok(found) => ids.extend(found.iter().flat_map(|it| &it.get_ref().kvs).map(|pair| pair.lease)),
+                Err(error) if error.is_compacted() => return Ok(Some(now)),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let ids = Vec::from_iter(ids);
+        let is_written =
+            ids.contains(&0) || leases::describe(self.source, &ids, false).await?.iter().any(Option::is_some);
+        Ok(is_written.then_some(now))
+    }
+}
+
+fn add(import: &mut Import, changes: Vec<ImportedChange>) -> Result<()> {
+    Ok(changes.into_iter().try_for_each(|change| import.add(change))?)
+}

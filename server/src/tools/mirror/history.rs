@@ -1,0 +1,120 @@
+//! Compares the target's history with the source's, and compacts it like the source's.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use engine::KeyRange;
+use tokio::sync::watch;
+
+use super::{MirrorError, Result, source_error, target_error};
+use crate::client::{ClientError, Failover};
+use crate::protocol::pb::etcdserverpb::{CompactionRequest, HashKvRequest, HashKvResponse, RangeRequest};
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::tools::diff;
+use crate::tools::follow::FollowError;
+use crate::tools::scan::{Snapshot, on_wire, prefix_range};
+
+/// How often the target is compacted as the source was.
+const COMPACT_EVERY: Duration = Duration::from_secs(60);
+
+/// Checks that both clusters have the same history up to `revision`, and returns the source's hash.
+///
+/// # Errors
+/// [`MirrorError::NoCopy`] if they differ; [`FollowError::Compacted`] if one can no longer be read at `revision`.
+pub(super) async fn verify(source: &Failover, target: &Failover, revision: i64) -> Result<u32> {
+    let (ours, theirs) = tokio::join!(hash(source, revision), hash(target, revision));
+    let (ours, mut theirs) = (ours.map_err(source_error)?, theirs.map_err(target_error)?);
+    if let Some(ours) = &ours {
+        if theirs.as_ref().is_some_and(|theirs| theirs.compact_revision < ours.compact_revision) {
+            compact(target, ours.compact_revision).await?;
+            theirs = hash(target, revision).await.map_err(target_error)?;
+        }
+        if let Some(theirs) = theirs.filter(|theirs| theirs.compact_revision == ours.compact_revision) {
+            return if ours.hash == theirs.hash {
+                Ok(ours.hash)
+            } else {
+                Err(MirrorError::NoCopy { revision })
+            };
+        }
+    }
+    tracing::info!(revision, "the hashes cover different compactions; comparing all keys instead");
+    let (before, after) = (Keys(source, revision, source_error), Keys(target, revision, target_error));
+    if diff::compare(&before, &after, &[prefix_range(b"")], &mut |_| ()).await? != diff::Counts::default() {
+        return Err(MirrorError::NoCopy { revision });
+    }
+    let ours = if ours.is_some() { ours } else { hash(source, 0).await.map_err(source_error)? };
+    Ok(ours.ok_or(FollowError::Compacted(revision))?.hash)
+}
+
+/// Periodically compacts the target to the source's compaction revision.
+pub(super) async fn follow_compactions(
+    (source, target): (Failover, Failover),
+    confirmed: &watch::Sender<i64>,
+) -> Result<Infallible> {
+    let mut compacted = 1;
+    loop {
+        let newest = *confirmed.borrow();
+        let oldest = oldest(&source, compacted, newest).await.map_err(source_error)?;
+        if oldest > compacted {
+            compacted = oldest;
+            compact(&target, oldest).await?;
+        }
+        tokio::time::sleep(COMPACT_EVERY).await;
+    }
+}
+
+/// The keys of a cluster at a revision, and how its errors are reported.
+struct Keys<'a>(&'a Failover, i64, fn(ClientError) -> MirrorError);
+
+impl Snapshot for Keys<'_> {
+    type Error = MirrorError;
+
+    async fn page(&self, range: &KeyRange, limit: usize) -> Result<Vec<KeyValue>> {
+        let (&Keys(cluster, revision, failed), (key, range_end)) = (self, on_wire(range));
+        let request = RangeRequest { key, range_end, revision, limit: limit as i64, ..Default::default() };
+        match cluster.call(async |client| Ok(client.kv().range(request.clone()).await?)).await {
+            Ok(response) => Ok(response.into_inner().kvs),
+            Err(error) if error.is_compacted() => Err(FollowError::Compacted(revision).into()),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    fn has_values(&self) -> bool {
+        true
+    }
+}
+
+async fn compact(target: &Failover, revision: i64) -> Result<()> {
+    let request = CompactionRequest { revision, physical: true };
+    match target.call_untimed(async |client| Ok(client.kv().compact(request).await?)).await {
+        Err(error) if !error.is_compacted() => Err(target_error(error)),
+        _ => Ok(()),
+    }
+}
+
+/// The oldest revision between `from` and `to` that can still be read, or `to`. No request reports it, so it is searched for.
+async fn oldest(cluster: &Failover, mut from: i64, mut to: i64) -> std::result::Result<i64, ClientError> {
+    while from < to {
+        let revision = from + (to - from) / 2;
+        let no_key = RangeRequest { key: "\0".into(), revision, ..RangeRequest::default() };
+        match cluster.call(async |client| Ok(client.kv().range(no_key.clone()).await?)).await {
+            Ok(_) => to = revision,
+            Err(error) if error.is_compacted() => from = revision + 1,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(from)
+}
+
+/// `None` if `revision` is compacted. etcd 3.4 says so of the compaction revision too.
+async fn hash(cluster: &Failover, revision: i64) -> std::result::Result<Option<HashKvResponse>, ClientError> {
+    let hashed = cluster.call_untimed(async |client| {
+        // The member may not have applied it yet.
+        client.revision().await?;
+        Ok(client.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner())
+    });
+    match hashed.await {
+        Err(error) if error.is_compacted() => Ok(None),
+        hashed => hashed.map(Some),
+    }
+}

@@ -1,0 +1,247 @@
+//! `keelson mirror` between running clusters. Two new clusters are copies of each other.
+
+#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt as _, stream};
+use server::client::{Client, ClientOptions};
+use server::pb::etcdserverpb as pb;
+use server::pb::etcdserverpb::request_op::Request;
+use server::pb::mvccpb::KeyValue;
+
+use crate::common::members::Members;
+use crate::common::page;
+use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::surroundings::Proxy;
+
+const DEADLINE: Duration = Duration::from_secs(90);
+
+struct Mirror {
+    process: Running,
+    lines: Lines,
+    metrics: SocketAddr,
+}
+
+impl Mirror {
+    fn start(source: &[SocketAddr], target: &[SocketAddr]) -> Mirror {
+        let list =
+            |addresses: &[SocketAddr]| Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",");
+        let metrics = SocketAddr::from(([127, 0, 0, 1], port()));
+        let (process, lines) = Running::begin(&mut keelson(&[
+            "mirror".to_owned(),
+            format!("--endpoints={}", list(source)),
+            format!("--to={}", list(target)),
+            format!("--listen-metrics={metrics}"),
+        ]));
+        lines.find("caught up");
+        Mirror { process, lines, metrics }
+    }
+
+    async fn metric(&self, series: &str) -> f64 {
+        let (text, start) =
+            (page(self.metrics, "GET", "/metrics").await.text, format!("keelson_mirror_{series} "));
+        text.lines().find_map(|line| line.strip_prefix(&start)).expect(series).parse().expect("a number")
+    }
+
+    async fn reaches(&self, revision: i64) {
+        until(async || self.metric("target_revision").await >= revision as f64).await;
+    }
+
+    fn cut_over(self) {
+        self.process.signal("USR1");
+        let lines = self.lines.rest();
+        assert!(!lines.iter().any(|line| line.starts_with("keelson:")), "{lines:#?}");
+    }
+}
+
+async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !holds().await {
+        assert!(Instant::now() < deadline, "not within {DEADLINE:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+async fn connect(address: SocketAddr) -> Client {
+    let options = ClientOptions { endpoints: vec![address.to_string()], ..ClientOptions::default() };
+    Client::connect(&options).await.expect("connected")
+}
+
+fn put_request(key: &str, len: usize, lease: i64) -> pb::PutRequest {
+    pb::PutRequest { key: key.to_owned().into(), value: vec![b'v'; len].into(), lease, ..Default::default() }
+}
+
+async fn put(client: &Client, key: &str, lease: i64) -> i64 {
+    client
+        .kv()
+        .put(put_request(key, 1, lease))
+        .await
+        .expect("put")
+        .into_inner()
+        .header
+        .expect("a header")
+        .revision
+}
+
+async fn grant(client: &Client, id: i64, ttl: i64) {
+    client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await.expect("granted");
+}
+
+/// Grants a lease with the key `lock`, and keeps it alive for as long as the member runs.
+async fn hold_lock(client: &Client, id: i64, ttl: i64) {
+    grant(client, id, ttl).await;
+    put(client, "lock", id).await;
+    let renewals = stream::repeat(pb::LeaseKeepAliveRequest { id }).then(async |renewal| {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        renewal
+    });
+    let responses = client.lease().lease_keep_alive(renewals).await.expect("renewed").into_inner();
+    tokio::spawn(responses.count());
+}
+
+/// The revision, all keys, and the IDs of all leases.
+async fn content(address: SocketAddr) -> (i64, Vec<KeyValue>, Vec<i64>) {
+    let client = connect(address).await;
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let keys = client.kv().range(all).await.expect("read").into_inner();
+    let leases =
+        client.lease().lease_leases(pb::LeaseLeasesRequest {}).await.expect("listed").into_inner().leases;
+    let mut leases = Vec::from_iter(leases.iter().map(|lease| lease.id));
+    leases.sort_unstable();
+    (keys.header.expect("a header").revision, keys.kvs, leases)
+}
+
+#[tokio::test]
+async fn the_mirror_outlasts_the_restart_of_each_member() {
+    let mut clusters = [Members::found(3, 3, ""), Members::found(3, 3, "")];
+    let [source, target] = [0, 1].map(|side| [0, 1, 2].map(|n| clusters[side].client(n)));
+    let mirror = Mirror::start(&source, &target);
+    grant(&connect(source[0]).await, 7, 600).await;
+    for (side, n) in [(0, 0), (1, 0), (0, 1), (1, 1), (0, 2), (1, 2)] {
+        let client = connect(source[(n + 1) % 3]).await;
+        // The member stops while these are on their way to the target.
+        stream::iter(0..50)
+            .for_each_concurrent(None, async |key| _ = put(&client, &format!("k{key}"), 7).await)
+            .await;
+        clusters[side].restart(n);
+        mirror.reaches(connect(source[n]).await.revision().await.expect("a revision")).await;
+    }
+    for cluster in ["source", "target"] {
+        assert!(mirror.metric(&format!("errors_total{{cluster=\"{cluster}\"}}")).await > 0.0, "{cluster}");
+    }
+    mirror.lines.find("request failed; retrying");
+    mirror.cut_over();
+    assert_eq!(content(target[0]).await, content(source[0]).await);
+}
+
+#[tokio::test]
+async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
+    const PUTS: u32 = 4000;
+    const ROUND_TRIP: Duration = Duration::from_millis(20);
+    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
+    let (client, standby) = (connect(source.client(0)).await, connect(target.client(0)).await);
+    for client in [&client, &standby] {
+        stream::iter(100..5100).for_each_concurrent(256, |id| grant(client, id, 3600)).await;
+    }
+    let link = Proxy::to(target.client(0).port());
+    link.set_latency(ROUND_TRIP / 2);
+    let mirror = Mirror::start(&[source.client(0)], &[link.address()]);
+    hold_lock(&client, 7, 8).await;
+    stream::iter(0..PUTS)
+        .for_each_concurrent(256, async |n| _ = put(&client, &format!("k{}", n % 999), 0).await)
+        .await;
+    mirror.reaches(client.revision().await.expect("a revision")).await;
+    mirror.cut_over();
+    assert_eq!(content(target.client(0)).await, content(source.client(0)).await);
+}
+
+#[tokio::test]
+async fn many_revisions_share_a_round_trip() {
+    const PUTS: u32 = 400;
+    // So long that a busy host does not matter.
+    const ROUND_TRIP: Duration = Duration::from_millis(500);
+    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
+    let (client, link) = (connect(source.client(0)).await, Proxy::to(target.client(0).port()));
+    let mirror = Mirror::start(&[source.client(0)], &[link.address()]);
+    link.set_latency(ROUND_TRIP / 2);
+    let started = Instant::now();
+    stream::iter(0..PUTS)
+        .for_each_concurrent(64, async |n| _ = put(&client, &format!("k{}", n % 9), 0).await)
+        .await;
+    mirror.reaches(client.revision().await.expect("a revision")).await;
+    assert!(started.elapsed() < ROUND_TRIP * PUTS / 5, "{:?}", started.elapsed());
+}
+
+#[tokio::test]
+async fn a_write_whose_response_is_lost_is_applied_once() {
+    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
+    let (client, standby) = (connect(source.client(0)).await, connect(target.client(0)).await);
+    let link = Proxy::to(target.client(0).port());
+    let mirror = Mirror::start(&[source.client(0)], &[link.address(), target.client(0)]);
+    link.set_latency(Duration::from_secs(2));
+    let revision = put(&client, "k", 0).await;
+    until(async || standby.revision().await.expect("a revision") == revision).await;
+    drop(link);
+    mirror.reaches(put(&client, "k", 0).await).await;
+    mirror.cut_over();
+    assert_eq!(content(target.client(0)).await, content(source.client(0)).await);
+}
+
+#[tokio::test]
+async fn revisions_at_the_limits_of_a_request_are_mirrored() {
+    let flags = "--max-request-bytes=100000";
+    let (source, target) = (Members::found(1, 1, flags), Members::found(1, 1, flags));
+    let (mirror, client) =
+        (Mirror::start(&[source.client(0)], &[target.client(0)]), connect(source.client(0)).await);
+    let (key, mut len) = ("long".repeat(20), 100_000);
+    while client.kv().put(put_request(&key, len, 0)).await.is_err() {
+        len -= 10;
+    }
+    stream::iter(0..400)
+        .for_each_concurrent(None, async |n| _ = put(&client, &format!("k{n:03}"), 0).await)
+        .await;
+    let delete = |key: &'static str, end: &'static str| {
+        Request::RequestDeleteRange(pb::DeleteRangeRequest {
+            key: key.into(),
+            range_end: end.into(),
+            prev_kv: false,
+        })
+    };
+    let ops = [delete("k000", "k150"), delete("k200", "k399"), Request::RequestPut(put_request("z", 1, 0))];
+    let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
+    client.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.expect("committed");
+    mirror.cut_over();
+    assert_eq!(content(target.client(0)).await, content(source.client(0)).await);
+}
+
+#[tokio::test]
+async fn the_write_of_another_client_ends_an_idle_mirror() {
+    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
+    let mirror = Mirror::start(&[source.client(0)], &[target.client(0)]);
+    put(&connect(target.client(0)).await, "stray", 0).await;
+    mirror.lines.find("another client writes to the target");
+}
+
+#[tokio::test]
+async fn a_standby_keeps_its_leases_after_the_source_is_lost_until_it_is_promoted() {
+    const TTL: i64 = 5;
+    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
+    let (mirror, client) =
+        (Mirror::start(&[source.client(0)], &[target.client(0)]), connect(source.client(0)).await);
+    hold_lock(&client, 7, TTL).await;
+    let revision = put(&client, "k", 0).await;
+    mirror.reaches(revision).await;
+    let before = content(source.client(0)).await;
+    source.process(0).0.signal("KILL");
+    until(async || mirror.metric("lag_seconds").await > 2.0 * TTL as f64).await;
+    mirror.lines.find("the target is behind");
+    assert_eq!(content(target.client(0)).await, before);
+
+    mirror.process.signal("TERM");
+    mirror.lines.find(&format!("with the target at revision {revision}"));
+    let standby = connect(target.client(0)).await;
+    assert!(put(&standby, "promoted", 0).await > revision);
+    until(async || content(target.client(0)).await.1.iter().all(|pair| pair.key != "lock")).await;
+}
