@@ -51,7 +51,7 @@ define faults/full-disk "$loaded etcd root" 'A member survives a full disk'
 define faults/fuzz 'build cargo-fuzz nightly' 'The parsers under cargo-fuzz'
 define faults/kill-rounds "$loaded" 'kill -9 of a real process under load'
 quick 5 --round-ms 200..800
-define faults/lives 'keelson keelson-load etcd last-release root unshare' "Clusters live through the manual's procedures and faults, from 20 seeds"
+define faults/lives 'keelson keelson-load etcd last-release root unshare chrt' "Clusters live through the manual's procedures and faults, from 20 seeds"
 quick 1 2 --steps 5
 define faults/models 'build cargo' 'The protocol models, from thousands of seeds'
 define faults/planted 'build cargo' 'Simulations catch the planted bugs'

@@ -11,9 +11,9 @@ use super::run::Life;
 use super::setup_failed;
 use super::workload::RANGE_STARTS;
 use crate::rounds::names::key_name;
-use crate::rounds::record::Finding;
+use crate::rounds::record::KeyId;
 
-/// The newest cluster version before the current repair protocol.
+/// An earlier cluster version, without the current repair protocol.
 const HELD_VERSION: u32 = 4;
 
 impl Life {
@@ -88,9 +88,7 @@ impl Life {
         }
         checks::intact_members_serve(&mut self.cluster, &self.workload, MEMBER_BOUND).await?;
         let endpoint = self.cluster.network.endpoint(1);
-        let granted =
-            self.cluster.wait("the lease is granted", MEMBER_BOUND, self.workload.grant(&endpoint)).await?;
-        granted.map_err(|failure| Finding::new("lease", format!("not granted: {failure}")))?;
+        self.cluster.wait("the lease is granted", MEMBER_BOUND, self.workload.grant(&endpoint)).await?;
         self.start_clients();
         self.settle().await
     }
@@ -153,6 +151,6 @@ impl Life {
 }
 
 /// A key as the command line takes it.
-pub(super) fn key_text(key: crate::rounds::record::KeyId) -> String {
+pub(super) fn key_text(key: KeyId) -> String {
     String::from_utf8_lossy(&key_name(key)).into_owned()
 }

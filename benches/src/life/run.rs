@@ -163,11 +163,10 @@ impl Life {
         if !has_key(checks::first_list(&mut self.cluster, number).await?) {
             return Err(Finding::new("lease", "its key is gone"));
         }
-        let endpoint = self.cluster.network.endpoint(number);
-        let revoked =
-            self.cluster.wait("the lease is revoked", MEMBER_BOUND, self.workload.revoke(&endpoint)).await?;
+        let endpoints = self.cluster.endpoints(&self.cluster.numbers());
+        self.cluster.wait("the lease is revoked", MEMBER_BOUND, self.workload.revoke(&endpoints)).await?;
         if has_key(checks::first_list(&mut self.cluster, number).await?) {
-            return Err(Finding::new("lease", format!("its key outlasts its revocation: {revoked:?}")));
+            return Err(Finding::new("lease", "its key outlasts its revocation"));
         }
         Ok(())
     }

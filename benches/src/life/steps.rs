@@ -12,7 +12,8 @@ use super::cluster::{Kind, Software, State};
 use super::plan::{Step, Topology, pick};
 use super::run::Life;
 use super::tools::{unexpected, word_after};
-use super::workload::RANGE_STARTS;
+use super::workload::{RANGE_STARTS, RETRY_PAUSE};
+use crate::clock;
 
 const ONE_SET_MEMBERS_MAX: usize = 5;
 
@@ -58,7 +59,7 @@ impl Life {
             Step::Defragment => {
                 self.report("step", "Defragment");
                 self.compact().await?;
-                self.etcdctl(&["defrag", "--cluster"], &[]).await.map(drop)
+                self.etcdctl(&["defrag", "--cluster", "--command-timeout=15s"], &[]).await.map(drop)
             }
         }
     }
@@ -160,15 +161,15 @@ impl Life {
 
     /// The first raft group of a set, once it has one.
     async fn group_of(&mut self, set: u64) -> Result<String> {
-        let deadline = crate::clock::now() + checks::MEMBER_BOUND;
+        let deadline = clock::now() + checks::MEMBER_BOUND;
         loop {
             let output = self.keelson(&["sets", "--json"], &[]).await?;
             let mut sets =
                 output.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
             match sets.find(|status| status["set"] == set).and_then(|status| status["groups"][0].as_u64()) {
                 Some(group) => return Ok(group.to_string()),
-                None if crate::clock::now() > deadline => return Err(unexpected(&output, "groups")),
-                None => self.cluster.sleep(super::workload::RETRY_PAUSE * 5).await?,
+                None if clock::now() > deadline => return Err(unexpected(&output, "groups")),
+                None => self.cluster.sleep(RETRY_PAUSE * 5).await?,
             }
         }
     }

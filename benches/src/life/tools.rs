@@ -11,17 +11,13 @@ use super::checks::{self, MEMBER_BOUND};
 use super::cluster::State;
 use super::process::Process;
 use super::run::Life;
-use super::workload::{REQUEST_TIMEOUT, RETRY_PAUSE, VALUE_BYTES};
-use crate::client::wire::{CompactionRequest, frame, path};
-use crate::client::{Connection, Failure};
+use super::workload::VALUE_BYTES;
 use crate::clock;
 use crate::rounds::record::Finding;
 
 /// A command succeeds within this time, with all retries.
 const COMMAND_BOUND: Duration = Duration::from_secs(90);
 const COMMAND_PAUSE: Duration = Duration::from_millis(700);
-/// gRPC's code for a revision that is compacted already.
-const OUT_OF_RANGE: i32 = 11;
 
 impl Life {
     /// Runs `etcdctl` until it succeeds or prints one of `done`, which shows that an earlier attempt took effect. Returns the output.
@@ -53,18 +49,7 @@ impl Life {
             .await?;
         let revision = self.workload.recorder.newest_revision();
         checks::watcher_reaches(&mut self.cluster, &self.workload, revision).await?;
-        self.workload.compacted.set(revision);
-        let request = frame(&CompactionRequest { revision, physical: false });
-        let compacted = async {
-            for endpoint in endpoints.iter().cycle() {
-                let call =
-                    async { Connection::open(endpoint).await?.unary(path::COMPACT, request.clone()).await };
-                match tokio::time::timeout(REQUEST_TIMEOUT, call).await {
-                    Ok(Ok(_) | Err(Failure::Status { code: OUT_OF_RANGE, .. })) => return,
-                    _ => tokio::time::sleep(RETRY_PAUSE).await,
-                }
-            }
-        };
+        let compacted = self.workload.compact(&endpoints, revision);
         self.cluster.wait("a compaction is acknowledged", MEMBER_BOUND, compacted).await
     }
 

@@ -7,6 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use prost::Message as _;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
@@ -86,25 +88,36 @@ impl Workload {
         }
     }
 
-    /// Grants the lease, and attaches its key.
-    pub(super) async fn grant(&self, endpoint: &Endpoint) -> Result<(), Failure> {
-        let grant = wire::LeaseGrantRequest { ttl_seconds: LEASE_TTL_SECONDS, id: LEASE_ID };
-        let mut connection = Connection::open(endpoint).await?;
-        connection.unary(path::LEASE_GRANT, frame(&grant)).await?;
-        let write = self.recorder.next_write();
-        let place = self.recorder.begin(Action::Put { key: LEASED_KEY, write });
-        let (key, value) = (key_name(LEASED_KEY), value_of(write, VALUE_BYTES));
-        let response =
-            connection.unary(path::PUT, frame(&wire::PutRequest { key, value, lease: LEASE_ID })).await?;
-        let response: wire::PutResponse = prost::Message::decode(response)?;
-        self.recorder.end(place, Outcome::Wrote { revision: wire::revision_of(&response.header) });
-        Ok(())
+    /// Grants the lease and attaches its key, with retries.
+    pub(super) async fn grant(&self, endpoint: &Endpoint) {
+        let (grant, endpoints) = (
+            wire::LeaseGrantRequest { ttl_seconds: LEASE_TTL_SECONDS, id: LEASE_ID },
+            std::slice::from_ref(endpoint),
+        );
+        loop {
+            retry(endpoints, path::LEASE_GRANT, frame(&grant), "lease already exists").await;
+            if let Ok(Ok(())) = timeout(REQUEST_TIMEOUT, self.attach(endpoint)).await {
+                return;
+            }
+        }
     }
 
-    /// Revokes the lease, which must delete its key. The clients must have stopped.
-    pub(super) async fn revoke(&self, endpoint: &Endpoint) -> Result<(), Failure> {
-        let request = frame(&wire::LeaseRevokeRequest { id: LEASE_ID });
-        Connection::open(endpoint).await?.unary(path::LEASE_REVOKE, request).await.map(drop)
+    /// Revokes the lease, with retries. The clients must have stopped.
+    pub(super) async fn revoke(&self, endpoints: &[Endpoint]) {
+        retry(
+            endpoints,
+            path::LEASE_REVOKE,
+            frame(&wire::LeaseRevokeRequest { id: LEASE_ID }),
+            "lease not found",
+        )
+        .await;
+    }
+
+    /// Compacts at a revision that the watcher has reached, with retries.
+    pub(super) async fn compact(&self, endpoints: &[Endpoint], revision: i64) {
+        self.compacted.set(revision);
+        let request = frame(&wire::CompactionRequest { revision, physical: false });
+        retry(endpoints, path::COMPACT, request, "has been compacted").await;
     }
 
     /// Forgets what the clients saw after `revision`: those writes may be lost, and their revisions issued again.
@@ -120,6 +133,17 @@ impl Workload {
         let call =
             async { self.recorder.call(&mut Connection::open(endpoint).await?, action, value_bytes).await };
         matches!(timeout(REQUEST_TIMEOUT, call).await, Ok(Ok(())))
+    }
+
+    async fn attach(&self, endpoint: &Endpoint) -> Result<(), Failure> {
+        let write = self.recorder.next_write();
+        let place = self.recorder.begin(Action::Put { key: LEASED_KEY, write });
+        let (key, value) = (key_name(LEASED_KEY), value_of(write, VALUE_BYTES));
+        let request = frame(&wire::PutRequest { key, value, lease: LEASE_ID });
+        let response =
+            wire::PutResponse::decode(Connection::open(endpoint).await?.unary(path::PUT, request).await?)?;
+        self.recorder.end(place, Outcome::Wrote { revision: wire::revision_of(&response.header) });
+        Ok(())
     }
 
     fn any_endpoint(&self, random: &mut StdRng) -> Endpoint {
@@ -179,6 +203,18 @@ impl Workload {
                 Ok(Ok(_)) => sleep(PERIOD).await,
                 _ => sleep(RETRY_PAUSE).await,
             }
+        }
+    }
+}
+
+/// Sends a request until it succeeds, or fails with the message `done`, which shows that an earlier attempt took effect.
+async fn retry(endpoints: &[Endpoint], path: &'static str, request: Bytes, done: &str) {
+    for endpoint in endpoints.iter().cycle() {
+        let call = async { Connection::open(endpoint).await?.unary(path, request.clone()).await };
+        match timeout(REQUEST_TIMEOUT, call).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(Failure::Status { message, .. })) if message.contains(done) => return,
+            _ => sleep(RETRY_PAUSE).await,
         }
     }
 }
