@@ -98,7 +98,8 @@ impl Life {
         checks::whole_history(&mut self.cluster, &self.workload).await?;
         let (from, revision) =
             (self.cluster.directory.join("etcd-data"), self.workload.recorder.newest_revision());
-        if self.random.random() {
+        // Several sets need a snapshot.
+        if self.random.random() || self.topology == Topology::Sets {
             self.etcdctl(&["snapshot", "save", &from.to_string_lossy()], &[]).await?;
         } else {
             self.cluster.stop(1).await?;

@@ -59,6 +59,8 @@ pub(super) struct Member {
     pub(super) has_force_flag: bool,
     pub(super) set: u64,
     pub(super) state: State,
+    /// Whether any member has had an outage since this one's start.
+    pub(super) saw_outage: bool,
     pub(super) process: Option<Process>,
     pub(super) disk: Disk,
 }
@@ -94,6 +96,7 @@ impl Cluster {
             has_force_flag: false,
             set,
             state: State::Unconfirmed,
+            saw_outage: false,
             process: None,
             disk: Disk::mount(self.directory.join(format!("m{number}")))?,
         };
@@ -185,9 +188,11 @@ impl Cluster {
         let ignores_flag = self.members[&number].software.kind == Kind::Current && self.can_spare(number);
         let may_keep_flag = ignores_flag || self.members.len() == 1;
         self.member(number).has_force_flag &= may_keep_flag;
+        let has_outage = self.outage.is_some();
         let (flags, log) = (self.flags(number), self.directory.join(format!("m{number}.log")));
         let member = self.member(number);
         assert!(member.process.is_none(), "m{number} runs already");
+        member.saw_outage = has_outage;
         member.process = Some(Process::start(&member.software.binary, &flags, log)?);
         Ok(())
     }
@@ -204,6 +209,13 @@ impl Cluster {
         let Some(mut process) = self.take_process(number)? else { return Ok(()) };
         process.signal(libc::SIGTERM);
         self.wait_for_exit(&format!("m{number} shuts down"), SHUTDOWN_MAX, &mut process).await.map(drop)
+    }
+
+    /// Records that a member has a fault, whose end is not scheduled yet.
+    pub(super) fn begin_outage(&mut self, member: u16, fault: Fault) {
+        self.member(member).state = State::Unconfirmed;
+        self.members.values_mut().for_each(|member| member.saw_outage = true);
+        self.outage = Some(Outage { member, fault, until: None });
     }
 
     pub(super) fn end_outage(&mut self) -> Result {
@@ -276,14 +288,20 @@ impl Cluster {
     }
 
     fn check_exits(&mut self) -> Result {
-        for (number, member) in self.members.iter_mut().filter(|(_, member)| member.state != State::Leaving) {
-            if let Some(process) = &mut member.process
-                && let Some(status) = process.exit_status()
-            {
-                let output = process.read_output();
-                let last = output.lines().last().unwrap_or_default();
+        for number in self.numbers() {
+            let member = self.member(number);
+            let Some(process) = member.process.as_mut().filter(|_| member.state != State::Leaving) else {
+                continue;
+            };
+            let Some(status) = process.exit_status() else { continue };
+            let output = process.read_output();
+            let last = output.lines().last().unwrap_or_default();
+            // As in etcd, a new member exits if it reaches no peer, and its supervisor restarts it.
+            if !(member.saw_outage && last.contains("could not retrieve cluster information")) {
                 return Err(Finding::new("exited", format!("m{number}, {status}: {last}")));
             }
+            member.process = None;
+            self.start(number)?;
         }
         Ok(())
     }

@@ -129,8 +129,7 @@ impl Life {
             }
             (Fault::FullDisk, _) => self.cluster.member(victim).disk.fill(free_kib)?,
         }
-        self.cluster.member(victim).state = State::Unconfirmed;
-        self.cluster.outage = Some(Outage { member: victim, fault, until: None });
+        self.cluster.begin_outage(victim, fault);
         self.faults.last = Some((fault, victim));
 
         if has_majority {

@@ -105,24 +105,21 @@ impl Life {
         self.grow_to(3).await
     }
 
-    /// Loses the majority of a set under load, backs up one data directory of each set, and restores that. The watcher resumes.
+    /// Loses the majority of a set, backs up one data directory of each set, and restores that. The writers stop first: several
+    /// sets are restored without history, so a write that the watcher has missed could not be checked.
     pub(super) async fn recover_from_lost_set(&mut self) -> Result {
         let mut sets = [0, self.cluster.second_set().expect("there are two sets")];
         sets.shuffle(&mut self.random);
         self.report("step", format!("RecoverFromLostSet: {}", sets[0]));
         let survivors = sets.map(|set| pick(&mut self.random, &self.cluster.in_set(set)));
-        let mut served = i64::MAX;
-        for number in survivors {
-            served = served.min(checks::member_serves(&mut self.cluster, &self.workload, number).await?);
-        }
+        checks::whole_history(&mut self.cluster, &self.workload).await?;
+        let revision = self.workload.recorder.newest_revision();
         for number in self.cluster.in_set(sets[0]).into_iter().filter(|number| *number != survivors[0]) {
             self.cluster.discard(number)?;
         }
         self.cluster.sleep(REQUEST_TIMEOUT / 4).await?;
         self.stop_clients();
-        self.workload.rewind(served);
 
-        self.histories += 1;
         let location = self.cluster.directory.join(format!("rescue-{}", self.histories));
         let mut backup = vec!["backup".to_owned(), path_flag("to", &location)];
         for number in self.cluster.numbers() {
@@ -135,9 +132,8 @@ impl Life {
         backup
             .extend(survivors.map(|number| path_flag("from-data-dir", &self.cluster.data_directory(number))));
         self.offline(&backup).await?;
-        let restore = ["restore".to_owned(), path_flag("from", &location), "--bump-revision=0".to_owned()];
-        self.start_new_cluster(6, restore.to_vec()).await?;
-        self.resume_clients(served).await
+        let command = vec!["restore".to_owned(), path_flag("from", &location)];
+        self.replace_cluster(6, Source { command, revision, bump: BUMP }).await
     }
 
     /// Replaces the cluster by one with the data of `source`, and begins a new history. The old one must have been checked.

@@ -37,8 +37,9 @@ const WRITERS: usize = 2;
 const WRITER_PAUSE_MS_MAX: u64 = 1200;
 const LEASE_ID: i64 = 7;
 const LEASE_TTL_SECONDS: i64 = 30;
-/// Between keepalives, and between the watcher's progress requests.
-const PERIOD: Duration = Duration::from_secs(1);
+const KEEPALIVE_PERIOD: Duration = Duration::from_secs(3);
+/// The watcher checks this often whether its stream is stalled, and requests progress if no event has come.
+const WATCHER_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) struct Workload {
     /// The revision at which this history begins, and the keys then.
@@ -173,7 +174,7 @@ impl Workload {
             timeout(REQUEST_TIMEOUT, stream::watch(&mut connection, WatchCreateRequest::all_keys(next())));
         let Ok(opened) = opened.await else { return Ok(()) };
         let (mut requests, mut responses) = opened?;
-        let mut ticks = tokio::time::interval(PERIOD);
+        let mut ticks = tokio::time::interval(WATCHER_PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut next_at_tick, mut stalled_ticks) = (0, 0);
         while stalled_ticks < 2 {
@@ -183,9 +184,11 @@ impl Workload {
                     None => break,
                 },
                 _ = ticks.tick() => {
+                    if next() == next_at_tick {
+                        requests.ask_progress()?;
+                    }
                     let is_stalled = next() == next_at_tick && next() <= self.recorder.newest_revision();
                     (next_at_tick, stalled_ticks) = (next(), if is_stalled { stalled_ticks + 1 } else { 0 });
-                    requests.ask_progress()?;
                 }
             }
         }
@@ -200,7 +203,7 @@ impl Workload {
                     let detail = format!("{endpoint} reports that the lease has expired");
                     return self.recorder.findings.borrow_mut().push(Finding::new("lease", detail));
                 }
-                Ok(Ok(_)) => sleep(PERIOD).await,
+                Ok(Ok(_)) => sleep(KEEPALIVE_PERIOD).await,
                 _ => sleep(RETRY_PAUSE).await,
             }
         }
