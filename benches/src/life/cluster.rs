@@ -59,7 +59,7 @@ pub(super) struct Member {
     pub(super) has_force_flag: bool,
     pub(super) set: u64,
     pub(super) state: State,
-    /// Whether any member has had an outage since this one's start.
+    /// Whether any member has had an outage since this one's start, or none had served again by then.
     pub(super) saw_outage: bool,
     pub(super) process: Option<Process>,
     pub(super) disk: Disk,
@@ -188,7 +188,7 @@ impl Cluster {
         let ignores_flag = self.members[&number].software.kind == Kind::Current && self.can_spare(number);
         let may_keep_flag = ignores_flag || self.members.len() == 1;
         self.member(number).has_force_flag &= may_keep_flag;
-        let has_outage = self.outage.is_some();
+        let has_outage = self.outage.is_some() || self.intact().is_empty();
         let (flags, log) = (self.flags(number), self.directory.join(format!("m{number}.log")));
         let member = self.member(number);
         assert!(member.process.is_none(), "m{number} runs already");
