@@ -221,6 +221,37 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_complete_image_outlasts_a_crash_a_force_and_its_sources() {
+    let mut cluster = start(3).await;
+    let leader = cluster.leader().await;
+    let away = leader % 3 + 1;
+    cluster.kill(away).await;
+    write(&cluster, leader, 400).await;
+    forgotten(&cluster).await;
+    cluster.open(away).await;
+    cluster.give_up(away).await;
+    let disk = cluster.disks[usize::try_from(away - 1).expect("small")].clone();
+    let until_marked = async {
+        while !String::from_utf8_lossy(&disk.file_bytes("REBUILD").expect("marked"))
+            .contains(r#""has_image":true"#)
+        {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = cluster.copy_to(away) => panic!("the image was never recorded"),
+        () = until_marked => {}
+    }
+    for peer in (1..=3).filter(|id| *id != away) {
+        cluster.kill(peer).await;
+    }
+    assert!(raft::cancel_rebuild(&disk).expect_err("no force").to_string().contains("has a complete copy"));
+    tokio::time::timeout(Duration::from_secs(30), cluster.copy_to(away)).await.expect("it needs no peer");
+    assert!(copied(&cluster, away).revision() > 400);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_install_may_be_cut_off_at_any_step() {
     for delay in [0, 1, 4, 15, 60] {
         let mut cluster = start(3).await;

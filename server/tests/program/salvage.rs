@@ -249,6 +249,8 @@ async fn the_complete_image_of_a_rebuild_replaces_the_old_store() {
             (beside(&corrupt, &store), "beside a corrupt store"),
             (beside(&corrupt, &store.without(".seg")), "the old log continues it"),
             (beside(&store, &corrupt.without("MANIFEST")), "an incomplete image is ignored"),
+            (beside(&store, &store.flipped(".run", "flushed-value")), "the image has lost a value"),
+            (beside(&store, &store.without(".tab")), "the image has lost its index"),
             (renaming, "in the middle of the swap"),
         ] {
             let (report, served) = directory.salvage(&[]).await;

@@ -89,6 +89,8 @@ async fn has_running_cluster(port: &RebuildPort) -> bool {
         }
         let has_new_peers = port.directory.lock().learn(reports().flat_map(|it| it.members.clone()), []);
         if !has_new_peers && Instant::now() >= deadline {
+            let silent = format_args!("{:x?}", sources.silent);
+            tracing::warn!(%silent, "too few members of this forced cluster respond; forcing a new cluster again");
             return false;
         }
         tokio::time::sleep(PAUSE).await;

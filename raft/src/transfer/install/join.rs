@@ -47,8 +47,8 @@ pub fn cancel_rebuild(disk: &dyn Disk) -> Result<()> {
         Ok(())
     } else if Mark::load(disk)?.is_some_and(|mark| mark.replacement.has_image) {
         Err(Error::Storage(
-            "this member was repairing its store, and has a complete copy; start it without --force-new-cluster until it logs \
-             `snapshot installed`, or use `keelson salvage`"
+            "this member was repairing its store, and has a complete copy; start it without --force-new-cluster and \
+             --auto-join-recover until it logs `snapshot installed`, or use `keelson salvage`"
                 .to_owned(),
         ))
     } else {

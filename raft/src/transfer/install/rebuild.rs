@@ -193,6 +193,10 @@ impl Rebuild {
         if self.has_image {
             let Err(next) = self.finish(sources, old).await else { return Ok(()) };
             failure = failure.or_next(next)?;
+            // No peer could supply it again, and a salvage can read it.
+            if sources.members.len() == 1 && !sources.silent.is_empty() {
+                return Err(failure);
+            }
         }
         let identity = self.identity.clone();
         let mut bases = Bases::new(sources, &identity);
@@ -245,6 +249,11 @@ impl Rebuild {
         self.remove_image().map_err(Failure::Here)?;
         base.copy(sources, &self.disk, &self.options(), Io::Inline).await?;
         self.has_image = true;
+        // Its sources may be gone at the next start.
+        if let Stage::Beside(replacement) = &mut self.stage {
+            replacement.has_image = true;
+            self.save().map_err(Failure::Here)?;
+        }
         Ok(())
     }
 

@@ -58,19 +58,46 @@ impl Salvage {
     }
 
     /// Reads the newest data in `directory`. If a rebuild has left a complete image, that replaces the old store, of which only later log
-    /// entries are read.
+    /// entries are read. If the image is corrupt too, this reads whichever store has more intact keys.
     ///
     /// # Errors
     /// As [`Salvage::read`].
     pub fn read_newest(directory: &Arc<dyn Disk>) -> Result<Salvage> {
         let Stores { new, old } = stores(directory).map_err(|error| Error::Storage(error.to_string()))?;
         // Only an image's last flush has a state.
-        if let Some(new) = new
-            && Scavenged::open(Arc::clone(&new))?.state().is_some_and(|state| !state.is_empty())
+        let is_complete = |new: &Arc<dyn Disk>| {
+            Scavenged::open(Arc::clone(new))
+                .is_ok_and(|files| files.state().is_some_and(|state| !state.is_empty()))
+        };
+        let Some(new) = new.filter(is_complete) else { return Salvage::read(&**directory, directory) };
+        let Some(old) = old else { return Salvage::read(&**directory, &new) };
+        let Ok(mut image) = Salvage::read_continued(&**directory, &new, Some(&old)) else {
+            return Salvage::read(&**directory, &old);
+        };
+        let (current, readable) = image.count_intact()?;
+        if image.0.holes.is_empty()
+            && readable == image.0.rows.values().filter(|row| row.value.is_some()).count()
         {
-            return Salvage::read_continued(&**directory, &new, old.as_ref());
+            return Ok(image);
         }
-        Salvage::read(&**directory, directory)
+        let Ok(mut old) = Salvage::read(&**directory, &old) else { return Ok(image) };
+        Ok(if old.count_intact()? > (current, readable) { old } else { image })
+    }
+
+    /// Reads all values. Returns how many keys are certainly current, and how many are readable at all.
+    fn count_intact(&mut self) -> Result<(usize, usize)> {
+        let Replay { entries, index, rows, holes, .. } = &mut self.0;
+        let mut live: Vec<_> = rows.iter().collect();
+        // In the order of the log, of which one chunk is cached.
+        live.sort_by_key(|(_, row)| row.modified());
+        let (mut current, mut readable) = (0, 0);
+        for (key, row) in live {
+            if row.read(entries, index)?.is_some() {
+                readable += 1;
+                current += usize::from(!holes.iter().any(|hole| hole.may_supersede(key, row)));
+            }
+        }
+        Ok((current, readable))
     }
 
     fn read_continued(
