@@ -12,7 +12,11 @@ use crate::protocol::pb::etcdserverpb as pb;
 pub(super) async fn check(source: &Failover, copied: &Accounts) -> Result<()> {
     let is_same = source.call_untimed(async |client| {
         match within(REQUEST_TIMEOUT, client.auth().auth_status(pb::AuthStatusRequest {})).await {
-            Ok(status) => Ok(status.into_inner().auth_revision.max(1) == copied.revision.max(1)),
+            Ok(status) => {
+                // Enabling authentication does not raise the auth revision.
+                let pb::AuthStatusResponse { enabled, auth_revision, .. } = status.into_inner();
+                Ok(enabled == copied.enabled && auth_revision.max(1) == copied.revision.max(1))
+            }
             Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {
                 has_same_accounts(&client, copied).await
             }
