@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::schedule::Schedule;
 use super::{Result, source_error, target_error};
-use crate::client::{Client, ClientError, Failover, within};
+use crate::client::{Client, ClientError, Failover, REQUEST_TIMEOUT, within};
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::tools::leases::{CONCURRENCY, describe, list};
 
@@ -26,7 +26,8 @@ use crate::tools::leases::{CONCURRENCY, describe, list};
 const ENDED_TTL_SECONDS: i64 = 60;
 /// Renewals that are sent at once. A lease that becomes due waits for at most one such batch.
 const RENEWALS_MAX: usize = 256;
-/// How long the target may take for the next renewal, before another member is tried.
+/// How long the target may take for the next renewal, before another member is tried. It doubles with each timeout, up to
+/// [`REQUEST_TIMEOUT`], and halves with each fast response: if all members are slow, changing between them only loses time.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the schedule is consulted while nothing is due.
 const RENEW_EVERY: Duration = Duration::from_millis(100);
@@ -99,6 +100,7 @@ impl Leases {
 
     /// Renews the leases as they become due.
     pub(super) async fn keep_alive(&self, target: Failover) -> Result<Infallible> {
+        let mut timeout = RENEWAL_TIMEOUT;
         loop {
             let ids = self.schedule.lock().next(Instant::now(), RENEWALS_MAX);
             if ids.is_empty() {
@@ -106,8 +108,16 @@ impl Leases {
                 continue;
             }
             let client = target.client().await.map_err(target_error)?;
-            if let Err(error) = self.renew(ids, &client).await {
-                target.recover(error).await.map_err(target_error)?;
+            let started = Instant::now();
+            match self.renew(ids, &client, timeout).await {
+                Ok(()) if started.elapsed() < timeout / 4 => timeout = RENEWAL_TIMEOUT.max(timeout / 2),
+                Ok(()) => {}
+                Err(error) => {
+                    if started.elapsed() >= timeout {
+                        timeout = REQUEST_TIMEOUT.min(timeout * 2);
+                    }
+                    target.recover(error).await.map_err(target_error)?;
+                }
             }
         }
     }
@@ -208,13 +218,17 @@ impl Leases {
         Ok(())
     }
 
-    async fn renew(&self, ids: Vec<i64>, client: &Client) -> std::result::Result<(), ClientError> {
+    async fn renew(
+        &self,
+        ids: Vec<i64>,
+        client: &Client,
+        timeout: Duration,
+    ) -> std::result::Result<(), ClientError> {
         let (sent_at, count) = (Instant::now(), ids.len());
         let requests = stream::iter(ids.into_iter().map(|id| pb::LeaseKeepAliveRequest { id }));
-        let mut responses =
-            within(RENEWAL_TIMEOUT, client.lease().lease_keep_alive(requests)).await?.into_inner();
+        let mut responses = within(timeout, client.lease().lease_keep_alive(requests)).await?.into_inner();
         for _ in 0..count {
-            let response = within(RENEWAL_TIMEOUT, responses.message()).await?;
+            let response = within(timeout, responses.message()).await?;
             let pb::LeaseKeepAliveResponse { id, ttl, .. } =
                 response.ok_or_else(|| tonic::Status::unavailable("the keepalive stream was closed"))?;
             if ttl > 0 && self.known.lock().contains_key(&id) {
@@ -230,6 +244,6 @@ impl Leases {
             }
         }
         // A stream that is dropped before its end counts as cancelled.
-        within(RENEWAL_TIMEOUT, responses.message()).await.map(drop)
+        within(timeout, responses.message()).await.map(drop)
     }
 }
