@@ -24,7 +24,7 @@ pub(crate) const FILE: &str = "COMMITTED";
 const HEAD: [u8; 8] = *b"KCMT\x01\0\0\0";
 const RECORD_BYTES: usize = 28;
 
-/// See the module's text.
+/// The file `COMMITTED`, which names a committed entry of the home log.
 #[derive(Debug)]
 pub(crate) struct CommitFile {
     disk: Arc<dyn Disk>,
@@ -58,7 +58,7 @@ impl CommitFile {
     /// Saves a position unless a later one is saved. One small write, and no sync.
     ///
     /// # Errors
-    /// The disk's; the next call tries again.
+    /// The disk's error; the next call retries.
     pub(crate) fn save(&self, position: (u64, u64)) -> io::Result<()> {
         let mut written = self.written.lock();
         if position <= written.position {
@@ -106,10 +106,10 @@ impl CommitFile {
         Ok(())
     }
 
-    /// Makes what this process has saved durable.
+    /// Syncs the position that this process has saved.
     ///
     /// # Errors
-    /// The disk's.
+    /// The disk's error.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let Some(file) = self.written.lock().file.clone() else { return Ok(()) };
         file.sync()?;

@@ -1,4 +1,5 @@
-//! What the store is told when it opens. It reads no flag, file or variable itself.
+//! The settings that a store is opened with. The store itself reads no flag, configuration file or environment
+//! variable.
 
 use std::sync::Arc;
 
@@ -6,17 +7,17 @@ use super::identity::Identity;
 use crate::types::request::Member;
 use crate::types::{Budget, Dialer};
 
-/// Which changes of members are refused.
+/// The rules by which membership changes are rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberRules {
-    /// Refuse what could lose the majority: etcd's `--strict-reconfig-check`.
+    /// Reject changes that could lose the quorum: etcd's `--strict-reconfig-check`.
     pub strict: bool,
-    /// Learners that there may be.
+    /// Maximum number of learners.
     pub learners_max: usize,
 }
 
 impl Default for MemberRules {
-    /// etcd's.
+    /// etcd's defaults.
     fn default() -> Self {
         MemberRules { strict: true, learners_max: 1 }
     }
@@ -25,44 +26,44 @@ impl Default for MemberRules {
 /// Settings of one member's store.
 #[derive(Debug, Clone)]
 pub struct StoreConfig {
-    /// Who this member is, and in which cluster.
+    /// The IDs of this member, its store and its cluster.
     pub identity: Identity,
     /// This member, as it publishes itself.
     pub member: Member,
-    /// How it reaches the others.
+    /// Opens connections to peers.
     pub dialer: Dialer,
-    /// What keeps people from losing the cluster when members come and go.
+    /// The checks that keep membership changes from losing the quorum.
     pub member_rules: MemberRules,
-    /// Go on as the only member, whoever else there was: they are lost, or never come back. What this member has is all that
-    /// is left, also what was not acknowledged. Not for a store that has only just begun.
+    /// Continue as the only member, because the others are permanently lost. This member's data, including
+    /// unacknowledged writes, becomes the cluster's. Not for a newly created store.
     pub forces_new_cluster: bool,
     /// Interval of the leader's heartbeats, milliseconds.
     pub heartbeat_ms: u64,
     /// etcd's election timeout, milliseconds.
     pub election_ms: u64,
-    /// Most operations in a list of a transaction.
+    /// Maximum number of operations in each list of a transaction.
     pub max_txn_ops: usize,
     /// Largest request, bytes of keys and values.
     pub max_request_bytes: usize,
-    /// Keys that one entry of the log deletes at most, if they are named by a range or a lease: a larger deletion goes in
-    /// parts, and writes of other keys between them.
+    /// Maximum number of keys that one log entry deletes for a range or a lease. A larger deletion is split into parts,
+    /// with writes of other keys between them.
     pub part_keys: usize,
     /// Space that keys may use before the NOSPACE alarm, bytes; 0 and below: no quota.
     pub quota_bytes: i64,
-    /// Bytes of the log kept only for members that are away; one that lacks more gets a copy of another's store when it comes
-    /// back. With several raft groups it takes effect from cluster version 3.
+    /// Bytes of log retained only for unavailable members. A member that lacks more installs a snapshot when it
+    /// returns. With several raft groups it takes effect from cluster version 3.
     pub kept_log_bytes: u64,
-    /// Whether the NOSPACE alarm ends by itself once there is space again; etcd's stays until it is disarmed.
+    /// Whether the NOSPACE alarm clears automatically once there is space again; etcd's stays until it is disarmed.
     pub clears_alarms: bool,
-    /// Interval of the progress notes that a watch asked for at its creation, milliseconds.
+    /// Interval of the periodic progress notifications for watches that request them, in milliseconds.
     pub progress_interval_ms: u64,
-    /// Interval of the leader's comparisons of what members have, milliseconds; 0: never.
+    /// Interval at which the leader compares the members' data hashes, in milliseconds; 0 disables it.
     pub compare_ms: u64,
-    /// The calendar, milliseconds since 1970. Nothing is decided by it but when a login ends.
+    /// The wall clock, in Unix milliseconds. The only decision that depends on it is when a session expires.
     pub wall_clock: fn() -> u64,
-    /// Memory for answers that clients are slow to read.
+    /// The memory budget for responses that clients are slow to read.
     pub answers: Arc<Budget>,
-    /// Seed of every choice by chance: election timeouts, lease ids, jitter.
+    /// The seed for all randomness: election timeouts, lease IDs, jitter.
     pub seed: u64,
 }
 
@@ -72,8 +73,8 @@ impl StoreConfig {
         self.election_ms.saturating_mul(2).saturating_add(5000)
     }
 
-    /// Original bytes of the rows in a response that is built in memory: what etcd could store under the same quota and send in one gRPC
-    /// message, but at least what a transaction that writes may read.
+    /// Maximum uncompressed bytes of the rows in a response that is built in memory: as much as etcd could store under
+    /// the same quota and send in one gRPC message, but at least as much as a write transaction may read.
     pub(crate) fn response_bytes_max(&self) -> usize {
         let quota = usize::try_from(self.quota_bytes).ok().filter(|quota| *quota > 0);
         quota.unwrap_or(usize::MAX).clamp(64 << 20, 2 << 30)

@@ -6,11 +6,11 @@
 /// This crate's files. Each is written with the suffix `.new` first.
 const METADATA: [&str; 7] = ["COMMITTED", "IDENTITY", "JOINING", "KEEPING", "KEPT", "PEERS", "REBUILD"];
 
-/// Ends the names of the files that the conversion of format 1 writes beside the old store.
+/// The suffix of the files that the conversion of format 1 writes beside the old store.
 pub(crate) const STAGED_SUFFIX: &str = ".staged";
-/// The same for a store that is being rebuilt.
+/// The suffix of the files of a store that is being rebuilt.
 pub(crate) const COPY_SUFFIX: &str = ".copy";
-/// The same for a store that was kept because it had diverged.
+/// The suffix of the files of a store that was kept because it had diverged.
 pub(crate) const DIVERGED_SUFFIX: &str = ".diverged";
 
 /// Whether the engine or this crate may create a file with this name.

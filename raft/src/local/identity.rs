@@ -1,7 +1,8 @@
-//! Who this member is: written before anything else, and never changed once the member has started, but for its format version.
+//! This member's identity. It is written before any other file, and never changes once the member has started, except
+//! for its format version.
 //!
-//! It names the store too, by a number that was drawn when it was made. A member that lost its data has another one, and
-//! the others refuse it under its old id: it may have acknowledged what it no longer knows.
+//! It includes the store ID, a random number generated when the store was created. A member that lost its data has a
+//! new one, and peers reject it under its old member ID, because it may have forgotten entries that it acknowledged.
 //!
 //! LAYOUT of the file `IDENTITY` (see `sealed_json`): `{"format":2,"store_id":N,"origin":{"cluster_id":N,"member_id":N,
 //! "founds":B,"members":[...]}}`. With replica sets, `"set"` and a founder's `"replication_factor"` follow, and the format is 3.
@@ -18,23 +19,23 @@ use crate::types::request::Member;
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Error, FormatVersion, HOME, Result};
 
-/// The file that has it.
+/// The name of the identity file.
 pub(crate) const FILE: &str = "IDENTITY";
 /// Every new directory starts at this version, and is raised with its cluster.
 const FORMAT: FormatVersion = FormatVersion::V2;
 
-/// How a member came to be.
+/// A member's IDs, and its cluster's configuration when it first started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// etcd's cluster id. Its lower half is another one if the cluster begins with data: it is changed by a checksum of them.
+    /// etcd's cluster ID. If the cluster starts with imported data, the lower half is mixed with a checksum of that data.
     pub cluster_id: u64,
     /// etcd's member id.
     pub member_id: u64,
-    /// Whether it founds the cluster, together with the other `members`; else the cluster was there before.
+    /// Whether it founds the cluster together with the other `members`, or else joins an existing one.
     pub founds: bool,
-    /// The members of the cluster when this one first started, itself among them. Once its log tells, that counts.
+    /// The cluster's members, including this one, when it first started. The member list in the log supersedes this.
     pub members: Vec<Member>,
-    /// The raft groups with which it begins.
+    /// The initial raft groups and their ranges.
     #[serde(default, skip_serializing_if = "Division::is_one")]
     pub division: Division,
 }
@@ -42,29 +43,28 @@ pub struct Origin {
 /// How keys are divided among the raft groups of a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Division {
-    /// Groups, the home group among them.
+    /// Number of groups, including the home group.
     pub groups: u32,
-    /// Where intervals begin, beside the first, which has everything before. They go to the groups in turn, the first to
-    /// the home group.
+    /// The initial split keys. The ranges are assigned to the groups round-robin, the first to the home group.
     pub boundaries: Vec<String>,
 }
 
 impl Default for Division {
-    /// The home group has all.
+    /// The home group owns all keys.
     fn default() -> Self {
         Division { groups: 1, boundaries: Vec::new() }
     }
 }
 
 impl Division {
-    /// Groups of a cluster at most, the home group among them.
+    /// Maximum number of groups in a cluster, including the home group.
     pub const GROUPS_MAX: u32 = 16;
 
     fn is_one(&self) -> bool {
         *self == Division::default()
     }
 
-    /// Each interval that another group than home gets.
+    /// The ranges that are assigned to groups other than home.
     pub(crate) fn intervals(&self) -> impl Iterator<Item = (KeyRange, GroupId)> {
         let start =
             |place: usize| self.boundaries.get(place).map(|start| Bytes::copy_from_slice(start.as_bytes()));
@@ -77,34 +77,34 @@ impl Division {
 }
 
 impl Origin {
-    /// That of the only member of a new cluster.
+    /// The origin of the only member of a new cluster.
     #[must_use]
     pub fn alone(cluster_id: u64, member: Member) -> Self {
         let division = Division::default();
         Origin { cluster_id, member_id: member.id, founds: true, members: vec![member], division }
     }
 
-    /// Lets the cluster be one that begins with data, of which this is the checksum. Members that begin with other data, or with none,
-    /// have another cluster id, and refuse each other.
+    /// Mixes the checksum of the cluster's initial data into its ID. Members that start with other data, or with none,
+    /// have different cluster IDs and reject each other.
     pub(crate) fn begins_with(&mut self, checksum: u32) {
-        // 0 would be no data.
+        // A checksum of 0 would leave the ID of a cluster without data.
         self.cluster_id ^= u64::from(checksum.max(1));
     }
 }
 
-/// Whether the flags of two clusters are the same, by their ids. If the ids are not, they began with other data.
+/// Whether two cluster IDs come from the same flags. If the IDs still differ, the clusters started with different data.
 #[must_use]
 pub fn has_same_flags(cluster_id: u64, other: u64) -> bool {
     cluster_id >> 32 == other >> 32
 }
 
-/// See the module's text.
+/// The persistent identity of a member and its store, kept in the file `IDENTITY`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub(super) format: FormatVersion,
-    /// Drawn by chance when the store was made.
+    /// A random ID, generated when the store was created.
     pub store_id: u64,
-    /// How the member came to be.
+    /// The member's IDs and initial cluster configuration.
     pub origin: Origin,
     #[serde(default, skip_serializing_if = "is_first_set")]
     pub(super) set: SetId,
@@ -119,10 +119,10 @@ impl Identity {
         Identity { format: FORMAT, store_id, origin, set: FIRST_SET, replication_factor: None }
     }
 
-    /// The identity that the directory has; `None` for a new one.
+    /// Loads the directory's identity; `None` for a new directory.
     ///
     /// # Errors
-    /// [`Error::Storage`] if it cannot be read, is damaged or of an older format; [`Error::Version`] for a later one.
+    /// [`Error::Storage`] if it is unreadable, corrupt or of an older format; [`Error::Version`] for a later format.
     pub fn load(disk: &dyn Disk) -> Result<Option<Identity>> {
         let Some(value) =
             sealed_json::read_optional::<Value>(disk, FILE).map_err(sealed_json::irreplaceable)?

@@ -69,7 +69,7 @@ impl MemberFiles {
             .try_for_each(|name| self.rewrite(name).map(drop))
     }
 
-    /// Rewrites a file and reads it back. Returns `false` if it is no metadata file.
+    /// Rewrites a file and reads it back. Returns `false` if it is not a metadata file.
     pub(crate) fn rewrite(&self, name: &str) -> Result<bool> {
         match name {
             identity::FILE => self.versions.rewrite(&*self.disk, self.identity())?,

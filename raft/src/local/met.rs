@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use super::sealed_json;
 use crate::types::Result;
 
-/// The file that has them.
+/// The name of the file with the peers' store IDs.
 pub(super) const FILE: &str = "PEERS";
 
-/// See the module's text.
+/// The store ID that each peer had on first contact.
 #[derive(Debug)]
 pub(crate) struct Met {
     disk: Arc<dyn Disk>,
@@ -42,7 +42,7 @@ impl Met {
         }
     }
 
-    /// The store of each member that was met.
+    /// The recorded store ID of each peer.
     pub(crate) fn all(&self) -> BTreeMap<u64, u64> {
         self.stores.lock().clone()
     }
@@ -52,15 +52,15 @@ impl Met {
         sealed_json::store(&*self.disk, FILE, &*self.stores.lock())
     }
 
-    /// The store that a member was first met with, if it was met.
+    /// The store ID that a member had on first contact, if there was one.
     pub(crate) fn known(&self, member: u64) -> Option<u64> {
         self.stores.lock().get(&member).copied()
     }
 
-    /// The store that a member was first met with: `store` if that is now. Writes to the disk then.
+    /// The store ID that a member had on first contact. If this is the first contact, persists and returns `store`.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if it cannot be written down: it counts as not met.
+    /// [`crate::Error::Storage`] if it cannot be persisted; the contact is then not recorded.
     pub(crate) fn store_of(&self, member: u64, store: u64) -> Result<u64> {
         let mut stores = self.stores.lock();
         if let Some(known) = stores.get(&member) {

@@ -11,13 +11,13 @@ use serde::de::DeserializeOwned;
 
 use crate::types::{Error, Result};
 
-/// More than any such file has.
+/// An upper bound on the size of such a file.
 pub const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// What the file says; `None` if there is none.
+/// Reads and decodes the file; `None` if it does not exist.
 ///
 /// # Errors
-/// [`Error::Storage`] if it cannot be read, is damaged, or `T` is written otherwise.
+/// [`Error::Storage`] if it is unreadable, corrupt, or does not decode as a `T`.
 pub fn load<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> Result<Option<T>> {
     let failed = |reason: String| Error::Storage(format!("{name}: {reason}"));
     let names = disk.list().map_err(|error| failed(error.to_string()))?;
@@ -28,7 +28,7 @@ pub fn load<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> Result<Option<T
     decode(&bytes).map(Some).map_err(failed)
 }
 
-/// Reads the file `name`, with an error that tells corruption from a failed call.
+/// Reads the file `name`. The error distinguishes corruption from a failed I/O call.
 pub(crate) fn read<T: DeserializeOwned>(opened: io::Result<Arc<dyn File>>, name: &str) -> engine::Result<T> {
     let bytes = opened.and_then(read_bytes).map_err(|error| engine::Error::io(name, &error))?;
     let line = checked(&bytes).map_err(|reason| engine::Error::Corrupt {
@@ -68,10 +68,10 @@ fn read_bytes(file: Arc<dyn File>) -> io::Result<Vec<u8>> {
     file.read_at(0, &mut bytes).map(|()| bytes)
 }
 
-/// Reads the bytes of such a file.
+/// Verifies and decodes the contents of such a file.
 ///
 /// # Errors
-/// The reason, if they are corrupt or no `T`.
+/// The reason, if the bytes are corrupt or do not decode as a `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> std::result::Result<T, String> {
     serde_json::from_str(checked(bytes)?).map_err(|error| error.to_string())
 }
@@ -83,7 +83,7 @@ pub fn encode(value: &impl Serialize) -> String {
     format!("{line}\n{:08x}\n", crc32fast::hash(line.as_bytes()))
 }
 
-/// Writes the file durably; there is the old one or the new one at any time.
+/// Replaces the file atomically and durably.
 ///
 /// # Errors
 /// [`Error::Storage`] if it cannot be written.

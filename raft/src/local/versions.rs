@@ -12,7 +12,8 @@ use super::identity;
 use super::identity::Identity;
 use crate::types::{Build, Error, FormatVersion, Result};
 
-/// What follows a hello and its response. Release 1068678 sends none and ignores it; later releases may append fields.
+/// The versions that follow a hello and its response. Release 1068678 sends none and ignores them; later releases may
+/// append fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Announcement {
     /// The lowest version that the member works with: the cluster version, as far as it has applied the log.
@@ -26,22 +27,22 @@ fn range(announced: Option<&Announcement>) -> (FormatVersion, FormatVersion) {
         .map_or((FormatVersion::V2, FormatVersion::V2), |peer| (peer.min_version, peer.build.max_version()))
 }
 
-/// See the module's text.
+/// The format versions of this member, its cluster and its peers.
 #[derive(Debug, Default)]
 pub(crate) struct Versions {
     build: Build,
-    /// As applied.
+    /// The cluster version, as applied.
     cluster: watch::Sender<FormatVersion>,
-    /// What the directory is known to be durably marked with. Never locked during I/O.
+    /// The version that the directory is known to be durably marked with. Never locked during I/O.
     marked: Mutex<FormatVersion>,
     /// Locked while the mark is written.
     marking: Mutex<()>,
-    /// From the last hello of each peer.
+    /// Each peer's announcement in its last hello.
     peers: Mutex<BTreeMap<u64, Option<Announcement>>>,
 }
 
 impl Versions {
-    /// Those of the member whose directory is `disk`.
+    /// Loads the versions of the member whose directory is `disk`.
     ///
     /// # Errors
     /// [`Error::Version`] if the directory is marked above what `build` allows; [`Error::Storage`].
@@ -99,7 +100,7 @@ impl Versions {
         identity.store(disk)
     }
 
-    /// Takes over the cluster version of an applied state. The directory is marked already, unless it is new or an old copy.
+    /// Adopts the cluster version of an applied state. The directory is already marked, unless it is new or an old copy.
     ///
     /// # Errors
     /// As [`Versions::mark`].
@@ -127,7 +128,7 @@ impl Versions {
         Announcement { min_version: self.cluster().max(FormatVersion::OLDEST), build: self.build.clone() }
     }
 
-    /// Records what a peer has announced in its hello.
+    /// Records the announcement in a peer's hello.
     pub(crate) fn record(&self, member: u64, mut announced: Option<Announcement>) {
         if let Some(Announcement { build, .. }) = &mut announced {
             build.sanitize();
@@ -135,7 +136,7 @@ impl Versions {
         self.peers.lock().insert(member, announced);
     }
 
-    /// What a peer runs, if it has announced it.
+    /// A peer's build, if it has announced one.
     pub(crate) fn build_of(&self, member: u64) -> Option<Build> {
         self.peers.lock().get(&member)?.as_ref().map(|announced| announced.build.clone())
     }

@@ -29,11 +29,11 @@ pub(crate) struct AppliedState {
     pub(super) state: Mutex<HomeState>,
     /// A copy that every request may check without the lock of `state`.
     auth: Published,
-    /// Likewise.
+    /// A copy of the range map, readable without the lock of `state`.
     ranges: RwLock<Ranges>,
-    /// Likewise.
+    /// A copy of the placement, readable without the lock of `state`.
     pub(super) placement: PublishedPlacement,
-    /// Likewise.
+    /// A copy of the policy, readable without the lock of `state`.
     policy: RwLock<Arc<Policy>>,
     /// Raft index up to which the log is applied and visible.
     index: watch::Sender<u64>,
@@ -300,7 +300,7 @@ impl AppliedState {
         self.state.lock().groups.get(&id).cloned()
     }
 
-    /// The revision, and up to where the log of each group other than home is included in it.
+    /// The revision, and for each group other than home the log position that it includes.
     pub(crate) fn numbered(&self) -> (i64, Vec<(GroupId, Place)>) {
         let state = self.state.lock();
         (state.revision, state.groups.iter().map(|(id, group)| (*id, group.numbered)).collect())
@@ -361,7 +361,7 @@ impl LockView<'_> {
         self.state.locks.of(group)
     }
 
-    /// Likewise, its locks on leases.
+    /// The lease locks of a group that a cut has passed.
     pub(crate) fn leases_of(&self, group: GroupId) -> impl Iterator<Item = (TxnId, i64)> {
         self.state.locks.leases_of(group)
     }
@@ -394,20 +394,20 @@ impl StateWriter {
         self.0.state.lock()
     }
 
-    /// Makes the state's users and permissions those that requests are checked against.
+    /// Publishes the state's users and permissions, for checking requests.
     pub(crate) fn publish_auth(&self) {
         let auth = self.lock().auth.clone();
         self.0.auth.set(auth);
     }
 
-    /// Makes the state's ranges and placement those that requests are routed by.
+    /// Publishes the state's ranges and placement, for routing requests.
     pub(crate) fn publish_ranges(&self) {
         let placement = Placement::of(&self.lock());
         *self.0.ranges.write() = placement.ranges.clone();
         self.0.placement.set(placement);
     }
 
-    /// Makes the state's policy the one that requests are admitted by, and returns it.
+    /// Publishes the state's policy, for admitting requests, and returns it.
     pub(crate) fn publish_policy(&self) -> Arc<Policy> {
         let policy = policy_of(&self.lock());
         *self.0.policy.write() = Arc::clone(&policy);

@@ -9,10 +9,10 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::state::Auth;
 
-/// See the module's text.
+/// The authentication state, shared by all shards.
 #[derive(Debug)]
 pub(crate) struct Published {
-    /// Looked at by every call.
+    /// Read by every request.
     enabled: AtomicBool,
     auth: RwLock<Auth>,
 }
@@ -32,7 +32,7 @@ impl Published {
         self.enabled.load(Ordering::Acquire)
     }
 
-    /// To be held for a decision, not longer.
+    /// Hold the guard for one check only.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Auth> {
         self.auth.read()
     }

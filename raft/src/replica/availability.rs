@@ -22,7 +22,7 @@ use crate::types::{Error, Result};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Participation {
-    /// As usual. Its disk has space, or it is still asking the others about theirs.
+    /// Full participation. Its disk has space, or it is still querying the peers about theirs.
     Normal,
     /// Its disk is full, and there is no majority without it: it replicates from its reserve, under the NOSPACE alarm.
     Required,
@@ -33,13 +33,13 @@ pub(crate) enum Participation {
 }
 
 impl Participation {
-    /// Whether the cluster goes on without the member.
+    /// Whether the cluster continues without the member.
     pub(crate) fn is_withdrawn(self) -> bool {
         matches!(self, Participation::Leaving | Participation::Suspended)
     }
 }
 
-/// See the module's text.
+/// Tracks whether an unconfirmed log tail or a full disk prevents this member from serving.
 #[derive(Debug, Default)]
 pub(crate) struct Availability {
     /// Term and raft index of the last entry of the unconfirmed tail.
@@ -52,7 +52,7 @@ pub(crate) struct Availability {
     /// A [`Participation`].
     participation: AtomicU8,
     pub(crate) syncs: Mutex<SyncTimer>,
-    /// When a peer last asked for the state of this disk, which it does while its own is full.
+    /// When a peer last queried the state of this disk, which it does while its own is full.
     peer_disk_full_at: Mutex<Option<Instant>>,
     /// Signalled when the disk becomes full, or has space again.
     pub(crate) space_changed: Notify,
@@ -76,7 +76,7 @@ impl Availability {
         if self.participation().is_withdrawn() { Err(Error::DiskFull) } else { Ok(()) }
     }
 
-    /// Waits until `holds` does.
+    /// Waits until `holds` returns true.
     pub(crate) async fn until(&self, holds: impl Fn(&Availability) -> bool) {
         // The sender lives as long as this.
         let _ = self.changes.subscribe().wait_for(|()| holds(self)).await;

@@ -15,10 +15,10 @@ use crate::state::Dictionaries;
 use crate::types::auth::Caller;
 use crate::types::{Error, FormatVersion, Result};
 
-/// Trained dictionaries that wait to be proposed, at most. Training pauses meanwhile.
+/// Maximum number of trained dictionaries that wait to be proposed. Training pauses at this limit.
 const TRAINED_MAX: usize = 16;
 
-/// See the module's text.
+/// The compressor for this member's evaluators, and its newly trained dictionaries.
 #[derive(Debug)]
 pub(crate) struct ValueCompression {
     pub(crate) compressor: Compressor,

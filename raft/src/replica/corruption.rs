@@ -13,13 +13,13 @@ use super::groups::Position;
 /// Why a store must be rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Replacement {
-    /// For messages.
+    /// The reason, for log and error messages.
     pub(crate) reason: String,
-    /// Up to where the new image must have applied the logs.
+    /// The minimum log positions that the new raft snapshot must have applied.
     pub(crate) floor: Position,
-    /// Whether the store has applied something that its peers have not. Its files are then kept.
+    /// Whether the store has applied entries that its peers have not. Its files are then kept.
     pub(crate) has_diverged: bool,
-    /// Whether the member has copied the image while it ran.
+    /// Whether the member has already copied the raft snapshot while it was running.
     pub(crate) has_image: bool,
 }
 
@@ -60,7 +60,7 @@ impl Replacement {
     }
 }
 
-/// See the module's text.
+/// The corrupt files that await repair.
 #[derive(Debug, Default)]
 pub(crate) struct CorruptFiles {
     /// The first report of each file.

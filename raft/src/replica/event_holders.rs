@@ -16,9 +16,9 @@ use crate::types::sets::{FIRST_SET, SetId};
 /// Moves that are remembered below the compaction revision.
 const PASSED_MAX: usize = 1024;
 
-/// See the module's text.
+/// Maps a key and a revision to the replica set that has the event.
 pub(crate) struct EventHolders {
-    /// With the remembered moves.
+    /// The current placement, extended by the remembered moves.
     placement: Placement,
     /// The first revision whose events have known holders. At most the compaction revision.
     first: i64,
@@ -32,7 +32,7 @@ impl EventHolders {
         EventHolders { placement, first, forgotten_epoch: 0 }
     }
 
-    /// The successor of this one. Every move must be in some placement that is passed here.
+    /// Returns the holders for a newer `placement`. Every move must be in some placement that is passed here.
     pub(super) fn then(&self, mut placement: Placement) -> Self {
         let (mut first, mut forgotten_epoch) = (self.first, self.forgotten_epoch);
         let (known, listed) = (&self.placement.sets.moved, &mut placement.sets.moved);

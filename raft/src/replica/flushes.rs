@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, Notify, watch};
 
-/// See the module's text.
+/// The progress of the engine's flushes and maintenance.
 #[derive(Debug)]
 pub(crate) struct Flushes {
     /// Raft index up to which the engine's tables hold the home log.

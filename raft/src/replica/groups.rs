@@ -27,31 +27,32 @@ pub(crate) fn position_of(state: &HomeState) -> Position {
     others.chain([(HOME, (state.term, state.index))]).collect()
 }
 
-/// All of them. A member has every group of its set.
+/// The progress of all groups other than home. A member has every group of its set.
 #[derive(Default)]
 pub(crate) struct OtherGroups {
     pub(crate) progress: Registry<GroupProgress>,
-    /// Of the groups of all sets.
+    /// Commit reports from the groups of all sets.
     pub(crate) reports: Reports,
-    /// Signalled when any of them commits. The home evaluator waits for it.
+    /// Signalled when any of these groups commits. The home evaluator waits for it.
     pub(crate) commits: Notify,
 }
 
-/// One of them.
+/// The progress of one group other than home.
 pub(crate) struct GroupProgress {
-    /// What is committed, as far as this member knows.
+    /// The commit position, as far as this member knows.
     pub(crate) committed: watch::Sender<Place>,
-    /// What the group's leader has reported as committed.
+    /// The commit position that the group's leader has reported.
     pub(crate) reported: Reported,
     /// Signalled when the group's log changes on this member. The home state machine waits for it.
     pub(crate) appended: Notify,
-    /// Up to where its entries have revisions, and a count of releases of locks and moves of ranges. Its evaluator waits for both.
+    /// The position up to which its entries have revisions, and a counter of lock releases and range moves. Its
+    /// evaluator waits on both.
     pub(crate) numbered: watch::Sender<(Place, u64)>,
     /// Raft index up to which the engine's tables hold its entries.
     pub(crate) flushed: watch::Sender<u64>,
     /// Raft index up to which every member has the log.
     pub(crate) log_floor: watch::Sender<u64>,
-    /// Oldest first.
+    /// This member's proposed batches without revisions, oldest first.
     pub(crate) pending: Mutex<VecDeque<Unnumbered>>,
     /// The entry that the home state machine waits for, if it does.
     pub(crate) awaited: Mutex<Option<Place>>,
@@ -69,7 +70,7 @@ pub(crate) struct Unnumbered {
 }
 
 impl OtherGroups {
-    /// Takes the commit position that a group's leader reports.
+    /// Records the commit position that a group's leader reports.
     pub(crate) fn report(&self, report: &Report) {
         self.reports.record(report);
         if let Some(progress) = self.progress.get(report.group) {

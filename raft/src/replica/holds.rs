@@ -13,10 +13,10 @@ use tokio::time::Instant;
 /// Raft indexes by group.
 pub(crate) type Indexes = BTreeMap<GroupId, u64>;
 
-/// How long something is kept for a member that has asked for it.
+/// How long a hold lasts after the peer's last request.
 const HOLD: Duration = Duration::from_secs(10);
 
-/// What is kept for members that get a store.
+/// The log entries and raft snapshots retained for peers that are rebuilding their stores.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     held: Mutex<BTreeMap<u64, Held>>,
@@ -24,14 +24,14 @@ pub(crate) struct Holds {
     consent: Mutex<Option<(u64, Instant)>>,
 }
 
-/// What is kept for one.
+/// The hold of one peer.
 #[derive(Debug)]
 struct Held {
-    /// When it last asked.
+    /// The time of its last request.
     at: Instant,
-    /// Behind where it needs the logs. All members know it, so whoever leads minds it.
+    /// The peer needs the entries after these indexes. Every member records this, so any leader honours it.
     behind: Indexes,
-    /// What it copies from here, and up to where that reaches.
+    /// The raft snapshot that the peer copies from this member, and the indexes at which it ends.
     image: Option<(Indexes, Arc<Image>)>,
 }
 
@@ -42,7 +42,8 @@ impl Held {
 }
 
 impl Holds {
-    /// Keeps the logs after `behind`. A member that needs nothing of the home log also returns its consent.
+    /// Retains the entries after `behind`. A member that needs none of the home log releases its hold, and its consent
+    /// to discard its store.
     pub(crate) fn hold(&self, member: u64, behind: Indexes) {
         if behind.get(&crate::types::HOME) == Some(&u64::MAX) {
             self.consent.lock().take_if(|(holder, _)| *holder == member);
@@ -52,12 +53,12 @@ impl Holds {
         let mut held = Held::new(behind);
         let mut holds = self.held.lock();
         let image = holds.remove(&member).and_then(|before| before.image);
-        // One that is to reach elsewhere copies from another member by now.
+        // If the peer's indexes differ from the snapshot's, it is now copying from another member.
         held.image = image.filter(|(ends, _)| held.behind.is_empty() || *ends == held.behind);
         holds.insert(member, held);
     }
 
-    /// Keeps what a member begins to copy, which reaches up to `ends`.
+    /// Retains the raft snapshot that a member starts to copy, which ends at `ends`.
     pub(crate) fn show(&self, member: u64, ends: Indexes, image: Image) {
         let mut holds = self.held.lock();
         let held = holds.entry(member).or_insert_with(|| Held::new(Indexes::new()));
@@ -68,7 +69,7 @@ impl Holds {
         self.held.lock().get(&member)?.image.as_ref().map(|(_, image)| Arc::clone(image))
     }
 
-    /// Lets go of what is kept for members that are silent, and of all that they copy if the disk `is_short` of space.
+    /// Releases expired holds, and all raft snapshots if the disk `is_short` of space.
     pub(crate) fn let_go(&self, is_short: bool) {
         let mut holds = self.held.lock();
         holds.retain(|_, held| held.at.elapsed() < HOLD);
@@ -92,7 +93,7 @@ impl Holds {
         is_free
     }
 
-    /// Raft index up to which nobody needs a group's log who gets a store now.
+    /// The raft index up to which no rebuilding member needs a group's log.
     pub(crate) fn floor(&self, group: GroupId) -> u64 {
         let mut holds = self.held.lock();
         holds.retain(|_, held| held.at.elapsed() < HOLD);

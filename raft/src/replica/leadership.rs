@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::applied::AppliedState;
 use super::lease_clock::LeaseClock;
 
-/// See the module's text.
+/// The home leader's state that other tasks read.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
     leads_alone: AtomicBool,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// While there are leases, lease time is recorded at least this often: a crash loses at most so much of it.
+/// While there are leases, lease time is logged at least this often, which bounds how much of it a crash loses.
 pub(crate) const LEASE_TIME_EVERY: Duration = Duration::from_secs(1);
 /// The longest commit that is expected to recur, in election timeouts.
 const COMMIT_ELECTIONS_MAX: u32 = 3;

@@ -8,10 +8,10 @@ use tokio::sync::{Notify, watch};
 use super::corruption::Replacement;
 use crate::types::Error;
 
-/// See the module's text.
+/// The stop and failure signals of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Lifecycle {
-    /// Checked by every write, so it is no `watch`.
+    /// Checked by every write, so it is an atomic and not a `watch`.
     is_stopping: AtomicBool,
     stopped: Notify,
     failure: watch::Sender<Option<Error>>,

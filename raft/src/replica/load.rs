@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use crate::types::ranges::PREFIX_BYTES_MAX;
 
-/// Samples of one period at most.
+/// Maximum number of samples in one period.
 const SAMPLES_MAX: usize = 1024;
 
 /// A key that was written.
@@ -24,13 +24,13 @@ const SAMPLES_MAX: usize = 1024;
 pub(crate) struct Sample {
     /// Its first [`PREFIX_BYTES_MAX`] bytes.
     pub(crate) key: Bytes,
-    /// Writes that it stands for.
+    /// Number of writes that it represents.
     pub(crate) writes: u64,
     /// Bytes of their keys and values.
     pub(crate) bytes: u64,
 }
 
-/// See the module's text.
+/// Samples the written keys, to estimate the load of ranges.
 pub(crate) struct LoadSampler {
     period: Mutex<Period>,
     applied: Notify,

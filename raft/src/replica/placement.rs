@@ -24,7 +24,7 @@ use crate::types::sets::{FIRST_SET, SetId};
 pub(super) struct PublishedPlacement {
     placement: RwLock<Arc<Placement>>,
     event_holders: RwLock<Arc<EventHolders>>,
-    /// That of `placement`.
+    /// A copy of the `division` counter of `placement`.
     division: AtomicU64,
     own_set: SetId,
 }
@@ -77,7 +77,7 @@ impl AppliedState {
         members.map(|(id, member)| (*id, member.clone())).collect()
     }
 
-    /// The ids of those that are not learners.
+    /// The IDs of a set's voters.
     pub(crate) fn voters_of(&self, set: SetId) -> BTreeSet<u64> {
         self.members_of(set).values().filter(|member| !member.is_learner).map(|member| member.id).collect()
     }
@@ -89,7 +89,7 @@ impl AppliedState {
         state.members.keys().copied().filter(stores).collect()
     }
 
-    /// The same members, each with its role in the group's raft: outside the first set, all are learners of the home group.
+    /// The replicas of a group, each with its raft role. Members outside the first set are learners of the home group.
     pub(crate) fn roles_in(&self, group: GroupId) -> BTreeMap<u64, Member> {
         if group != HOME {
             return self.members_of(self.own_set());
@@ -122,13 +122,15 @@ impl AppliedState {
         self.division().is_none()
     }
 
-    /// `None` if the cluster has several sets. Otherwise a number that is never the same again once it has had several.
+    /// `None` if the cluster has several sets. Otherwise a counter that changes if the cluster has several sets at any
+    /// time in between.
     pub(crate) fn division(&self) -> Option<u64> {
         let division = self.placement.division.load(Ordering::SeqCst);
         (division.is_multiple_of(2) && self.own_set() == FIRST_SET).then_some(division)
     }
 
-    /// Runs a read of this member's own index. `None` if that does not have all keys, or may have lost some meanwhile.
+    /// Runs a read on this member's own index. Returns `None` if the index does not have all keys, or may have lost
+    /// some during the read.
     pub(crate) fn read_undivided<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
         let division = self.division()?;
         Some(read()).filter(|_| self.division() == Some(division))
@@ -154,7 +156,7 @@ impl AppliedState {
         (is_unknown || !state.sets.is_unchanged(state.own_set, revision, epoch)).then_some(state.sets.epoch)
     }
 
-    /// The revision, the compaction revision and the sets of one state. The index may be a moment behind it.
+    /// The revision, the compaction revision and the sets, all from one state. The index may lag it briefly.
     pub(crate) fn sets_view(&self) -> (i64, i64, Sets) {
         let state = self.state.lock();
         (state.revision, state.compacted, state.sets.clone())

@@ -22,7 +22,7 @@ pub(crate) struct Pending {
     pub(crate) originals: Vec<(Revision, Bytes)>,
 }
 
-/// See the module's text.
+/// The home group's batches in flight.
 pub(crate) struct Proposals {
     /// Oldest first.
     pending: Mutex<VecDeque<Pending>>,

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use engine::log::GroupId;
 use parking_lot::RwLock;
 
-/// See the module's text.
+/// A concurrent map from group IDs to values.
 pub(crate) struct Registry<T> {
     all: RwLock<BTreeMap<GroupId, Arc<T>>>,
     len: AtomicUsize,
@@ -28,7 +28,7 @@ impl<T> Registry<T> {
         self.all.read().get(&group).cloned()
     }
 
-    /// All there are now, by number.
+    /// All current entries, by group ID.
     pub(crate) fn all(&self) -> Vec<(GroupId, Arc<T>)> {
         self.all.read().iter().map(|(group, one)| (*group, Arc::clone(one))).collect()
     }

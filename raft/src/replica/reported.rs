@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 
 use crate::state::Place;
 
-/// See the module's text.
+/// The latest commit position that a group's leader has reported.
 #[derive(Default)]
 pub(crate) struct Reported {
-    /// The highest.
+    /// The highest reported position.
     place: Mutex<Place>,
     /// Whether the log lacked `place` at the last check.
     is_ahead: AtomicBool,

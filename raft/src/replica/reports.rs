@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::{Cut, Place};
 use crate::types::TxnId;
 
-/// From a group's leader to the home leader.
+/// A commit report from a group's leader to the home leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) group: GroupId,
@@ -23,7 +23,7 @@ pub(crate) struct Report {
     pub(crate) locks: Vec<(u64, TxnId)>,
 }
 
-/// See the module's text.
+/// The reported commit position and the locks of each group.
 #[derive(Default)]
 pub(crate) struct Reports {
     groups: Mutex<BTreeMap<GroupId, Known>>,
@@ -52,7 +52,7 @@ impl Reports {
         self.committed(report.group).is_some_and(|known| known.term > report.committed.term)
     }
 
-    /// This member's copy of a group's log has a committed lock.
+    /// Records a committed lock from this member's copy of a group's log.
     pub(crate) fn add_lock(&self, group: GroupId, index: u64, txn: TxnId) {
         self.groups.lock().entry(group).or_default().locks.insert((index, txn));
     }
@@ -72,7 +72,7 @@ impl Reports {
         self.locks(cut.group).into_iter().filter(move |(index, _)| passed.contains(index)).map(|(_, txn)| txn)
     }
 
-    /// A cut has been applied.
+    /// Drops the locks that an applied cut has passed.
     pub(crate) fn forget(&self, cut: &Cut) {
         if let Some(known) = self.groups.lock().get_mut(&cut.group) {
             known.locks.retain(|(index, _)| *index > cut.to.index);

@@ -13,7 +13,7 @@ use crate::types::{Reply, Settled};
 /// The shard that runs the home group, the state machine and the background tasks.
 pub(crate) const HOME_SHARD: usize = 0;
 
-/// See the module's text.
+/// The delivery channels of all shards.
 #[derive(Default)]
 pub(crate) struct Shards(RwLock<Vec<ShardPort>>);
 

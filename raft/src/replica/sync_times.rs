@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Syncs are averaged over periods of at least this length. One long sync falls into one period.
 const PERIOD: Duration = Duration::from_secs(1);
 const PERIODS: usize = 5;
-/// A time is much longer than another if it exceeds this multiple of it, and the margin.
+/// A duration is much slower than another if it exceeds `FACTOR` times the other plus `MARGIN`.
 const FACTOR: u32 = 3;
 const MARGIN: Duration = Duration::from_millis(20);
 
@@ -24,7 +24,7 @@ pub(crate) fn is_much_slower(time: Duration, other: Duration) -> bool {
 pub(crate) struct SyncTimes {
     /// The lowest mean of the last [`PERIODS`]; zero before there are that many.
     pub(crate) sustained: Duration,
-    /// Their median.
+    /// The median of those means.
     pub(crate) typical: Duration,
     /// The last sync that has returned.
     pub(crate) last: Duration,
@@ -50,12 +50,12 @@ pub(crate) struct SyncTimer {
 }
 
 impl SyncTimer {
-    /// Records are waiting for a sync from `now` on.
+    /// Marks the start of a wait for a sync.
     pub(crate) fn start(&mut self, now: Instant) {
         self.pending_since = Some(now);
     }
 
-    /// That sync has returned.
+    /// Marks the end of that sync, and records its duration.
     pub(crate) fn finish(&mut self, now: Instant) {
         let Some(since) = self.pending_since.take() else { return };
         self.last = now - since;

@@ -12,9 +12,9 @@ use tokio::sync::Notify;
 
 use crate::state::{KeyChange, LargeChange, Previous, PutChange};
 
-/// Keys and values kept at most, bytes.
+/// Maximum bytes of keys and values in the tail.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Changes of batches that are made one, at most.
+/// Maximum number of changes in a batch that is merged from small ones.
 const JOINED_CHANGES_MAX: usize = 64;
 /// All changes of consecutive revisions.
 #[derive(Debug, Default)]
@@ -27,12 +27,12 @@ pub(crate) struct Batch {
     pub(crate) changes: Vec<KeyChange>,
     /// The only change, if it is a large one.
     pub(crate) large: Option<LargeChange>,
-    /// What the API made of them.
+    /// The cached API encodings of the changes.
     pub(crate) encodings: Encodings,
 }
 
 impl Batch {
-    /// Copies of these changes in order: they hold none of the memory that the others share.
+    /// A batch of deep copies of these changes, so that it does not keep their shared buffers alive.
     pub(crate) fn of_copies(changes: &[&KeyChange]) -> Batch {
         let value = |change: &KeyChange| change.put.as_ref().map(|put| put.value.clone()).unwrap_or_default();
         let bytes = changes.iter().map(|change| change.key.len() + value(change).len()).sum();
@@ -63,7 +63,7 @@ impl Batch {
         Batch { after, last, changes: changes.iter().map(copy).collect(), ..Batch::default() }
     }
 
-    /// The same changes in fewer batches: small ones become one, since a watcher is told of each batch by itself.
+    /// Merges small batches, since a watcher is notified once per batch.
     pub(crate) fn joined(batches: Vec<Arc<Batch>>) -> Vec<Arc<Batch>> {
         let mut joined: Vec<Arc<Batch>> = Vec::with_capacity(batches.len());
         let mut begin = 0;
@@ -90,18 +90,19 @@ impl Batch {
     }
 }
 
-/// Changes in the API's encoding, each made once for all watchers that are told of it. They live as long as their
-/// batch and take about as much memory again, or twice if some watchers are told of all changes and some of a part.
+/// Caches the API encoding of changes, so that each is encoded once for all its watchers. The encodings live as long as
+/// their batch and take about as much memory again, or twice that if some watchers receive all changes and others only
+/// some.
 #[derive(Debug, Default)]
 pub(crate) struct Encodings {
     wanted: AtomicBool,
-    /// All changes, one after the other: most watchers that are told of one are told of all.
+    /// All changes, concatenated: most watchers that receive one change receive all.
     pub(crate) all: OnceLock<Bytes>,
-    /// The same if they take several responses: each response, at the place of its first change.
+    /// The same, if they need several responses: each response, at the index of its first change.
     pub(crate) responses: OnceLock<Box<[OnceLock<EncodedResponse>]>>,
-    /// Each by itself.
+    /// Each change separately.
     slots: OnceLock<Box<[OnceLock<Bytes>]>>,
-    /// Each by itself, for `SharedEncoding`, whose users need not encode as the API does.
+    /// Each change separately, for `SharedEncoding`, whose users may use a different encoding than the API.
     pub(crate) by_handle: OnceLock<Box<[OnceLock<Bytes>]>>,
 }
 
@@ -109,32 +110,32 @@ pub(crate) struct Encodings {
 type EncodedResponse = (usize, Bytes);
 
 impl Encodings {
-    /// Some change of the batch has several receivers.
+    /// Marks that some change of the batch has several receivers.
     pub(crate) fn want(&self) {
         self.wanted.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is worth while to keep encodings.
+    /// Whether the encodings are worth caching.
     pub(crate) fn are_wanted(&self) -> bool {
         self.wanted.load(Ordering::Relaxed)
     }
 
-    /// Where the encodings of the batch's changes are kept; `count` is how many it has.
+    /// The cache slots for the batch's `count` changes.
     pub(crate) fn slots(&self, count: usize) -> &[OnceLock<Bytes>] {
         self.slots.get_or_init(|| (0..count).map(|_| OnceLock::new()).collect())
     }
 }
 
-/// What [`Tail::read`] found.
+/// The result of [`Tail::read`].
 #[derive(Debug)]
 pub(crate) enum Recent {
-    /// Batches from the revision asked for on; none if there is nothing newer.
+    /// The batches after the requested revision; empty if there is nothing newer.
     Batches(Vec<Arc<Batch>>),
     /// Changes up to this revision are in the log only.
     Gone(i64),
 }
 
-/// See the module's text.
+/// An in-memory cache of the newest changes, for watches.
 #[derive(Debug)]
 pub(crate) struct Tail {
     /// Shards that have watchers; nothing is kept while there are none, unless the cluster is divided.
@@ -145,7 +146,7 @@ pub(crate) struct Tail {
 
 #[derive(Debug)]
 struct Kept {
-    /// Where the oldest batch begins.
+    /// The revision before the oldest batch.
     after: i64,
     last: i64,
     bytes: usize,
@@ -168,7 +169,7 @@ impl Tail {
         self.wanted.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// The newest revision of which watches may be told: all up to it can be read from the log.
+    /// The newest revision that may be sent to watchers: all revisions up to it can be read from the log.
     pub(crate) fn last(&self) -> i64 {
         self.kept.read().last
     }
@@ -184,7 +185,7 @@ impl Tail {
         }
     }
 
-    /// The revision after which the changes are still here.
+    /// The revision after which all changes are still cached.
     pub(crate) fn after(&self) -> i64 {
         self.kept.read().after
     }
@@ -193,7 +194,7 @@ impl Tail {
         self.wanted.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// The changes up to `revision` are applied; `None` if they were not gathered. Whether it is news.
+    /// Appends the applied changes up to `revision`; `None` if they were not collected. Returns whether the tail has advanced.
     pub(crate) fn push(&self, revision: i64, changes: Option<Vec<KeyChange>>) -> bool {
         self.push_any(revision, changes.map(|changes| (changes, None)))
     }
@@ -245,12 +246,12 @@ impl Tail {
         if after < kept.after {
             return Recent::Gone(kept.after);
         }
-        // From the end: a hub wants the last one, and a search would meet a dozen that no cache has.
+        // Scan from the end: a hub usually needs the last batch, and a binary search would cause a dozen cache misses.
         let newer = kept.batches.iter().rev().take_while(|batch| batch.last > after).count();
         Recent::Batches(kept.batches.range(kept.batches.len() - newer..).cloned().collect())
     }
 
-    /// The first `count` of them.
+    /// The first `count` batches with revisions above `after`.
     pub(crate) fn read_first(&self, after: i64, count: usize) -> Recent {
         let kept = self.kept.read();
         if after < kept.after {

@@ -27,7 +27,7 @@ use crate::types::sets::SetId;
 /// The size of some keys, or a change of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Size {
-    /// Of keys and values.
+    /// Bytes of keys and values.
     pub(crate) bytes: i64,
     pub(crate) keys: i64,
 }
@@ -44,10 +44,10 @@ pub(crate) struct Share {
     is_exact: bool,
 }
 
-/// Those of the other sets that own a part of a prefix; `None` until the set has responded.
+/// The shares of the other sets that own part of a prefix; `None` until a set has responded.
 pub(crate) type Shares = BTreeMap<SetId, Option<Share>>;
 
-/// See the module's text.
+/// The usage of each prefix quota.
 #[derive(Default)]
 pub(crate) struct Usage {
     /// Whether there is a quota. Checked by every write.
@@ -62,13 +62,13 @@ struct Table {
     entries: Vec<Entry>,
     /// No entry before this one has a cursor.
     first_uncounted: usize,
-    /// That of the last writes that were added. The engine reaches it a moment later.
+    /// The revision of the last writes that were added. The engine reaches it a moment later.
     revision: i64,
 }
 
 struct Entry {
     quota: Quota,
-    /// The entry with the longest prefix of this one's.
+    /// The entry with the longest prefix that encloses this one.
     parent: Option<usize>,
     size: Size,
     /// `None` once all keys are counted.
@@ -86,7 +86,7 @@ pub(crate) fn keys_under(prefix: &str) -> KeyRange {
 }
 
 impl Size {
-    /// Of one key with a value of so many bytes; zero if it has none, and so does not exist.
+    /// The size of one key with a value of `value_bytes`; zero for `None`, which means that the key does not exist.
     pub(crate) fn of(key: &[u8], value_bytes: Option<usize>) -> Size {
         value_bytes
             .map_or(Size::default(), |value_bytes| Size { bytes: (key.len() + value_bytes) as i64, keys: 1 })
@@ -178,7 +178,7 @@ impl Usage {
         self.prefixes(|entry| entry.shares.contains_key(&set))
     }
 
-    /// Those of them where the share limits the writes to a further set.
+    /// The subset of those prefixes for which the share limits the writes to another set.
     pub(crate) fn contended_prefixes_in(&self, set: SetId) -> Vec<String> {
         self.prefixes(|entry| entry.spans_sets && entry.is_hard() && entry.shares.contains_key(&set))
     }
@@ -196,7 +196,7 @@ impl Usage {
         prefixes.iter().map(|prefix| table.entry(prefix).map(share)).collect()
     }
 
-    /// Takes in what a set has reported for `prefixes`. A share that `reported` lacks keeps its size, but is no longer exact.
+    /// Records a set's reported shares for `prefixes`. A share that `reported` lacks keeps its size, but is no longer exact.
     pub(crate) fn set_shares(&self, set: SetId, prefixes: &[String], reported: &[Option<Share>]) {
         let mut table = self.table.lock();
         for (index, prefix) in prefixes.iter().enumerate() {
@@ -216,7 +216,7 @@ impl Usage {
             return;
         }
         let (mut changes, mut unread) = (Vec::new(), Vec::new());
-        // The sizes that earlier ones of these writes have left.
+        // The size of each key after the earlier writes of this call.
         let mut written: BTreeMap<&[u8], Size> = BTreeMap::new();
         for write in writes.iter().filter(|write| write.space == Space::Kv) {
             let key = &write.key[..];

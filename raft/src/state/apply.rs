@@ -21,10 +21,11 @@ use super::note::Note;
 pub(super) const HISTORY_STEP_BYTES: u64 = 256 * 1024;
 
 impl HomeState {
-    /// Applies the batch at `index`. `Some(header)` if it counted. `effects` is added to, never cleared.
+    /// Applies the batch at `index`. Returns its header if it is valid under the fence rule. Appends to `effects`, and
+    /// never clears it.
     ///
     /// # Errors
-    /// [`Malformed`] if the bytes are no batch; the state is then unusable.
+    /// [`Malformed`] if the batch does not decode; the state is then unusable.
     pub(crate) fn apply(
         &mut self,
         (term, index): (u64, u64),
@@ -43,7 +44,7 @@ impl HomeState {
         if !self.order.admit(&header, term) {
             return Ok(None);
         }
-        // A new fence: the end of what came in parts before it will never count.
+        // A new fence aborts any unfinished multi-part transaction.
         let void = header.seq == 0 && self.parts.take().is_some();
         if header.seq == 0 {
             self.locks.end_all();
@@ -119,7 +120,8 @@ impl HomeState {
                 },
             }
         }
-        // In a loop of their own, their cache misses overlap. A batch has one lease time, so their place among its notes has no effect.
+        // Renewals run in a separate loop so that their cache misses overlap. A batch has one lease time, so their
+        // order among its notes does not matter.
         renewed.into_iter().for_each(|id| self.leases.renew(id, self.lease_time_ms));
         self.transfers.take_if(|first| first.revision < self.revision);
         if let Some(slice) = slice {
@@ -139,7 +141,7 @@ impl HomeState {
         Ok(Some(header))
     }
 
-    /// The entry at `index` is raft's own and changes nothing here.
+    /// Skips a raft-internal entry, which does not change the state.
     pub(crate) fn skip(&mut self, (term, index): (u64, u64)) {
         assert!(index > self.index, "entry {index} applied after {}", self.index);
         self.advance_to((term, index));
@@ -163,12 +165,12 @@ impl HomeState {
             }
             return;
         }
-        // Entries that change no key are needed by no watch: the log may end behind them, as if they were compacted.
+        // No watch needs entries that change no key, so the log may be purged past them as if they were compacted.
         let is_quiet = self.parts.is_none()
             && self.history.len() == 1
             && self.history.front().is_some_and(|start| start.point.revision == self.revision);
         if is_compacted || is_quiet {
-            // Nothing before the next entry is needed any more, but for parts.
+            // Earlier entries are no longer needed, except for the parts of an unfinished transaction.
             let next = self.start_at(self.index + 1);
             self.history.clear();
             self.history.push_back(self.parts.as_ref().map_or(next, |parts| parts.before.clone()));
@@ -176,7 +178,7 @@ impl HomeState {
         }
     }
 
-    /// Takes in a part; `before` is the point before its batch.
+    /// Applies one part of a large deletion; `before` is the history point before its batch.
     fn part(
         &mut self,
         ops: &[StoredOp],

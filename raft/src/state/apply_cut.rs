@@ -11,12 +11,12 @@ use super::note::Note;
 use super::sets::SetNote;
 
 impl HomeState {
-    /// Gives revisions to what other groups have committed.
+    /// Assigns revisions to the transactions that other groups have committed.
     pub(super) fn cut(&mut self, cuts: Vec<Cut>) -> Result<Numbering, Malformed> {
         let after = self.revision;
         for cut in &cuts {
             if self.follows_keys_alone {
-                // Where the last one ended is known from this one alone.
+                // A replay from the middle of the log learns the end of the previous cut only from this one.
                 let group = || GroupState { numbered: cut.from, ..GroupState::default() };
                 self.groups.entry(cut.group).or_insert_with(group);
             }
@@ -31,10 +31,10 @@ impl HomeState {
         Ok(Numbering { after, cuts })
     }
 
-    /// Takes in a batch of another group, whose transactions get the revisions after `revision`; gives the last one.
+    /// Applies a batch of another group, whose transactions get the revisions after `revision`. Returns the last revision.
     ///
     /// # Errors
-    /// [`Malformed`] if the batch has what does not belong there.
+    /// [`Malformed`] if the batch has an item that is invalid in such a group's log.
     pub(crate) fn number(
         &mut self,
         group: GroupId,

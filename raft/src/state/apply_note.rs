@@ -52,7 +52,7 @@ impl HomeState {
                 self.alarms.remove(&alarm);
                 self.forget_short(alarm);
             }
-            // A leader that was removed leads on until another one does, and its alarm would be nobody's.
+            // A removed leader continues until it is replaced. Ignore its alarm, which would belong to no member.
             Note::Short { member } if self.removed.contains_key(&member) => {}
             Note::Short { member } => {
                 self.alarms.insert(Alarm { member, kind: AlarmKind::NoSpace });
@@ -66,7 +66,7 @@ impl HomeState {
                 if let Some(gone) = self.members.remove(&member) {
                     self.removed.insert(member, gone.peer_urls);
                 }
-                // Nobody else could end them.
+                // Clear the member's alarms, since no other member would.
                 self.alarms.retain(|alarm| alarm.member != member);
                 self.short.remove(&member);
                 effects.members = true;

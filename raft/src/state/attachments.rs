@@ -13,15 +13,15 @@ pub(crate) fn attachment_key(lease: i64, key: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// Where the keys of a lease are in [`Space::Lease`].
+/// The key range of a lease's attachments in [`Space::Lease`].
 pub(crate) fn attachments(lease: i64) -> KeyRange {
     let start = attachment_key(lease, b"");
-    // Leases below zero come after all others.
+    // Negative lease IDs sort after all others.
     let end = lease.cast_unsigned().checked_add(1).map(|next| attachment_key(next.cast_signed(), b""));
     KeyRange { start, end }
 }
 
-/// The lease that an attachment's key begins with; `None` if it is none.
+/// The lease ID at the start of an attachment key; `None` if the key is too short.
 pub(crate) fn holder(key: &[u8]) -> Option<i64> {
     key.first_chunk().map(|id| i64::from_be_bytes(*id))
 }

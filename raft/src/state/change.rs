@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::request::KeyValue;
 
-/// What a change costs beside its key and value, bytes.
+/// Memory overhead of a change beyond its key and value, in bytes.
 pub(crate) const CHANGE_OVERHEAD: usize = 96;
 
 /// One change of one key, as watches see it. Sets exchange it since format version 3.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyChange {
     pub(crate) revision: i64,
-    /// Its place within the revision.
+    /// The sub revision.
     pub(crate) sub: u32,
     pub(crate) key: Bytes,
     /// `None`: the key was deleted.
@@ -36,7 +36,7 @@ pub(crate) enum Previous {
     Compacted,
 }
 
-/// What a put leaves.
+/// The state of a key after a put.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PutChange {
     pub(crate) create: i64,
@@ -99,17 +99,17 @@ impl KeyChange {
         }
     }
 
-    /// The same without the previous pair.
+    /// Its size without the previous key-value pair.
     pub(crate) fn event_size(&self) -> usize {
         self.key.len() + self.put.as_ref().map_or(0, |put| put.value.len()) + CHANGE_OVERHEAD
     }
 }
 
-/// Where a large deletion lies in the log.
+/// The log location of a large deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LargeChange {
     pub(crate) revision: i64,
-    /// Raft indexes of its parts and of what came between them.
+    /// The raft indexes that span its parts, including other entries between them.
     pub(crate) entries: Range<u64>,
     /// Term and generation of the fence under which it was proposed.
     pub(crate) fence: (u64, u32),
@@ -124,8 +124,8 @@ impl LargeChange {
     }
 }
 
-/// When a key that is changed at `revision` was created. A transaction that creates it and changes it again may not have known
-/// its own revision yet: the number that stands for it is above all others.
+/// The create revision of a key that is changed at `revision`. A transaction that creates a key and changes it again
+/// may log a placeholder for its own revision, which is above all real revisions.
 pub(super) fn created(told: Option<i64>, revision: i64) -> i64 {
     told.map_or(revision, |create| create.min(revision))
 }

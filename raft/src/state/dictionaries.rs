@@ -35,7 +35,7 @@ pub(crate) struct DictionaryNote {
     pub(crate) adds: Option<Bytes>,
 }
 
-/// See the module's text.
+/// The replicated state of the compression dictionaries.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Dictionaries {
     /// The highest id so far. No id is used twice.
@@ -45,7 +45,7 @@ pub(crate) struct Dictionaries {
     superseded: BTreeSet<DictionaryId>,
     /// Raft index of the last note that superseded one.
     superseded_at: u64,
-    /// The groups that have no numbered batch from after it.
+    /// The groups that have no batch with revisions from after `superseded_at` yet.
     awaited: BTreeSet<GroupId>,
 }
 
@@ -73,7 +73,7 @@ impl Dictionaries {
         }
     }
 
-    /// Takes in a batch of `group` whose leader had applied the home log up to `seen`. Returns whether that retires dictionaries.
+    /// Records a batch of `group` whose leader had applied the home log up to `seen`. Returns whether that retires dictionaries.
     pub(super) fn pass(&mut self, group: GroupId, seen: u64) -> bool {
         let is_last = seen >= self.superseded_at && self.awaited.remove(&group) && self.awaited.is_empty();
         if is_last {
@@ -82,7 +82,7 @@ impl Dictionaries {
         is_last
     }
 
-    /// For a member whose set has no group.
+    /// Drops the superseded dictionaries, for a member whose set has no group.
     pub(super) fn forget_superseded(&mut self) {
         self.superseded.clear();
         self.awaited.clear();

@@ -14,7 +14,7 @@ use super::attachments::attachment;
 use super::change::{KeyChange, LargeChange, created};
 use super::groups::Cut;
 
-/// Where the body of an entry lies in the log of this node.
+/// The location of an entry's body in this member's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BodyAt {
     /// Uid of the segment.
@@ -23,21 +23,21 @@ pub(crate) struct BodyAt {
     pub(crate) offset: u32,
 }
 
-/// What a batch does to a transaction that comes in parts.
+/// A batch's effect on a multi-part transaction.
 #[derive(Debug)]
 pub(crate) enum PartsEffect {
-    /// A further part: changes whose main revision is 0, since nobody knows it yet.
+    /// Another part. Its writes have main revision 0, since the revision is not assigned yet.
     Part(Vec<Write>),
     /// All parts take effect, as the newest revision; `ops` changes of keys.
     End { ops: u32, change: LargeChange },
-    /// There will be no end.
+    /// The transaction is aborted.
     Void,
 }
 
-/// What a cut gives revisions to.
+/// The cuts of a batch, which assign revisions to other groups' transactions.
 #[derive(Debug)]
 pub(crate) struct Numbering {
-    /// The revision before.
+    /// The last revision before the cuts.
     pub(crate) after: i64,
     pub(crate) cuts: Vec<Cut>,
 }
@@ -64,7 +64,7 @@ impl Transfer {
     }
 }
 
-/// What a valid batch gave.
+/// The output of applying a valid batch.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     /// Changes for the engine, in order.
@@ -75,7 +75,7 @@ pub(crate) struct Effects {
     compressed_events: Vec<(usize, Compression)>,
     /// Bytes that these values will take.
     pub(crate) decompressed_bytes: usize,
-    /// Comes before the writes.
+    /// New dictionaries, to be added before the writes.
     pub(super) added_dictionaries: Vec<Arc<Dictionary>>,
     /// Dictionaries were added, superseded or retired.
     pub(crate) dictionaries: bool,
@@ -83,23 +83,23 @@ pub(crate) struct Effects {
     pub(crate) compacted: Option<i64>,
     /// Whether the members changed, or the version that they must support.
     pub(crate) members: bool,
-    /// Users, roles or sessions changed. To be made known before the writes are.
+    /// Users, roles or sessions changed. Must be published before the writes.
     pub(crate) auth: bool,
     /// The admission policy changed.
     pub(crate) policy: bool,
-    /// Keys changed hands.
+    /// The range map or the placement changed, and must be published.
     pub(crate) ranges: bool,
-    /// Something that stood still for a transaction is free.
+    /// A cross-group transaction's locks were released.
     pub(crate) frees: bool,
-    /// Groups that begin. To be taken before the next batch is applied.
+    /// Created groups. Must be taken before the next batch is applied.
     pub(crate) born: Vec<GroupId>,
-    /// Groups that are retired. Likewise.
+    /// Retired groups. Must be taken before the next batch is applied.
     pub(crate) retired: Vec<GroupId>,
-    /// Retired groups whose log the history no longer needs. Likewise.
+    /// Retired groups whose log the history no longer needs. Must be taken before the next batch is applied.
     pub(crate) dropped: Vec<GroupId>,
-    /// Comes after all the others. To be taken before the next batch is applied.
+    /// Applied after all other effects. Must be taken before the next batch is applied.
     pub(crate) parts: Option<PartsEffect>,
-    /// The same. What it says is to be read from the logs of these groups.
+    /// Handled like `parts`. The transactions must be read from the logs of the cuts' groups.
     pub(crate) numbering: Option<Numbering>,
     /// The sets changed, or a slice moved. To be published before the next batch is applied.
     pub(crate) sets: bool,
@@ -108,7 +108,7 @@ pub(crate) struct Effects {
 }
 
 impl Effects {
-    /// Adds a change of a key; `at` is where its batch lies.
+    /// Adds a change of a key; `at` is the log location of its batch.
     pub(crate) fn write(&mut self, revision: Revision, stored: &StoredOp, at: BodyAt, want_events: bool) {
         let op = &stored.op;
         let mut write = Write {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::order::Order;
 
-/// A place in the log from which revisions can be counted.
+/// A log position from which revisions can be counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HistoryPoint {
     /// Revision before the entry.
@@ -18,11 +18,11 @@ pub(crate) struct HistoryPoint {
     pub(crate) order: Order,
 }
 
-/// A point at which the history can be entered.
+/// A point at which a replay of the history can start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HistoryStart {
     pub(crate) point: HistoryPoint,
-    /// Up to where the entries of other groups have revisions there: what comes after is needed too.
+    /// For each other group, the last raft index that has revisions at this point. A replay needs the entries after it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) groups: BTreeMap<GroupId, u64>,
 }

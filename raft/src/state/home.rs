@@ -4,8 +4,8 @@
 //! * `revision` grows by exactly one for each transaction of a valid batch, and by nothing else.
 //! * `lease_time_ms` and `wall_time_ms` never go back.
 //! * `history` is sorted by index and by revision; its first point is at or before the first revision that can still
-//!   be watched, or right behind it: the changes of the compaction revision itself are in the index. No point lies between
-//!   a part and the end of its transaction: whoever reads the end needs the parts.
+//!   be watched, or right after it: the changes of the compaction revision itself are in the index. No point lies between
+//!   a part and the end of its transaction: a reader of the end needs the parts.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,14 +28,14 @@ use crate::types::{FormatVersion, HOME};
 /// Length of [`HomeState::term_ends`].
 const TERM_ENDS_MAX: usize = 256;
 
-/// Another group, as the order of revisions sees it.
+/// The home group's record of another group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct GroupState {
-    /// Up to where its entries have revisions.
+    /// The position up to which its entries have revisions.
     pub(crate) numbered: Place,
     /// Every member has its log up to this raft index, durably.
     pub(crate) log_floor: u64,
-    /// The member that was told to lead it; 0: the one that its number says.
+    /// The preferred leader; 0 for the default, which follows from the group's ID.
     #[serde(default)]
     pub(crate) leader: u64,
     /// The voters of its set when it was created, which start it. Known only within that set.
@@ -46,16 +46,16 @@ pub(crate) struct GroupState {
     pub(crate) is_draining: bool,
 }
 
-/// The parts, so far, of a transaction whose end is still to come.
+/// The parts applied so far of an unfinished multi-part transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Parts {
-    /// Right before the first.
+    /// The history point right before the first part.
     pub(crate) before: HistoryStart,
-    /// Changes in them.
+    /// Number of changes in the parts.
     pub(super) ops: u32,
 }
 
-/// See the module's text.
+/// The home group's replicated state, except for the keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HomeState {
     /// Raft index of the last entry applied.
@@ -69,33 +69,33 @@ pub(crate) struct HomeState {
     pub(crate) revision: i64,
     /// Newest compaction revision, −1 if there was none, as in etcd.
     pub(crate) compacted: i64,
-    /// Which batch may follow.
+    /// The fence and sequence number that the next batch must follow.
     pub(crate) order: Order,
     /// Lease time of the last valid batch.
     pub(crate) lease_time_ms: u64,
-    /// The latest time at which a valid batch was proposed, by its leader's calendar.
+    /// The latest wall-clock time at which a valid batch was proposed, by its leader's clock.
     pub(crate) wall_time_ms: u64,
-    /// Leases.
     pub(crate) leases: Leases,
-    /// Alarms that are on.
+    /// The active alarms.
     pub(crate) alarms: BTreeSet<Alarm>,
-    /// Members whose alarm NOSPACE is on for want of space, so that it ends once there is some.
+    /// Members whose NOSPACE alarm was raised for lack of space, and is cleared automatically once they have some.
     #[serde(default)]
     pub(crate) short: BTreeSet<u64>,
-    /// Users and roles, and what they may do.
+    /// Users, roles and permissions.
     #[serde(default)]
     pub(crate) auth: Auth,
-    /// Members, by id: who is to be in the cluster. Raft's own membership follows (see `members`).
+    /// The desired members, by ID. Raft's own membership follows (see `members`).
     pub(crate) members: BTreeMap<u64, Member>,
-    /// Members that were removed, and where their peers reached them. Their ids are never used again.
+    /// Removed members, with their peer URLs. Their IDs are never reused.
     #[serde(default)]
     pub(crate) removed: BTreeMap<u64, Vec<String>>,
-    /// The store of each member that has told it, by the member's id. A member with another one lost its data. Also see `forks`.
+    /// The published store ID of each member, by member ID. A member with a different store ID has lost its data. Also
+    /// see `forks`.
     pub(crate) stores: BTreeMap<u64, u64>,
     /// Whether the cluster began with a restore or an import. Only backups read it: releases up to 5bcff03 drop it, so members may differ.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) imported: bool,
-    /// Every voter has the log up to this raft index, durably: nobody will ask for it.
+    /// Every voter has the log durably up to this raft index, so none will request those entries.
     pub(crate) log_floor: u64,
     /// The format version in use.
     #[serde(default, skip_serializing_if = "FormatVersion::is_default")]
@@ -115,7 +115,7 @@ pub(crate) struct HomeState {
     /// Which group owns which keys.
     #[serde(default)]
     pub(crate) ranges: Ranges,
-    /// What stands still for transactions over several groups.
+    /// The locks of cross-group transactions.
     #[serde(default)]
     pub(crate) locks: Locks,
     /// Which of the other groups may attach keys to which leases.
@@ -137,9 +137,9 @@ pub(crate) struct HomeState {
     /// Set while keys have moved between sets at the newest revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) transfers: Option<FirstTransfer>,
-    /// A transaction under way in parts.
+    /// The unfinished multi-part transaction, if any.
     pub(crate) parts: Option<Parts>,
-    /// Whether it began in the middle of the log: what entries say of anything but keys is passed over then.
+    /// Set for a replay from the middle of the log, which skips all changes other than those of keys.
     #[serde(skip)]
     pub(super) follows_keys_alone: bool,
 }
@@ -185,13 +185,14 @@ impl Default for HomeState {
 }
 
 impl HomeState {
-    /// A state that knows no more than its place in the log: good for finding out which keys entries from there on change.
+    /// A state with only a log position, for replaying the key changes from that point on.
     pub(crate) fn at(point: &HistoryPoint) -> HomeState {
         let HistoryPoint { revision, index, order } = *point;
         HomeState { revision, order, index: index - 1, follows_keys_alone: true, ..HomeState::default() }
     }
 
-    /// Lets a state from [`HomeState::at`] index the keys that `end`, the state that it leads to, says its set held.
+    /// Copies the placement from `end`, the replay's final state, so that a state from [`HomeState::at`] indexes the
+    /// keys that its set held.
     pub(crate) fn leading_to(self, end: &HomeState) -> HomeState {
         HomeState { sets: end.sets.clone(), ranges: end.ranges.clone(), own_set: end.own_set, ..self }
     }
@@ -218,7 +219,8 @@ impl HomeState {
         self.groups.keys().map(|group| self.sets.of_group(*group)).collect()
     }
 
-    /// Makes the state of any member that of one whose set has never had a group. It has no keys, so its history starts here.
+    /// Converts any member's state into that of a member whose set has never had a group. It has no keys, so its
+    /// history starts here.
     pub(crate) fn start_empty(&mut self) {
         self.locks.forget_standing();
         self.dictionaries.forget_superseded();

@@ -1,8 +1,8 @@
 //! Leases as replicated state: ids, times to live and deadlines, in lease time.
 //!
-//! LEASE TIME is carried by the entries of the home group. It is what the leader's clock added to it while
-//! there was a leader, so it stands still while there is none: a lease never ends early for want of somebody
-//! who could have renewed it, and a change of leader keeps every deadline (etcd starts them anew).
+//! LEASE TIME is carried by the entries of the home group. It advances by the leader's clock, and stops while there is
+//! no leader. So a lease never expires just because no leader was there to renew it, and a leader change keeps every
+//! deadline (etcd resets them).
 //!
 //! WHAT IS NOT HERE: which keys a lease holds; that is a keyspace of the engine ([`engine::Space::Lease`]).
 //!
@@ -21,7 +21,7 @@ pub(crate) const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 pub(crate) struct Lease {
     /// Seconds granted.
     pub(crate) ttl_seconds: i64,
-    /// When it ends unless renewed: lease time, milliseconds.
+    /// Expiry time, in milliseconds of lease time.
     pub(crate) deadline_ms: u64,
 }
 
@@ -48,29 +48,29 @@ impl Leases {
         self.leases.len()
     }
 
-    /// Begins or renews a lease at `now_ms` of lease time.
+    /// Grants or renews a lease at `now_ms` of lease time.
     pub(crate) fn start(&mut self, id: i64, ttl_seconds: i64, now_ms: u64) {
         self.leases.insert(id, Lease::new(ttl_seconds, now_ms));
     }
 
-    /// Begins a lease with less time left than it was granted, at 0 of lease time.
+    /// Grants a lease with only `left_seconds` of its TTL remaining, at lease time 0.
     pub(crate) fn start_with(&mut self, id: i64, ttl_seconds: i64, left_seconds: i64) {
         self.leases.insert(id, Lease { ttl_seconds, ..Lease::new(left_seconds, 0) });
     }
 
-    /// Renews a lease at `now_ms`; nothing happens to one that is not there.
+    /// Renews a lease at `now_ms`; an unknown lease is ignored.
     pub(crate) fn renew(&mut self, id: i64, now_ms: u64) {
         if let Some(lease) = self.leases.get_mut(id) {
             *lease = Lease::new(lease.ttl_seconds, now_ms);
         }
     }
 
-    /// Ends a lease; whether it was there.
+    /// Removes a lease. Returns whether it existed.
     pub(crate) fn end(&mut self, id: i64) -> bool {
         self.leases.remove(id).is_some()
     }
 
-    /// All of them, by id. Sorts them first.
+    /// All leases, by ID. Costs a sort.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, &Lease)> {
         self.leases.sorted()
     }

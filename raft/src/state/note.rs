@@ -18,62 +18,62 @@ use crate::types::ranges::RangePolicy;
 use crate::types::request::{Alarm, AlarmKind, Member};
 use crate::types::{FormatVersion, Lock, TxnId};
 
-/// One such change.
+/// A logged change of replicated state other than keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(test, derive(serde::Serialize, serde::Deserialize))]
 pub(crate) enum Note {
     /// Starts a new numbering of batches; valid only as the only item of a batch of its own fence.
     Fence,
-    /// History before this revision ends.
+    /// Compacts the history before this revision.
     Compact(i64),
-    /// A lease begins now, in lease time.
+    /// Grants a lease at the batch's lease time.
     LeaseGrant { id: i64, ttl_seconds: i64 },
-    /// A lease begins anew, now in lease time.
+    /// Renews a lease at the batch's lease time.
     LeaseRenew { id: i64 },
-    /// A lease ends; the transaction after it deletes its keys.
+    /// Revokes a lease; the following transaction deletes its keys.
     LeaseRevoke { id: i64 },
-    /// An alarm goes on, and stays until it is cleared by hand.
+    /// Raises an alarm, which stays until it is cleared manually.
     AlarmRaise(Alarm),
-    /// An alarm goes off.
+    /// Clears an alarm.
     AlarmClear(Alarm),
-    /// A member comes, or what is known of it changes.
+    /// Adds a member, or updates its attributes.
     MemberUpdate(Member),
-    /// The store that a member has; it never gets another one.
+    /// Records a member's store ID, which never changes.
     MemberStore { member: u64, store: u64 },
     /// Every voter has the log up to here, durably.
     LogFloor(u64),
-    /// Changes nothing: the entry is wanted, not what is in it.
+    /// Changes nothing; it only causes an entry to be appended.
     Mark,
-    /// The transaction after it, the last item of its batch, is a part of a larger one: it takes no revision, and nobody
-    /// sees it yet.
+    /// The following transaction, the last item of its batch, is part of a larger one: it takes no revision, and is not
+    /// visible yet.
     Part,
     /// The parts since the entry at raft index `first` are one transaction, which takes its revision now. `keys` are the first
     /// key in them and the last.
     PartsEnd { first: u64, keys: (Bytes, Bytes) },
-    /// A member has no space left: its alarm NOSPACE goes on, until it has.
+    /// Raises NOSPACE for a member that is out of space, until it has space again.
     Short { member: u64 },
-    /// A member leaves for good, and its alarms with it.
+    /// Removes a member permanently, and clears its alarms.
     MemberRemove { member: u64 },
     /// Users, roles or sessions change.
     Auth(AuthChange),
-    /// What other groups have committed gets its revisions, in this order; a group is named once. The last item of its batch; up to
-    /// format version 2, the only one.
+    /// Assigns revisions to other groups' committed transactions, in this order; each group appears at most once. The
+    /// last item of its batch; up to format version 2, the only one.
     Cuts(Vec<Cut>),
-    /// A group begins.
+    /// Creates a group.
     Born(GroupId),
-    /// Keys from `start` to `end` are a group's from now on.
+    /// Assigns the keys from `start` to `end` to a group.
     Assign { start: Bytes, end: Option<Bytes>, group: GroupId },
-    /// A transaction over several groups is over, and all with numbers below `live`. What it changes comes next.
+    /// Finishes a cross-group transaction, and all with numbers below `live`. Its changes follow this note.
     Decide { number: u64, live: u64 },
     /// Every member has a group's log up to here, durably.
     GroupLogFloor { group: GroupId, index: u64 },
-    /// In the log of another group than home: these keys stand still until a transaction is over.
+    /// In the log of a group other than home: locks these keys until a transaction finishes.
     Lock(Lock),
     /// A range begins at this key.
     Split(Bytes),
     /// The range that begins at this key joins the one before it.
     Merge(Bytes),
-    /// A group is to be led by this member, if that can be; 0: by whom its number says.
+    /// Sets a group's preferred leader; member 0 restores the default.
     Lead { group: GroupId, member: u64 },
     /// The cluster version is raised. Every member's directory is marked with it already.
     ClusterVersion(FormatVersion),
@@ -81,12 +81,12 @@ pub(crate) enum Note {
     Policy(Box<Policy>),
     /// A group may attach keys to a lease by itself, until the lease ends. Since format version 3.
     LeaseOpen { id: i64, group: GroupId },
-    /// In the log of another group than home, in the batch of the transaction's `Lock`: no key is attached to this lease until the
-    /// transaction is over. Since format version 3.
+    /// In the log of a group other than home, in the batch of the transaction's `Lock`: no key is attached to this
+    /// lease until the transaction finishes. Since format version 3.
     LeaseLock { txn: TxnId, id: i64 },
     /// A group is to be retired: its ranges move away. Since format version 3.
     Drain(GroupId),
-    /// A group that owns nothing ends: no cut of it follows. Since format version 3.
+    /// Retires a group that owns no ranges: no cut of it follows. Since format version 3.
     Retire(GroupId),
     /// The range policy is replaced. Since format version 3.
     RangePolicy(Box<RangePolicy>),
@@ -99,7 +99,7 @@ pub(crate) enum Note {
 }
 
 impl Note {
-    /// Whether it says how keys change, or gives changes of keys their revisions.
+    /// Whether the note affects how keys change, or assigns revisions to key changes.
     pub(crate) fn is_about_keys(&self) -> bool {
         matches!(self, Note::Part | Note::PartsEnd { .. } | Note::Cuts(_) | Note::Set(SetNote::Slice(_)))
     }
@@ -197,7 +197,7 @@ impl Note {
     }
 
     /// # Errors
-    /// [`Malformed`] if the bytes are no note.
+    /// [`Malformed`] if the note does not decode.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Note, Malformed> {
         let (&tag, rest) = bytes.split_first().ok_or(Malformed("empty note"))?;
         let mut fields = Fields(rest);
@@ -288,7 +288,7 @@ impl Note {
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
-    /// What postcard has written.
+    /// Decodes postcard-encoded fields.
     fn packed<T: DeserializeOwned>(&mut self) -> Result<T, Malformed> {
         let (fields, rest) =
             postcard::take_from_bytes(self.0).map_err(|_| Malformed("failed to decode note fields"))?;

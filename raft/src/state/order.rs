@@ -7,7 +7,7 @@
 use engine::batch::Header;
 use serde::{Deserialize, Serialize};
 
-/// Which batch may follow: the fence it must name and the number before its own.
+/// The fence and sequence number of the last valid batch, which the next batch must follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub(crate) struct Order {
     /// Raft term of the last valid fence.
@@ -19,14 +19,14 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// The fence with which a leader begins in `term`, on a log whose last one is `self`. `last` is the last that this process has
-    /// proposed: its generations only grow, even if an earlier fence has not landed.
+    /// The fence for a leader that starts in `term`, on a log whose last fence is `self`. `last` is the last fence that
+    /// this process proposed: generations only grow, even if an earlier fence was not committed.
     pub(crate) fn fence(self, term: u64, last: Order) -> Order {
         let after = |order: Order| if order.term == term { order.generation + 1 } else { 0 };
         Order { term, generation: after(self).max(after(last)), seq: 0 }
     }
 
-    /// Whether a batch that lies in the log with `log_term` counts; if so it becomes the last one.
+    /// Whether a batch that was logged in `log_term` is valid. If so, it becomes the last valid batch.
     pub(crate) fn admit(&mut self, header: &Header, log_term: u64) -> bool {
         if header.fence_term != log_term {
             return false;

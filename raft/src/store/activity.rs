@@ -26,7 +26,8 @@ impl Store {
         self.parts.recorder.resource_writes()
     }
 
-    /// Describes the connection with this [number](crate::policy::Client::connection), until the result is dropped.
+    /// Registers the connection with this [number](crate::policy::Client::connection) for activity reports, until the
+    /// result is dropped.
     #[must_use]
     pub fn register_connection(
         &self,
@@ -38,8 +39,8 @@ impl Store {
         self.parts.recorder.origins.register(connection, address, common_name, user_agent)
     }
 
-    /// Accounts for the one request that this handle is about to run. If it is sampled, which one that `is_costly` always is, this calls
-    /// `subject` and returns its trace. The request ends when the trace and this handle are dropped.
+    /// Accounts for the request that this handle is about to run. If the request is sampled (always, if `is_costly`),
+    /// calls `subject` and returns the trace. The request ends when the trace and this handle are dropped.
     #[inline]
     pub fn trace<'a>(
         &mut self,
@@ -52,7 +53,8 @@ impl Store {
         self.trace.clone()
     }
 
-    /// Adds the event that this member's data came from a peer. Its owner calls this, since that happens before the store opens.
+    /// Records the event that this member installed a snapshot from a peer. The store's owner calls this, because the
+    /// install happens before the store opens.
     pub fn record_snapshot_install(&self) {
         let events = &self.parts.peer_service.activity.events;
         events.add("install", format!("{} installed a snapshot from a peer", events.own_name()));

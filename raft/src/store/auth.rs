@@ -11,13 +11,13 @@ use crate::types::request::{At, LeaseStatus, Txn};
 use crate::types::{Command, Error, Result};
 
 impl Store {
-    /// The same store as `caller` may use it. Every call is looked at: what the caller may not do is refused.
+    /// Returns a handle that checks every call against the permissions of `caller`.
     #[must_use]
     pub fn asked_by(&self, caller: Caller) -> Store {
         Store { caller, ..self.clone() }
     }
 
-    /// Whether authentication is on, as far as this member knows. Costs a look at a flag.
+    /// Whether authentication is enabled in this member's applied state. Costs one atomic load.
     #[must_use]
     pub fn has_auth(&self) -> bool {
         self.parts.applied.auth().is_enabled()
@@ -43,7 +43,7 @@ impl Store {
     /// Roles of a user.
     ///
     /// # Errors
-    /// [`Error::UserNotFound`], [`Error::PermissionDenied`] for another than itself or root.
+    /// [`Error::UserNotFound`]; [`Error::PermissionDenied`] unless the caller is that user or root.
     pub async fn user_roles(&self, user: &str) -> Result<At<Vec<String>>> {
         self.users(|auth, caller| auth.roles_of(caller, user)).await
     }
@@ -56,10 +56,10 @@ impl Store {
         self.names(Auth::user_names).await
     }
 
-    /// What a role permits.
+    /// Returns the permissions of a role.
     ///
     /// # Errors
-    /// [`Error::RoleNotFound`], [`Error::PermissionDenied`] for all but root and those who have it.
+    /// [`Error::RoleNotFound`]; [`Error::PermissionDenied`] unless the caller has that role or is root.
     pub async fn role_permissions(&self, role: &str) -> Result<At<Vec<Permission>>> {
         self.users(|auth, caller| auth.permissions_of(caller, role)).await
     }
@@ -90,8 +90,8 @@ impl Store {
 
     // --- logins ---
 
-    /// The hash of a user's password, with what [`AuthChange::BeginSession`] wants to know of it. For whoever compares it,
-    /// not for clients.
+    /// Returns a user's password hash, and the `since` revision for [`AuthChange::BeginSession`]. For password
+    /// verification only; never send it to clients.
     ///
     /// # Errors
     /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`] for no such user, [`Error::NoPasswordUser`].
@@ -100,25 +100,25 @@ impl Store {
         self.parts.applied.auth().read().password_of(user)
     }
 
-    /// Whose session this is at `now_ms` of the calendar, and when it ends.
+    /// Returns the user of a session and its expiry time (Unix milliseconds); `None` if it is unknown or has expired.
     #[must_use]
     pub fn session(&self, id: &SessionId) -> Option<(Caller, u64)> {
         self.parts.applied.auth().read().session_of(id, (self.parts.config.wall_clock)())
     }
 
-    /// Somebody who has proved another way that this is its name.
+    /// Returns the caller for a user that was authenticated by other means, such as a client certificate.
     #[must_use]
     pub fn certified(&self, name: String) -> Caller {
         self.parts.applied.auth().read().caller(name)
     }
 
-    /// The calendar, milliseconds since 1970.
+    /// The wall-clock time, in Unix milliseconds.
     #[must_use]
     pub fn wall_time_ms(&self) -> u64 {
         (self.parts.config.wall_clock)()
     }
 
-    /// Index of the log up to which this member has applied it.
+    /// The last applied raft index of the home group.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.parts.applied.index()
@@ -126,7 +126,7 @@ impl Store {
 
     // --- checks ---
 
-    /// Whether the caller has proved to be somebody.
+    /// Checks that the caller is authenticated.
     ///
     /// # Errors
     /// [`Error::UserEmpty`], [`Error::InvalidToken`].
@@ -134,7 +134,7 @@ impl Store {
         self.look(|permit| permit.auth.check_somebody(permit.caller))
     }
 
-    /// Whether the caller may do everything.
+    /// Checks that the caller has the root role.
     ///
     /// # Errors
     /// [`Error::PermissionDenied`], [`Error::UserNotFound`], and as [`Store::check_somebody`].
@@ -154,7 +154,7 @@ impl Store {
         self.look(|permit| permit.auth.check_somebody(permit.caller).and_then(|()| permit.txn(txn)))
     }
 
-    /// Whether the caller may read the keys that a lease holds, which it was about to be told.
+    /// Checks that the caller may read the lease's attached keys, before they are returned.
     pub(super) fn check_keys_of(&self, lease: &LeaseStatus) -> Result<()> {
         self.look(|permit| {
             let is_root = permit.auth.check_root(permit.caller).is_ok();
@@ -163,7 +163,7 @@ impl Store {
         })
     }
 
-    /// Whether the caller may read the keys that leases hold.
+    /// Checks that the caller may read the keys attached to `leases`.
     pub(super) fn check_leases(&self, leases: &[i64]) -> Result<()> {
         self.look(|permit| {
             permit.auth.check_somebody(permit.caller)?;
@@ -171,7 +171,7 @@ impl Store {
         })
     }
 
-    /// Costs a look at two flags while authentication is off.
+    /// Runs a permission check. Costs two atomic loads while authentication is disabled.
     fn look(&self, check: impl FnOnce(Permit<'_>) -> Result<()>) -> Result<()> {
         if self.caller == Caller::Member {
             return Ok(());
@@ -181,7 +181,7 @@ impl Store {
         if !self.parts.applied.auth().is_enabled() {
             return Ok(());
         }
-        // Others may go on while this one looks at many keys.
+        // Cloned, so that a check of many keys does not hold the lock.
         let auth = self.parts.applied.auth().read().clone();
         check(Permit { auth: &auth, caller: &self.caller, engine: &self.parts.engine })
     }

@@ -82,8 +82,8 @@ impl Store {
         }
     }
 
-    /// Has the scrub verify and repair one more file of the data directory, if it exists. The file has the format of
-    /// [`crate::sealed_json`], and never changes.
+    /// Adds a file of the data directory, if it exists, to those that the scrub verifies and repairs. The file must
+    /// have the format of [`crate::sealed_json`], and never change.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if it is unreadable or corrupt already.
@@ -91,7 +91,7 @@ impl Store {
         self.parts.files.adopt(name)
     }
 
-    /// The scrub of the files that a start needs beside the engine's. Returns their corruption, for [`Store::heal`].
+    /// Verifies the non-engine files that startup needs. Returns any corruption found, for [`Store::heal`].
     #[must_use]
     pub fn scrub_member_files(&self) -> Vec<Damage> {
         self.parts.files.verify().into_iter().filter(engine::Error::is_corruption).map(Damage::from).collect()

@@ -13,7 +13,7 @@ use crate::types::request::{Member, MemberChange};
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Command, Error, HOME, Response, Result};
 
-/// Interval of the checks whether leadership has moved, beside those at each change.
+/// Polling interval for a leadership transfer, in addition to the check at each leader change.
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Interval of the checks whether the target of a transfer has caught up.
 const TARGET_CHECK_EVERY: Duration = Duration::from_millis(5);
@@ -41,7 +41,7 @@ impl Store {
         let members = self.submit_member_change(change.clone()).await?;
         if let MemberChange::Promote(id) = change {
             let voting = until_voting(&self.parts.applied, &self.parts.groups, id);
-            // If it takes longer, it is done later.
+            // On a timeout, the promotion still completes in the background.
             let _ = tokio::time::timeout(self.election_timeout(), voting).await;
         }
         Ok(members)
@@ -54,7 +54,7 @@ impl Store {
         let result = tokio::select! {
             biased;
             result = self.submit_member_change(MemberChange::Remove(id)) => result,
-            // The leader may drop this member before it has the response, or the entry that the response rests on.
+            // The leader may disconnect this member before it receives the response, or the entry that the response depends on.
             () = left(), if is_self => return Ok(rest()),
         };
         match result {
@@ -89,8 +89,8 @@ impl Store {
         self.parts.applied.own_set()
     }
 
-    /// `key` and `range_end` of a read that needs no other replica set, for health checks. It has all keys if there is one set, and none
-    /// if this member's set owns none.
+    /// Returns `key` and `range_end` for a health check's read that needs no other replica set. The range covers all
+    /// keys if there is one set, and is empty if this member's set owns no keys.
     #[must_use]
     pub fn own_interval(&self) -> (Bytes, Bytes) {
         let (placement, lowest) = (self.parts.applied.placement(), Bytes::from_static(&[0]));
@@ -118,8 +118,8 @@ impl Store {
         self.parts.applied.is_learner()
     }
 
-    /// Transfers leadership to another voter, if this member leads. Returns once that one does. No transfer starts while `to` is down,
-    /// behind or still joining.
+    /// Transfers leadership to the voter `to`, if this member leads. Returns once `to` leads. No transfer starts while
+    /// `to` is down, behind or still joining.
     ///
     /// # Errors
     /// [`Error::Timeout`] if it does not lead within an election timeout. Some member soon will. [`Error::SetChange`] if it is outside

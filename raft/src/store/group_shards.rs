@@ -9,11 +9,12 @@ use engine::log::GroupId;
 use crate::replica::Shards;
 use crate::types::{Spawner, Spawners};
 
-/// See the module's text.
+/// Maps raft groups to the shards that run them.
 pub(super) struct GroupShards {
     pub(super) spawners: Spawners,
     shards: Arc<Shards>,
-    /// The number of each spawner's shard. It gets one with its first connection, so a cluster with one group delivers to none of them.
+    /// Each spawner's shard number, assigned at its first connection. So a cluster with one group delivers to none of
+    /// these shards.
     numbers: Vec<OnceLock<usize>>,
 }
 

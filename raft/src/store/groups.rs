@@ -11,9 +11,9 @@ use crate::eval::{EngineView, View};
 use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange, RetirementStage};
 use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
 
-/// How often to look whether a new group has a leader, or a retired one has stopped.
+/// Polling interval while waiting for a new group to elect a leader, or for a retired one to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Ranges whose keys are counted before other tasks get their turn.
+/// Number of ranges whose keys are counted between yields.
 const STEP_RANGES: usize = 16;
 
 impl Store {
@@ -28,8 +28,8 @@ impl Store {
         ranges.into_iter().map(|(keys, group)| self.counted(keys, group)).collect()
     }
 
-    /// Changes who owns which keys; gives all ranges, as they are then. Clients go on without a break: at most, writes of keys
-    /// that change hands wait for a moment. A move to another replica set is only started; see [`Store::sets`].
+    /// Splits, merges or moves a range, and returns all ranges afterwards. Clients are not interrupted: at most, writes
+    /// to the moving keys wait briefly. A move to another replica set is only started; see [`Store::sets`].
     ///
     /// # Errors
     /// Those of [`Error`] about ranges and groups; [`Error::Timeout`] if a group has no leader;
@@ -136,8 +136,8 @@ impl Store {
         all
     }
 
-    /// Has another group than home led by `member`, whenever that one can; 0: by the one that its number says. The home group has
-    /// [`Store::move_leader`].
+    /// Sets the preferred leader of a group other than home; `member` 0 restores the default, which follows from the
+    /// group's ID. For the home group, use [`Store::move_leader`].
     ///
     /// # Errors
     /// [`Error::GroupNotFound`], [`Error::MemberNotFound`], [`Error::LeaderChanged`] if the outcome is unknown.
@@ -146,10 +146,11 @@ impl Store {
         self.submit(Command::Lead { group, member }).await.map(drop)
     }
 
-    /// Begins another group, which owns nothing yet, in the replica set with the fewest; gives its number once it has a leader, or some seconds later.
+    /// Creates a group without ranges, in the replica set with the fewest groups. Returns its ID once it has a leader,
+    /// or after the request timeout.
     ///
     /// # Errors
-    /// [`Error::Unhealthy`] if a member is away, or on its way in or out; [`Error::TooManyGroups`];
+    /// [`Error::Unhealthy`] if a member is unavailable, joining or leaving; [`Error::TooManyGroups`];
     /// [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_add(&self) -> Result<u32> {
         self.check_root()?;
@@ -161,7 +162,7 @@ impl Store {
         let Response::Group(id) = response else { unreachable!("a new group has a number") };
         let is_led = || match self.parts.groups.get(id) {
             Some(group) => group.leader().is_some(),
-            // In another set, a cut tells.
+            // For a group in another set, a cut shows that it has had a leader.
             None => self.parts.applied.group(id).is_some_and(|group| group.numbered.index > 0),
         };
         let has_leader = async {
@@ -169,7 +170,7 @@ impl Store {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
-        // It will have one: who asked is not told that it failed.
+        // The group exists and will elect a leader, so a timeout is not reported as a failure.
         let _ = tokio::time::timeout(Duration::from_millis(self.parts.config.request_ms()), has_leader).await;
         id
     }

@@ -17,7 +17,7 @@ use crate::types::request::{
 };
 use crate::types::{Budget, Command, Counters, Error, Response, Result, Write};
 
-/// Rows from which on a read delays other requests noticeably.
+/// A read of more rows than this delays other requests noticeably.
 pub(super) const LONG_ROWS: usize = 256;
 
 impl Store {
@@ -94,11 +94,11 @@ impl Store {
         Ok(At { revision: newest, answer: RangeRead::Pieces(Box::new(pieces)) })
     }
 
-    /// As [`Store::range_read`], of what etcd streams.
+    /// As [`Store::range_read`], for the requests that etcd's `RangeStream` accepts.
     ///
     /// # Errors
-    /// As [`Store::range`], and for what is not in key order, or filtered, [`Error::StreamSortOrder`] and
-    /// [`Error::StreamRevisionFilters`].
+    /// As [`Store::range`]; [`Error::StreamSortOrder`] for any order but key order; [`Error::StreamRevisionFilters`]
+    /// for a request with revision filters.
     pub async fn range_stream(&self, request: Range) -> Result<At<RangeRead>> {
         check_range_stream(&request)?;
         self.range_read(request).await
@@ -124,7 +124,7 @@ impl Store {
         !comes_in_pieces(range) && rows_read(&self.parts.engine, range) > LONG_ROWS
     }
 
-    /// The same of a transaction; one that writes is never long.
+    /// As [`Store::is_long`], for a transaction. A transaction that writes is never long.
     #[must_use]
     pub fn is_long_txn(&self, txn: &Txn) -> bool {
         let read = |range: &Range| rows_read(&self.parts.engine, range);
@@ -148,7 +148,7 @@ impl Store {
     /// would reject it for a reason of lower precedence.
     ///
     /// # Errors
-    /// Those of [`Error`] that no state cures.
+    /// The validation errors of [`Error`], which do not depend on the state.
     pub fn check(&self, request: &TxnOp) -> Result<()> {
         match request {
             TxnOp::Range(range) => check_range(range),
@@ -198,7 +198,8 @@ impl Store {
         self.before_read(txn.is_serializable()).await?;
         let own = |store: &Store, txn: &Txn, view: &EngineView<'_>| {
             store.check_txn_read(txn)?;
-            // Not the engine's, which is 0 also if there was no compaction. The engine itself reports a later one.
+            // Not the engine's compaction revision, which is also 0 if there was no compaction. The engine reports a
+            // later compaction itself.
             let compacted = store.parts.applied.compacted().min(view.revision());
             evaluate_read_only(view, txn, compacted, store.parts.remote.response_bytes_max)
         };
@@ -211,7 +212,7 @@ impl Store {
         Box::pin(self.parts.remote.evaluate(read)).await.map_err(oversized)
     }
 
-    /// Ends the history before `revision`; reads below it fail from the moment this returns.
+    /// Compacts the history before `revision`. Once this returns, reads below it fail.
     ///
     /// # Errors
     /// [`Error::Compacted`] if it was done already, [`Error::FutureRevision`].
@@ -230,7 +231,7 @@ impl Store {
         Ok(self.parts.engine.revision())
     }
 
-    /// Returns the pacer of a read that is no point read.
+    /// Admits a read. Returns its pacer, or `None` for a point read.
     fn admit_read(&self, profile: &Profile<'_>) -> Result<Option<Pacer>> {
         self.parts.gate.admit_read(profile, self.sender(), &self.shard.lanes)
     }
@@ -254,7 +255,7 @@ impl Store {
         Box::pin(self.parts.remote.disk.step(turn, move || own(&store, &request))).await
     }
 
-    /// The revision that a list reads, if its caller is permitted to.
+    /// Checks the caller's permission for a list, and returns the revision to read at.
     fn list_revision(&self, request: &Range, newest: i64) -> Result<i64> {
         self.check_read(&request.key, &request.range_end)?;
         read_revision(request.revision, newest, self.parts.engine.compacted())
@@ -273,7 +274,7 @@ impl Store {
     }
 }
 
-/// For a request that is no writing transaction: only its response can be too large.
+/// Maps the size error for a request other than a write transaction, of which only the response can be too large.
 fn oversized(error: Error) -> Error {
     if error == Error::TxnTooLarge { Error::ResponseTooLarge } else { error }
 }

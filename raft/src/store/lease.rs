@@ -5,7 +5,7 @@ use crate::types::auth::Access;
 use crate::types::request::{At, LeaseGrant, LeaseStatus};
 use crate::types::{Command, Response, Result};
 
-/// Leases whose keys are checked before other tasks get their turn.
+/// Number of leases whose keys are checked between yields.
 const STEP_LEASES: usize = 64;
 
 impl Store {
@@ -43,7 +43,7 @@ impl Store {
         Ok(At { revision, answer: ttl_seconds })
     }
 
-    /// The time that a lease has left, and with `keys` the keys that it holds.
+    /// Returns a lease's remaining TTL and, if `keys` is set, its attached keys.
     ///
     /// # Errors
     /// [`crate::Error::NoLeader`].

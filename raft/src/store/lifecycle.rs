@@ -14,8 +14,8 @@ use crate::types::{Command, Connection, Error, Result};
 const JOIN_RETRY: Duration = Duration::from_millis(100);
 
 impl Store {
-    /// Waits until a quorum knows this member as it is now and, unless it is a learner, counts on its vote in every raft group. It can
-    /// then serve, and another member may stop. Cancel safe.
+    /// Waits until this member's current attributes are committed and, unless it is a learner, it is a voter in every
+    /// raft group. It can then serve, and another member may stop. Cancel safe.
     ///
     /// # Errors
     /// Why the member can no longer serve.
@@ -87,16 +87,16 @@ impl Store {
     pub fn give_up(&self, disk: &dyn Disk) -> Result<()> {
         let Parts { engine, applied, lifecycle, peer_service, .. } = &*self.parts;
         let Some(replacement) = lifecycle.replacement().cloned() else { return Ok(()) };
-        // The scrub may not have reached them, and the copies in memory end with this store.
+        // The scrub may not have checked these files yet, and their in-memory copies are dropped with this store.
         self.parts.files.repair()?;
         give_up(disk, engine, applied.own_set(), peer_service.images.members(), replacement)
     }
 
-    /// Publishes this member, unless the cluster knows it, and waits until it takes part.
+    /// Publishes this member's attributes if necessary, and waits until it is a voter or a learner.
     async fn join(&self) {
         let Parts { config, router, .. } = &*self.parts;
         loop {
-            // Only a confirmed state tells whether the cluster knows it.
+            // Only a linearizable read shows whether the member is already published.
             if router.confirm().await.is_ok() {
                 let publish = Command::MemberStart(config.member.clone(), config.identity.store_id);
                 // A forced new cluster is in the log before this command is.

@@ -9,7 +9,7 @@ use crate::types::request::Alarm;
 use crate::types::{Command, Response, Result};
 
 impl Store {
-    /// The alarms that are on.
+    /// Returns the active alarms.
     #[must_use]
     pub fn alarms(&self) -> Vec<Alarm> {
         self.parts.applied.alarms().into_iter().collect()
@@ -23,7 +23,7 @@ impl Store {
         self.change_alarm(Command::AlarmRaise(alarm)).await
     }
 
-    /// Clears an alarm. Returns it, or nothing if it was not on.
+    /// Clears an alarm. Returns it, or an empty list if it was not active.
     ///
     /// # Errors
     /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
@@ -35,15 +35,16 @@ impl Store {
     /// live data of every file with dead data. Values that must stay are reported in the log. Once started, it outlives this call.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if the store has ended.
+    /// [`crate::Error::Storage`] if the store has stopped.
     pub async fn defragment(&self) -> Result<()> {
         self.defragment_beside(Vec::new()).await
     }
 
-    /// As [`Store::defragment`], for an owner that knows of copies outside the store. Its `reasons` why values remain join the report.
+    /// As [`Store::defragment`], for an owner that has copies of values outside the store. `reasons` explains why those
+    /// values remain, and is added to the report.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Store::defragment`].
     pub async fn defragment_beside(&self, reasons: Vec<&'static str>) -> Result<()> {
         self.check_root()?;
         let (store, mut erased) = (self.clone(), self.parts.flushes.erased.clone().lock_owned().await);
@@ -67,7 +68,7 @@ impl Store {
     /// As [`Store::flush`]. Returns whether a quorum confirmed that this member has every acknowledged write.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Store::flush`].
     pub async fn flush_for_backup(&self) -> Result<bool> {
         let reclaimer = self.reclaimer();
         let is_confirmed = self.before_copy().await?;
@@ -104,7 +105,7 @@ impl Store {
     /// As [`Store::open_history`] in a cluster with one replica set, without waiting.
     ///
     /// # Errors
-    /// As there; [`crate::Error::SetChange`] if the cluster has several sets.
+    /// As [`Store::open_history`]; [`crate::Error::SetChange`] if the cluster has several sets.
     pub fn history_read(&self, revision: i64) -> Result<HistoryRead> {
         self.check_complete()?;
         self.check_root()?;
@@ -117,8 +118,9 @@ impl Store {
         )
     }
 
-    /// Opens this member's state, and the history of all replica sets up to there, for a snapshot. With a quorum, it includes every write that
-    /// was acknowledged before this call. Without one it is what this member has after a bounded wait, and a warning is logged.
+    /// Opens this member's state, and the history of all replica sets up to it, for a snapshot. With a quorum, the
+    /// snapshot includes every write that was acknowledged before this call. Without one, it has this member's data
+    /// after a bounded wait, and a warning is logged.
     ///
     /// # Errors
     /// [`crate::Error::Storage`]; [`crate::Error::Unconfirmed`] if it could lack data that this member has served; [`crate::Error::NoLeader`] if the
@@ -130,7 +132,8 @@ impl Store {
         WholeRead::new(histories, leadership, &self.pacer(Method::Snapshot), &groups.home).await
     }
 
-    /// Checks that the caller may copy this member's data, and brings that up to date. Returns `false` if there is no quorum for that.
+    /// Checks that the caller may copy this member's data, and catches up with the cluster. Returns `false` if there is
+    /// no quorum to catch up with.
     async fn before_copy(&self) -> Result<bool> {
         self.check_complete()?;
         self.check_root()?;
@@ -138,7 +141,7 @@ impl Store {
         let is_current = CatchUp { applied, availability, groups, links, probe: &peer_service.probe, router }
             .run()
             .await?;
-        // What was applied meanwhile may have revoked the permission.
+        // An entry applied meanwhile may have revoked the permission.
         self.check_root().map(|()| is_current)
     }
 

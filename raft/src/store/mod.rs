@@ -1,10 +1,11 @@
-//! The public face of the crate. It checks requests and passes them down; the rules are on the floors below.
+//! The crate's public API. It validates requests and passes them down; the rules are in the lower layers.
 //!
 //! A [`Store`] is a handle for one shard. The one that [`Store::open`] returns belongs to the home shard, where the home group
 //! runs; [`Store::new_shard`] makes one for another shard. Reads run on the caller's shard. Writes go to an evaluator, and their responses
 //! return in one message for each shard and batch.
 //!
-//! A handle has a caller: the member's own may do everything, a client's what [`Store::asked_by`] says.
+//! A handle has a caller. The member's own handle may do everything; a client's, from [`Store::asked_by`], is limited
+//! to that client's permissions.
 //!
 //! * `open`: builds all parts. `tasks`: starts their tasks. `lifecycle`: joining, stopping, failing.
 //! * `recovery`: whether the member may serve. `group_shards`: the shards of the other groups.
@@ -63,18 +64,18 @@ use crate::types::{Command, Counters, Error, Response, Result};
 use crate::watch::{Hub, Owner, Sources, WatchStream};
 use group_shards::GroupShards;
 
-/// See the module's text. Cheap to clone.
+/// A handle to a member's store, bound to one shard and one caller. Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
     parts: Arc<Parts>,
     shard: Arc<Shard>,
     caller: Caller,
     client: Client,
-    /// Of the request that this handle runs, if it is sampled.
+    /// The trace of this handle's request, if it is sampled.
     trace: Option<Arc<Trace>>,
 }
 
-/// What the handles of one shard share.
+/// State shared by the handles of one shard.
 struct Shard {
     number: usize,
     hub: Arc<Hub>,
@@ -82,7 +83,7 @@ struct Shard {
     dice: Dice,
 }
 
-/// What the methods of [`Store`] use. It is private to this floor: the floors below get only the parts that they use.
+/// The components behind a [`Store`]. Private to this layer: lower layers receive only the components that they use.
 struct Parts {
     config: Arc<StoreConfig>,
     engine: Arc<Engine>,
@@ -197,7 +198,7 @@ impl Store {
         Ok(())
     }
 
-    /// Has a command evaluated and applied for this handle's caller.
+    /// Submits a command on behalf of this handle's caller, and waits until it is applied.
     async fn submit(&self, command: Command) -> Result<At<Response>> {
         let parts = &*self.parts;
         if parts.lifecycle.is_stopping() {

@@ -148,7 +148,7 @@ struct Paths {
 }
 
 impl Base {
-    /// Reads what the disk has. The writer is for the state machine.
+    /// Restores the stored state from disk. The returned writer is for the state machine.
     fn restore(opened: Opened, config: StoreConfig, spawners: Vec<Spawner>) -> Result<(Base, StateWriter)> {
         let mut stored = StoredState::open(opened.state.as_deref())?;
         let (config, engine) = (Arc::new(config), Arc::new(opened.engine));

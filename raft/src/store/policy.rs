@@ -9,7 +9,7 @@ use crate::types::request::At;
 use crate::types::{Command, Error, FormatVersion, Result};
 
 impl Store {
-    /// The same store, for the requests of one client connection. Handles without one count as a single client.
+    /// Returns a handle for the requests of one client connection. All handles without a client count as a single client.
     #[must_use]
     pub fn for_client(self, client: Client) -> Store {
         Store { client, ..self }
@@ -102,7 +102,7 @@ impl Store {
         move || gate.note_shed(method.map(Profile::without_keys), &caller)
     }
 
-    /// What this member has admitted, delayed and shed, for each class.
+    /// This member's admission statistics for each class.
     #[must_use]
     pub fn class_stats(&self) -> Vec<ClassStats> {
         self.parts.gate.stats()

@@ -53,7 +53,7 @@ impl Store {
         self.parts.range_manager.last_stats()
     }
 
-    /// What the reconciler would do now, by this member's measurements. Changes nothing.
+    /// Returns the actions that the reconciler would take now, based on this member's measurements. Changes nothing.
     ///
     /// # Errors
     /// As [`Store::range_stats`].

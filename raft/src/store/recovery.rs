@@ -9,8 +9,8 @@ use crate::cluster::LagMonitor;
 use crate::types::{Error, Result};
 
 impl Store {
-    /// Whether what this member has applied may be served at all, or used to grant access. Costs one atomic load. Once it succeeds it
-    /// always does.
+    /// Checks that this member's applied state may be served, or used to grant access. Costs one atomic load. After its
+    /// first success it never fails.
     ///
     /// # Errors
     /// [`Error::Unconfirmed`] from a restart until a leader has settled the end of the log.
@@ -26,7 +26,7 @@ impl Store {
         self.check_recovered().and_then(|()| self.parts.availability.check_replicating())
     }
 
-    /// Waits until [`Store::check_available`] succeeds, or until it fails. Safe to drop and call again.
+    /// Waits until [`Store::check_available`] succeeds (if `is_available`) or fails (otherwise). Cancel safe.
     pub async fn until_available(&self, is_available: bool) {
         self.parts.availability.until(|_| self.check_available().is_ok() == is_available).await;
     }
@@ -59,10 +59,10 @@ impl Store {
         )
     }
 
-    /// Whether this member's keys may be read without asking another: it has all that it ever served, and the store of a cluster at all.
+    /// Checks that this member can serve local reads: it has all data that it ever served, and has received the cluster's state.
     pub(super) fn check_complete(&self) -> Result<()> {
         self.check_recovered()?;
-        // A member that has never heard a leader has an empty store, whatever the cluster has.
+        // A member that has never heard from a leader has an empty store, regardless of the cluster's data.
         if self.parts.applied.index() == 0 { Err(Error::NoLeader) } else { Ok(()) }
     }
 
@@ -76,7 +76,7 @@ impl Store {
         }
     }
 
-    /// The same, durably: at a clean stop.
+    /// Saves and syncs the commit position, at a clean shutdown.
     pub(super) fn sync_commit_position(&self) {
         self.save_commit_position();
         if let Err(error) = self.parts.files.committed.sync() {

@@ -7,7 +7,7 @@ use crate::types::request::{Member, RangeChange};
 use crate::types::sets::{SetCommand, SetId};
 use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
 
-/// How often the home group's keys are moved away: the range reconciler or an operator may move some back meanwhile.
+/// Maximum attempts to empty the home group: the range reconciler or an operator may move ranges back meanwhile.
 const ATTEMPTS_MAX: usize = 4;
 /// Ranges that leave the home group at the same time.
 const MOVES_MAX: usize = 64;
@@ -37,7 +37,8 @@ impl Store {
     /// Removes a replica set that holds no keys, with its groups and members. They need not be up.
     ///
     /// # Errors
-    /// [`Error::SetChange`] with the reason and the way out; [`Error::LeaderChanged`] if the outcome is unknown; as [`Store::add_set`].
+    /// [`Error::SetChange`] with the reason and the remedy; [`Error::LeaderChanged`] if the outcome is unknown; as
+    /// [`Store::add_set`].
     pub async fn remove_set(&self, set: SetId) -> Result<()> {
         self.change_sets(SetCommand::Remove(set)).await.map(drop)
     }

@@ -8,7 +8,7 @@ use crate::types::sets::{MoveStatus, SetCommand, SetId, SetStatus, SetsStatus};
 use crate::types::{Command, Error, FormatVersion, Result};
 
 impl Store {
-    /// The replica sets and their moves, as this member has applied them. One member of each other set is asked for its figures.
+    /// The replica sets and their moves, as this member has applied them. Requests statistics from one member of each other set.
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
@@ -72,7 +72,8 @@ impl Store {
         At { revision, answer }
     }
 
-    /// For health checks. A read of this member's own keys succeeds even if their groups can take no write.
+    /// Checks that the groups of this member's set have leaders. Health checks need this, because local reads succeed
+    /// even if those groups cannot accept writes.
     ///
     /// # Errors
     /// [`Error::SetUnavailable`] if the cluster has several sets, and a group of this member's set has no leader.

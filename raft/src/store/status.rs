@@ -11,7 +11,7 @@ use crate::eval::{EngineView, View};
 use crate::transport::{PeerMessages, PeerTraffic};
 use crate::types::request::Status;
 
-/// Quantities for metrics.
+/// A snapshot of the store's counters and gauges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the names say it")]
 pub struct Metrics {
@@ -35,11 +35,11 @@ pub struct Metrics {
     pub peer_refusals: u64,
     /// Corrupt values and entries that were repaired from other members.
     pub mended: u64,
-    /// How often a member was found to have something else than the others, by this one as leader.
+    /// Times that this member, as leader, found a member's data to differ from the others'.
     pub members_differ: u64,
-    /// Transactions over several raft groups that this member ended, as home leader.
+    /// Cross-group transactions that this member decided as home leader.
     pub across_decided: u64,
-    /// Those that it lost with its leadership, and that had no effect.
+    /// Cross-group transactions that were aborted, without effect, because this member lost leadership.
     pub across_lost: u64,
     /// Live keys.
     pub keys: u64,
@@ -115,7 +115,7 @@ impl Store {
         self.parts.groups.all().iter().map(|group| (group.id(), group.status().committed)).collect()
     }
 
-    /// Quantities for metrics. Counts the live keys.
+    /// Returns the current metrics. Counts the live keys.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         let counters = &self.parts.counters;
@@ -160,15 +160,16 @@ impl Store {
         self.parts.counters.superseded.lock().compacted
     }
 
-    /// Corrupt values and entries that were repaired from other members; and how often members were found to differ, by this
-    /// one as leader.
+    /// Returns the number of corrupt values and entries repaired from peers, and the number of times that this member,
+    /// as leader, found members' data to differ.
     #[must_use]
     pub fn damages(&self) -> (u64, u64) {
         let counters = &self.parts.counters;
         (counters.mended.load(Ordering::Relaxed), counters.members_differ.load(Ordering::Relaxed))
     }
 
-    /// Transactions over several raft groups that this member ended as home leader, and those that it lost with its leadership.
+    /// Returns the number of cross-group transactions that this member decided as home leader, and the number aborted
+    /// because it lost leadership.
     #[must_use]
     pub fn across_groups(&self) -> (u64, u64) {
         let counters = &self.parts.counters;

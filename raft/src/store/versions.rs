@@ -11,19 +11,20 @@ impl Store {
         self.parts.versions.cluster()
     }
 
-    /// Whether what `version` introduces may be written or sent: every member, present or future, can read it. Once true, it stays true.
+    /// Whether the formats introduced by `version` may be written or sent: every member, present or future, can read
+    /// them. Once true, it stays true.
     #[must_use]
     pub fn allows(&self, version: FormatVersion) -> bool {
         self.parts.versions.allows(version)
     }
 
-    /// What this member announces to its peers.
+    /// The build that this member announces to its peers.
     #[must_use]
     pub fn build(&self) -> &Build {
         self.parts.versions.build()
     }
 
-    /// What each member runs, as far as this one knows. Needs no leader.
+    /// The last known build of each member. Needs no leader.
     #[must_use]
     pub fn member_versions(&self) -> Vec<MemberVersion> {
         let version = |Member { id, name, .. }| {

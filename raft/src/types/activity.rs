@@ -20,7 +20,7 @@ pub const KEY_BYTES_MAX: usize = 256;
 /// Bytes of a user name or a user agent that are kept.
 pub const NAME_BYTES_MAX: usize = 128;
 
-/// What to report.
+/// The parameters of an activity report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -29,7 +29,8 @@ pub struct Query {
     pub limit: u32,
     /// Only requests whose key has this prefix, and watchers of such keys.
     pub prefix: Bytes,
-    /// Path segments after `prefix` by which keys are grouped. 0 is one after a prefix, and otherwise a Kubernetes resource or two.
+    /// Number of path segments after `prefix` by which keys are grouped. 0 is the default: one segment if there is a
+    /// prefix, otherwise the Kubernetes resource, or else two segments.
     pub depth: u32,
     /// The order of prefixes, keys and clients.
     pub sort: Sort,
@@ -60,7 +61,7 @@ impl Query {
     }
 }
 
-/// What makes a row the first.
+/// The sort key of a report's tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -80,9 +81,9 @@ pub enum Sort {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Report {
-    /// Including those whose part is missing.
+    /// All members, including those whose data is missing.
     pub members: Vec<MemberActivity>,
-    /// Of all requests that match the query, whether or not a row shows them.
+    /// The rates of all requests that match the query, whether or not a row shows them.
     pub total: Rates,
     /// By prefix; see [`Query::depth`].
     pub prefixes: Vec<KeyRates>,
@@ -90,13 +91,13 @@ pub struct Report {
     pub keys: Vec<KeyRates>,
     /// By user, IP address and user agent.
     pub clients: Vec<ClientRates>,
-    /// Of the requests sampled in the last minute.
+    /// The slowest requests sampled in the last minute.
     pub slowest: Vec<SlowRequest>,
-    /// All that match the query.
+    /// Number of watchers that match the query.
     pub watcher_count: u64,
-    /// Those of them with events that are yet to be sent.
+    /// Number of matching watchers with unsent events.
     pub lagging_watcher_count: u64,
-    /// By lag.
+    /// Watchers, sorted by lag.
     pub watchers: Vec<WatcherLag>,
     /// Newest first.
     pub events: Vec<ClusterEvent>,
@@ -107,21 +108,21 @@ pub struct Report {
 #[serde(default)]
 #[non_exhaustive]
 pub struct MemberActivity {
-    /// In hexadecimal.
+    /// The member ID, in hexadecimal.
     pub id: String,
-    /// The id, if it has no name yet.
+    /// The member's name, or its ID if it has no name yet.
     pub name: String,
     /// Why the report lacks this member's requests, watchers and events.
     pub missing: Option<String>,
     /// The period that its rates are averaged over.
     pub window_seconds: f64,
-    /// It now samples one in so many small requests.
+    /// The member currently samples one in this many small requests.
     pub sampled_one_in: u32,
-    /// Of the requests that it received.
+    /// The rates of the requests that it received.
     pub rates: Rates,
 }
 
-/// Per second.
+/// Request and byte rates, per second.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -130,11 +131,12 @@ pub struct Rates {
     pub writes: f64,
     /// Ranges and read-only transactions.
     pub reads: f64,
-    /// Of the requests that write.
+    /// Bytes of write requests.
     pub write_bytes: f64,
-    /// Of the responses to reads.
+    /// Bytes of read responses.
     pub read_bytes: f64,
-    /// Of `writes + reads`: two standard deviations of sampling, plus what members may have left out. 0 if they are exact.
+    /// Error margin of `writes + reads`: two standard deviations of sampling, plus counts that members may have
+    /// omitted. 0 if the rates are exact.
     pub error: f64,
 }
 
@@ -158,29 +160,29 @@ pub struct ClientRates {
     pub rates: Rates,
 }
 
-/// Who sent a request. A field that is not known is empty.
+/// Identifies the client that sent a request. Unknown fields are empty.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ClientName {
     /// The authenticated user, or else the common name of the client certificate.
     pub user: String,
-    /// With the port, except in [`Report::clients`].
+    /// The client's address, with the port except in [`Report::clients`].
     pub address: String,
-    /// Of the connection's first request.
+    /// The user agent of the connection's first request.
     pub user_agent: String,
 }
 
-/// A request, and where its time went.
+/// A slow request, with its duration by phase.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct SlowRequest {
     /// The name of the member that received it.
     pub member: String,
-    /// When it ended, since 1970.
+    /// End time, in Unix milliseconds.
     pub time_ms: u64,
-    /// Such as `Put`.
+    /// The gRPC method, such as `Put`.
     pub method: String,
     /// See [`Subject::key`].
     pub key: String,
@@ -188,11 +190,11 @@ pub struct SlowRequest {
     pub client: ClientName,
     /// The name of its gRPC status code.
     pub outcome: String,
-    /// Of the request if it writes, and otherwise of the response.
+    /// Size of the request for a write, and otherwise of the response.
     pub bytes: u64,
-    /// The sum of the next four.
+    /// Total duration: the sum of the next four fields.
     pub total_ms: f64,
-    /// In the admission queue for writes.
+    /// Time spent in the admission queue for writes.
     pub queue_ms: f64,
     /// A write: forwarding, evaluation, replication, sync and apply. A linearizable read: the read index.
     pub raft_ms: f64,
@@ -202,7 +204,7 @@ pub struct SlowRequest {
     pub send_ms: f64,
 }
 
-/// A watcher.
+/// A watcher and its lag.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -213,11 +215,11 @@ pub struct WatcherLag {
     pub key: String,
     /// As in a watch request: empty for one key, `\x00` for all that follow.
     pub range_end: String,
-    /// Its owner.
+    /// The client that created it.
     pub client: ClientName,
     /// Revisions from the oldest that is yet to be sent to the newest; 0 if none is.
     pub lag_revisions: u64,
-    /// Of the events in its queue.
+    /// Bytes of its queued events.
     pub queued_bytes: u64,
     /// Whether it has to read the log to catch up.
     pub reads_history: bool,
@@ -228,20 +230,20 @@ pub struct WatcherLag {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ClusterEvent {
-    /// When it was first observed, since 1970.
+    /// Time of the first observation, in Unix milliseconds.
     pub time_ms: u64,
     /// `start`, `install`, `election`, `alarm`, `outage`, `member`, `range`, `group`, `version`, `policy` or `repair`.
     pub kind: String,
-    /// For people.
+    /// A human-readable description.
     pub text: String,
     /// The names of the members that observed it.
     pub members: Vec<String>,
 }
 
-/// What a request does, as far as accounting is concerned.
+/// Describes a request for accounting.
 #[derive(Debug, Clone, Copy)]
 pub struct Subject<'a> {
-    /// Such as `Put`.
+    /// The gRPC method, such as `Put`.
     pub method: &'static str,
     /// How it is counted.
     pub effect: Effect,
@@ -259,7 +261,7 @@ pub enum Effect {
     Read,
     /// As a write.
     Write,
-    /// In no rate, since it has no key. It may still be among the slowest.
+    /// Not counted in any rate, since it has no key. It may still be listed among the slowest requests.
     Other,
 }
 
@@ -275,7 +277,7 @@ pub struct ResourceWrites {
     pub bytes: u64,
 }
 
-/// `bytes` as printable ASCII. What follows the first `bytes_max` is replaced by `...`.
+/// Escapes `bytes` as printable ASCII. Anything after the first `bytes_max` bytes is replaced by `...`.
 pub(crate) fn printable(bytes: &[u8], bytes_max: usize) -> String {
     let mut text = String::with_capacity(bytes.len().min(bytes_max));
     for byte in bytes.iter().take(bytes_max) {

@@ -4,26 +4,26 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Who asks something of the store.
+/// The identity on whose behalf a request runs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Caller {
-    /// A client that says nothing of itself.
+    /// A client without credentials.
     #[default]
     Nobody,
-    /// A client whose token is none that this store gave, or an old one.
+    /// A client with an invalid or expired token.
     Impostor,
-    /// A client that has proved who it is.
+    /// An authenticated client.
     User {
-        /// Its name; there need not be such a user.
+        /// The user name; the user need not exist.
         name: String,
-        /// Auth revision at which it proved it.
+        /// The auth revision at which the client authenticated.
         revision: u64,
     },
     /// The member itself, which may do everything.
     Member,
 }
 
-/// What a permission is for.
+/// The kind of access that a permission grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Access {
@@ -33,16 +33,16 @@ pub enum Access {
 }
 
 impl Access {
-    /// Whether who has this has `wanted`.
+    /// Whether this access implies `wanted`.
     pub(crate) fn includes(self, wanted: Access) -> bool {
         self == Access::ReadWrite || self == wanted
     }
 }
 
-/// Leave to read or write an interval of keys.
+/// Permission to read or write a key range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permission {
-    /// What for.
+    /// The access granted.
     pub access: Access,
     /// First key; not empty.
     pub key: Bytes,
@@ -51,13 +51,13 @@ pub struct Permission {
 }
 
 impl Permission {
-    /// What it is found by in its role.
+    /// The key range, which identifies the permission within its role.
     pub(crate) fn place(&self) -> (&[u8], &[u8]) {
         (&self.key, &self.range_end)
     }
 }
 
-/// What a session is found by: a digest of its token, so that nobody who reads the store can log in.
+/// Identifies a session by a digest of its token, so that the stored state reveals no usable token.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionId(pub String);
 
@@ -69,7 +69,7 @@ pub enum AuthChange {
     Enable,
     /// Turns it off, and ends all sessions.
     Disable,
-    /// `password` is a bcrypt hash; without one a certificate alone proves who it is.
+    /// `password` is a bcrypt hash; a user without one can authenticate only by certificate.
     AddUser {
         name: String,
         password: Option<Bytes>,
@@ -77,7 +77,7 @@ pub enum AuthChange {
     DeleteUser {
         name: String,
     },
-    /// `password` is a bcrypt hash; with anything else nobody can log in.
+    /// `password` is a bcrypt hash; any other value disables password login.
     ChangePassword {
         name: String,
         password: Bytes,
@@ -96,7 +96,7 @@ pub enum AuthChange {
     DeleteRole {
         name: String,
     },
-    /// In place of the role's permission for the same interval, if there is one.
+    /// Replaces the role's permission for the same key range, if there is one.
     GrantPermission {
         role: String,
         permission: Permission,
@@ -106,7 +106,7 @@ pub enum AuthChange {
         key: Bytes,
         range_end: Bytes,
     },
-    /// A user has given its password. `since` is from [`crate::Store::password_of`], times are milliseconds since 1970.
+    /// Starts a session after a password login. `since` is from [`crate::Store::password_of`]; times are Unix milliseconds.
     BeginSession {
         id: SessionId,
         user: String,
@@ -114,7 +114,7 @@ pub enum AuthChange {
         now_ms: u64,
         until_ms: u64,
     },
-    /// A session that is in use goes on.
+    /// Extends a session that is in use.
     ExtendSession {
         id: SessionId,
         until_ms: u64,
@@ -122,7 +122,7 @@ pub enum AuthChange {
 }
 
 impl AuthChange {
-    /// Whether it is about a login alone, and not about what anybody may do.
+    /// Whether the change affects only sessions, and no permissions.
     pub(crate) fn is_session(&self) -> bool {
         matches!(self, AuthChange::BeginSession { .. } | AuthChange::ExtendSession { .. })
     }
@@ -137,16 +137,16 @@ pub struct AuthStatus {
     pub revision: u64,
 }
 
-/// All users and roles, for a copy of them.
+/// All users and roles, for export and import.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Accounts {
     /// Whether authentication is on.
     pub enabled: bool,
     /// etcd's auth revision.
     pub revision: u64,
-    /// By name.
+    /// Users, sorted by name.
     pub users: Vec<UserRecord>,
-    /// By name.
+    /// Roles, sorted by name.
     pub roles: Vec<RoleRecord>,
 }
 
@@ -157,7 +157,7 @@ pub struct UserRecord {
     pub name: String,
     /// A bcrypt hash; `None`: it has no password.
     pub password: Option<Bytes>,
-    /// By name.
+    /// The user's roles, sorted by name.
     pub roles: Vec<String>,
 }
 
@@ -166,6 +166,6 @@ pub struct UserRecord {
 pub struct RoleRecord {
     /// Its name.
     pub name: String,
-    /// By key.
+    /// The role's permissions, sorted by key.
     pub permissions: Vec<Permission>,
 }

@@ -12,23 +12,23 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// Keys and values of a piece while there is room, bytes.
+/// Bytes of keys and values in a chunk while the budget is not exceeded.
 const PIECE_BYTES: usize = 64 * 1024;
-/// The same of a list while hardly anything is held: each piece costs a read, a write, and a wake-up of the client.
+/// Chunk size for a list while the budget is almost unused: each chunk costs a read, a write, and a wake-up of the client.
 const LARGE_PIECE_BYTES: usize = 256 * 1024;
-/// Hardly anything is this part of the budget.
+/// The budget counts as almost unused below `1 / HARDLY` of its size.
 const HARDLY: usize = 128;
-/// Responses are prepared ahead while less than this part of the budget is held.
+/// Responses are read ahead while less than `1 / READ_AHEAD_PART` of the budget is in use.
 const READ_AHEAD_PART: usize = 16;
 /// Values that one list loads from the disk at a time, at most.
 const LOAD_BYTES_MAX: usize = 16 << 20;
-/// Keys and values of a piece while there is no room.
+/// Chunk size while the budget is exceeded.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
-/// See the module's text. It is one for the whole member.
+/// The memory budget for responses that clients have not read yet. One per member.
 #[derive(Debug)]
 pub struct Budget {
-    /// Bytes from which on pieces are small.
+    /// Chunks are small once this many bytes are in use.
     bytes: usize,
     held: AtomicUsize,
 }
@@ -40,13 +40,13 @@ impl Budget {
         Arc::new(Budget { bytes, held: AtomicUsize::new(0) })
     }
 
-    /// How many bytes of keys and values the next piece of an answer may have.
+    /// The maximum bytes of keys and values in the next chunk of a response.
     #[must_use]
     pub fn piece_bytes(&self) -> usize {
         if self.held.load(Ordering::Relaxed) < self.bytes { PIECE_BYTES } else { SMALL_PIECE_BYTES }
     }
 
-    /// The same for a list that is under way.
+    /// The maximum bytes of keys and values in the next chunk of a list in progress.
     #[must_use]
     pub fn list_piece_bytes(&self) -> usize {
         if self.held.load(Ordering::Relaxed) < self.bytes / HARDLY {
@@ -56,26 +56,26 @@ impl Budget {
         }
     }
 
-    /// Whether so little is held that a response may prepare pieces before its connection has room for them.
+    /// Whether usage is low enough for a response to prepare chunks before its connection can accept them.
     #[must_use]
     pub fn allows_read_ahead(&self) -> bool {
         self.held.load(Ordering::Relaxed) < self.bytes / READ_AHEAD_PART
     }
 
-    /// Bytes of values that a list may load from the disk ahead of its client. Beyond a piece each, all lists get half of the budget.
+    /// Bytes of values that a list may read ahead from disk. Beyond one chunk each, all lists share half of the budget.
     pub(crate) fn load_bytes(&self) -> usize {
         let free = (self.bytes / 2).saturating_sub(self.held.load(Ordering::Relaxed));
         (free / 8).clamp(self.piece_bytes(), LOAD_BYTES_MAX)
     }
 
-    /// Counts `bytes` for as long as the value lives.
+    /// Charges `bytes` to the budget until the returned guard is dropped.
     #[must_use]
     pub fn hold(self: &Arc<Self>, bytes: usize) -> Held {
         self.held.fetch_add(bytes, Ordering::Relaxed);
         Held { budget: Arc::clone(self), bytes }
     }
 
-    /// The same piece; it is counted until nobody needs it any more.
+    /// Wraps a chunk so that it is charged to the budget until its last reference is dropped.
     #[must_use]
     pub fn hold_piece(self: &Arc<Self>, piece: Bytes) -> Bytes {
         let _held = self.hold(piece.len());
@@ -83,7 +83,7 @@ impl Budget {
     }
 }
 
-/// Bytes that are counted.
+/// A guard for bytes that are charged to the budget.
 #[derive(Debug)]
 pub struct Held {
     budget: Arc<Budget>,

@@ -4,7 +4,7 @@ use bytes::Buf as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Transactions within transactions, at most; what clients send is held to fewer.
+/// Maximum nesting depth of transactions. Client requests have a lower limit.
 const DEPTH_MAX: u32 = 200;
 /// Unused bytes before a message of [`PADDED_BYTES_MIN`] or more, whose buffer may start a page. rustls copies it to a few bytes after the
 /// start of another page, and glibc's `memcpy` is 25 times slower at such offsets on some AMD processors.
@@ -23,15 +23,15 @@ pub(crate) fn encode(message: &impl Serialize) -> bytes::Bytes {
     encoded
 }
 
-/// What [`encode`] wrote; `None` for anything else.
+/// Decodes the output of [`encode`]; `None` for invalid input.
 pub(crate) fn decode<T: DeserializeOwned>(message: &[u8]) -> Option<T> {
     postcard::from_bytes(message).ok()
 }
 
-/// Reads what may contain itself, to a depth that the stack can bear.
+/// Deserializes a recursive type, with a depth limit that prevents a stack overflow.
 ///
 /// # Errors
-/// The deserializer's, or that it is too deep.
+/// The deserializer's error, or one for excessive nesting.
 pub(crate) fn nested<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<T, D::Error> {
     thread_local!(static DEPTH: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
     let depth = DEPTH.get();

@@ -114,7 +114,7 @@ pub(crate) enum Internal {
     RaiseVersion { version: FormatVersion, prepared: BTreeSet<u64> },
 }
 
-/// What an evaluator's queue holds.
+/// An item in an evaluator's queue.
 #[derive(Debug)]
 pub(crate) enum Request {
     Command(Command),

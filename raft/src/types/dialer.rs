@@ -19,7 +19,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 /// A connection being made.
 pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send>>;
 
-/// Connects to the member that is reached at the given peer URLs, and knows what this member announces there. Cheap to clone.
+/// Opens connections to peer URLs, and holds the settings that this member announces in the handshake. Cheap to clone.
 #[derive(Clone)]
 pub struct Dialer {
     dial: Arc<dyn Fn(Vec<String>) -> Dialing + Send + Sync>,
@@ -45,8 +45,8 @@ impl Dialer {
         Dialer { build: Arc::new(build), ..self }
     }
 
-    /// Sets the replication factor that a founder announces, as part of its cluster id: whoever creates its identity passes it to
-    /// [`crate::Identity::with_replication_factor`].
+    /// Sets the replication factor that a founding member announces, as part of its cluster ID. The code that creates
+    /// the member's identity passes it to [`crate::Identity::with_replication_factor`].
     #[must_use]
     pub fn with_replication_factor(self, replication_factor: Option<u32>) -> Self {
         Dialer { replication_factor, ..self }
@@ -76,7 +76,7 @@ impl Dialer {
         &self.build
     }
 
-    /// For a member that has no others.
+    /// A dialer that always fails, for a member without peers.
     #[must_use]
     pub fn nobody() -> Self {
         Dialer::new(|_| Box::pin(async { Err(io::ErrorKind::NetworkUnreachable.into()) }))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use engine::compression::{DictionaryId, Trained};
 use serde::{Deserialize, Serialize};
 
-/// See the module's text.
+/// A request to add or remove a compression dictionary.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum DictionaryChange {
     /// Makes a trained dictionary current.

@@ -1,27 +1,27 @@
-//! What a request can end with, sorted by what the caller does next. The texts and codes that clients of
-//! etcd compare are chosen in the server, from these.
+//! The errors of a request, grouped by the caller's next action. The server maps them to the messages and status codes
+//! that etcd's clients compare.
 
 /// Shorthand for results of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why a request was refused or has no known outcome.
+/// Why a request was rejected or has an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum Error {
     // The request itself is wrong: nothing was done, the same request never succeeds.
-    /// A key that must not be empty is.
+    /// A required key is empty.
     #[error("key is not provided")]
     EmptyKey,
-    /// A sort order or target that there is not.
+    /// An unknown sort order or sort target.
     #[error("invalid sort option")]
     InvalidSortOption,
-    /// A streamed range in another order than the stored one.
+    /// A streamed range requests an order other than key order.
     #[error("RangeStream does not support custom sort orders")]
     StreamSortOrder,
-    /// A streamed range with bounds of revisions.
+    /// A streamed range has revision filters.
     #[error("RangeStream does not support revision filters")]
     StreamRevisionFilters,
-    /// `ignore_*` of a key that is not there, or an operation of a transaction that is none.
+    /// `ignore_*` on a key that does not exist, or an empty operation in a transaction.
     #[error("key not found")]
     KeyNotFound,
     /// `ignore_value` with a value.
@@ -36,13 +36,13 @@ pub enum Error {
     /// A transaction writes one key twice.
     #[error("duplicate key given in txn request")]
     DuplicateKey,
-    /// A user without a name, or a caller that says no name.
+    /// An empty user name, or a caller without credentials.
     #[error("user name is empty")]
     UserEmpty,
     /// A role without a name.
     #[error("role name is empty")]
     RoleEmpty,
-    /// A permission for no interval, or a change after which nobody could manage users any more.
+    /// A permission with an invalid key range, or a change that would leave no user able to manage users.
     #[error("invalid auth management")]
     InvalidAuthManagement,
     /// A time to live beyond etcd's maximum.
@@ -50,10 +50,10 @@ pub enum Error {
     LeaseTtlTooLarge,
 
     // The request does not fit the state: nothing was done.
-    /// The revision asked for was compacted.
+    /// The requested revision was compacted.
     #[error("required revision has been compacted")]
     Compacted,
-    /// The revision asked for does not exist yet.
+    /// The requested revision does not exist yet.
     #[error("required revision is a future revision")]
     FutureRevision,
     /// No such lease.
@@ -77,37 +77,37 @@ pub enum Error {
     /// No such role.
     #[error("role name not found")]
     RoleNotFound,
-    /// A role to revoke that the user does not have.
+    /// The user does not have the role to be revoked.
     #[error("role is not granted to the user")]
     RoleNotGranted,
-    /// A permission to revoke that the role does not have.
+    /// The role does not have the permission to be revoked.
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
     /// Authentication cannot be turned on without a user `root`.
     #[error("root user does not exist")]
     RootUserNotFound,
-    /// Nor if that user does not have the role `root`.
+    /// Authentication cannot be turned on unless the user `root` has the role `root`.
     #[error("root user does not have root role")]
     RootRoleNotGranted,
-    /// Nobody can log in while authentication is off.
+    /// A login was attempted while authentication is off.
     #[error("authentication is not enabled")]
     AuthNotEnabled,
 
     // The caller may not do it: nothing was done.
-    /// A user who has no permission for it.
+    /// The user lacks the required permission.
     #[error("permission denied")]
     PermissionDenied,
     /// A wrong name or password.
     #[error("authentication failed, invalid user ID or password")]
     AuthFailed,
-    /// A user who has no password gave one.
+    /// A password login for a user that has no password.
     #[error("authentication failed, password was given for no password user")]
     NoPasswordUser,
-    /// A token that is none, or has ended.
+    /// The token is invalid or has expired.
     #[error("invalid auth token")]
     InvalidToken,
-    /// Credentials from before the user was made or got its password, or from before authentication was off: the caller
-    /// logs in again.
+    /// The credentials predate the user's creation, its last password change, or the last time that authentication was
+    /// disabled. The client must log in again.
     #[error("revision of auth store is old")]
     AuthRevisionOld,
 
@@ -122,13 +122,13 @@ pub enum Error {
     /// The member's id is taken.
     #[error("member ID already exist")]
     MemberExists,
-    /// Another member is reached at one of the peer URLs.
+    /// Another member uses one of the peer URLs.
     #[error("peer URLs already exist")]
     PeerUrlTaken,
-    /// No further learner may come.
+    /// The cluster has the maximum number of learners.
     #[error("too many learner members in cluster")]
     TooManyLearners,
-    /// The member has a vote already.
+    /// The member is already a voter.
     #[error("can only promote a learner member")]
     NotLearner,
     /// The learner lacks too much of the log.
@@ -137,22 +137,22 @@ pub enum Error {
     /// No such raft group.
     #[error("no such raft group")]
     GroupNotFound,
-    /// A range to begin where one begins already, or before all keys.
+    /// A range already starts at the split key, or the key is empty.
     #[error("a range already starts at this key")]
     RangeExists,
-    /// A range to be merged that there is not, or the first of all.
+    /// No range starts at the merge key, or it is the first range.
     #[error("no range starts at this key, or it is the first range")]
     RangeNotFound,
-    /// Ranges of different groups cannot be merged: one of them has to move before.
+    /// Ranges of different groups cannot be merged; move one of them first.
     #[error("the preceding range belongs to another raft group")]
     RangeOwners,
-    /// Those that have started would be no majority.
+    /// The started members would not form a quorum after the change.
     #[error("re-configuration failed due to not enough started members")]
     NotEnoughMembers,
-    /// Those that have been heard of without a break would be no majority.
+    /// The continuously connected members would not form a quorum after the change.
     #[error("unhealthy cluster")]
     Unhealthy,
-    /// The cluster has as many raft groups as it may.
+    /// The cluster has the maximum number of raft groups.
     #[error("too many raft groups")]
     TooManyGroups,
 
@@ -160,7 +160,7 @@ pub enum Error {
     /// No leader is known.
     #[error("no leader")]
     NoLeader,
-    /// More waits than the store admits, or the disk is too far behind.
+    /// The request was shed: too many requests are waiting, or the disk is too far behind.
     #[error("too many requests")]
     TooManyRequests,
     /// This member is shutting down.
@@ -168,15 +168,15 @@ pub enum Error {
     Stopped,
 
     // The outcome is unknown.
-    /// No answer in time; a write may or may not happen.
+    /// No response in time; a write may or may not take effect.
     #[error("request timed out")]
     Timeout,
     /// The leader changed while the request was under way.
     #[error("leader changed")]
     LeaderChanged,
 
-    /// This member was away for so long that the others no longer have the log that it lacks, up to a committed entry: it ends,
-    /// and gets a new store from them when it is opened again.
+    /// The peers have purged log entries that this member needs, up to a committed entry. The member stops, and
+    /// installs a snapshot from a peer at its next start.
     #[error("member is too far behind: peers have purged the log up to entry {index} of term {term}")]
     Behind {
         /// Term of that entry.
@@ -189,27 +189,27 @@ pub enum Error {
     #[error("member's data is corrupt")]
     Damaged,
 
-    /// Another member knows this one with other data: it ends, and never comes back under its id.
+    /// A peer knows this member with another store ID, so it has lost its data. The member stops, and cannot rejoin under its ID.
     #[error(
         "member has lost its data and possibly acknowledged writes; remove it from the cluster and add it again"
     )]
     Wiped,
 
-    /// This member was removed: it ends, and never comes back under its id.
+    /// This member was removed. It stops, and cannot rejoin under its ID.
     #[error("the member has been permanently removed from the cluster")]
     Removed,
 
-    /// What is to be imported contradicts itself; see the text.
+    /// The data to import is inconsistent; see the text.
     #[error("{0}")]
     Malformed(String),
 
-    /// The storage of this member failed; see the text. The member ends.
+    /// This member's storage failed; see the text. The member stops.
     #[error("storage failed: {0}")]
     Storage(String),
 
-    // Members say errors to each other by their number: a new one comes last.
-    /// A transaction that writes would read or delete so much that all others would have to wait. Nothing was done, and the same request
-    /// never succeeds; what it deletes may be deleted by itself.
+    // Errors are sent between members by variant index: append only.
+    /// A write transaction would read or delete so much that it would block all other writes. Nothing was done, and a
+    /// retry cannot succeed; a large deletion can be sent as its own request.
     #[error("transaction reads or deletes too much data; split it into smaller requests")]
     TxnTooLarge,
 
@@ -221,7 +221,7 @@ pub enum Error {
          copy its data directory, then restart it with --force-new-cluster)"
     )]
     Unconfirmed,
-    /// This member does not replicate until its disk has free space; the others go on.
+    /// This member does not replicate until its disk has free space; the other members continue.
     #[error("member's disk is full and it has stopped replicating; free space on it, or use another member")]
     DiskFull,
 

@@ -13,7 +13,7 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<KeyRange
     <(Bytes, Option<Bytes>)>::deserialize(from).map(|(start, end)| KeyRange { start, end })
 }
 
-/// The same for a `Vec` of intervals.
+/// Serializes a `Vec` of key ranges as pairs of start and end.
 pub(crate) mod list {
     use bytes::Bytes;
     use engine::KeyRange;

@@ -7,14 +7,14 @@
 //! services/{specs,endpoints}/NAMESPACE/NAME
 //! ```
 
-/// Bytes of a DNS name. A longer segment is no group, resource or namespace.
+/// Maximum length of a DNS name. A longer segment cannot be a group, resource or namespace.
 const SEGMENT_BYTES_MAX: usize = 253;
 const CORE: &str = "core";
 
 /// A kind of Kubernetes object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resource<'a> {
-    /// Where its keys are, without slashes at the ends: `pods`, `minions`, `example.com/widgets`.
+    /// The path of its keys, without leading or trailing slashes: `pods`, `minions`, `example.com/widgets`.
     pub path: &'a [u8],
 }
 
@@ -98,7 +98,7 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// What is before the first slash, and what is after it.
+/// Splits a path at its first slash.
 fn segment(path: &[u8]) -> Option<(&[u8], &[u8])> {
     let slash =
         path.iter().take(SEGMENT_BYTES_MAX + 1).position(|byte| *byte == b'/').filter(|at| *at > 0)?;

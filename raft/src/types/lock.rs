@@ -3,7 +3,7 @@
 use engine::KeyRange;
 use serde::{Deserialize, Serialize};
 
-/// Names a transaction: the fence of the home leader that runs it, and a number.
+/// Identifies a cross-group transaction by its home leader's fence and a sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct TxnId {
     pub(crate) term: u64,
@@ -11,7 +11,7 @@ pub(crate) struct TxnId {
     pub(crate) number: u64,
 }
 
-/// What a group keeps still for a transaction.
+/// The key ranges that a group locks for a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lock {
     pub(crate) txn: TxnId,

@@ -57,5 +57,5 @@ pub use version::{Build, FormatVersion, MemberVersion};
 /// The group whose log defines the order of revisions.
 pub(crate) const HOME: engine::log::GroupId = 0;
 
-/// Stands for a group in the handshake of a connection that carries only parts of stores. It runs on the home shard.
+/// A pseudo group ID, for the handshake of a connection that carries only store transfers. It runs on the home shard.
 pub(crate) const TRANSFERS: engine::log::GroupId = u32::MAX;

@@ -6,13 +6,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Rules, and rate limits, of a policy at most.
+/// Maximum number of rules, and of rate limits, in a policy.
 pub const RULES_MAX: usize = 256;
-/// Prefixes, and users, of one rule at most.
+/// Maximum number of prefixes, and of users, in one rule.
 pub const CONDITIONS_MAX: usize = 64;
-/// Quotas of a policy at most.
+/// Maximum number of quotas in a policy.
 pub const QUOTAS_MAX: usize = 10_000;
-/// Bytes of a policy's JSON at most.
+/// Maximum size of a policy's JSON, in bytes.
 pub const POLICY_BYTES_MAX: usize = 1024 * 1024;
 /// The highest weight.
 pub const WEIGHT_MAX: u32 = 1000;
@@ -21,7 +21,8 @@ pub const WEIGHT_MAX: u32 = 1000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Class {
-    /// The first class: what keeps a control plane alive. It alone may write within the reserve of a full store.
+    /// The highest priority: requests that keep a control plane alive. Only this class may write into the reserve of a
+    /// full store.
     System,
     /// Point reads and other writes.
     Default,
@@ -54,7 +55,7 @@ pub enum Method {
     Snapshot,
 }
 
-/// See the module's text.
+/// The admission policy: request classes and their weights, rate limits, and quotas by prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -76,20 +77,20 @@ pub struct Policy {
     pub reserve_percent: u32,
 }
 
-/// Gives a class to the requests that meet all its conditions. An empty list is no condition.
+/// Assigns a class to the requests that meet all its conditions. An empty list matches every request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Rule {
     /// The class.
     pub class: Class,
-    /// The request is of one of these.
+    /// The request's method must be one of these.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub methods: Vec<Method>,
-    /// The request has keys, and each lies within one of these.
+    /// The request must have keys, each within one of these prefixes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<String>,
-    /// The caller is one of these. Callers have names only while authentication is on.
+    /// The caller must be one of these users. Callers have names only while authentication is on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,
 }
@@ -131,16 +132,16 @@ pub struct RateLimit {
 pub struct Quota {
     /// Empty for all keys.
     pub prefix: String,
-    /// Of keys and their newest values.
+    /// Soft limit on the bytes of the keys and their newest values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub soft_bytes: Option<u64>,
-    /// Likewise.
+    /// Hard limit on the bytes of the keys and their newest values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hard_bytes: Option<u64>,
-    /// Number of keys.
+    /// Soft limit on the number of keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub soft_keys: Option<u64>,
-    /// Likewise.
+    /// Hard limit on the number of keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hard_keys: Option<u64>,
 }
@@ -162,7 +163,7 @@ pub struct QuotaUsage {
 /// Upper bounds of [`ClassStats::waits`], microseconds.
 pub const WAIT_BUCKETS_US: [u64; 8] = [1_000, 4_000, 16_000, 64_000, 256_000, 1_000_000, 4_000_000, u64::MAX];
 
-/// What one member has done with the requests of a class since it started.
+/// One member's admission statistics for a class, since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClassStats {
@@ -178,7 +179,7 @@ pub struct ClassStats {
     pub memory_limited: u64,
     /// Writes, and steps of long reads, that wait now.
     pub waiting: u64,
-    /// Those that had to wait, by the first of [`WAIT_BUCKETS_US`] that their wait did not exceed.
+    /// Histogram of wait times: each delayed request counts in the first of [`WAIT_BUCKETS_US`] that its wait did not exceed.
     pub waits: [u64; WAIT_BUCKETS_US.len()],
     /// The sum of their waits, microseconds.
     pub waited_us: u64,
@@ -187,9 +188,9 @@ pub struct ClassStats {
 /// The source of requests, for fairness within a class. Sources share a class equally, and a source's connections share its part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Client {
-    /// Stands for the host. An authenticated user is one source instead, from whichever host.
+    /// Identifies the host. An authenticated user counts as one source instead, across all hosts.
     pub host: u64,
-    /// Stands for the connection.
+    /// Identifies the connection.
     pub connection: u64,
 }
 
@@ -197,7 +198,7 @@ pub struct Client {
 pub type Keys<'a> = (&'a [u8], &'a [u8]);
 
 impl Class {
-    /// All classes, the first class first.
+    /// All classes, starting with the highest priority.
     pub const ALL: [Class; 5] = [Class::System, Class::Default, Class::Events, Class::Lists, Class::Bulk];
 
     /// Its name in a policy and in metrics.

@@ -12,7 +12,7 @@ use super::ranges::{
 };
 
 impl RangePolicy {
-    /// Checks all that needs no cluster, which is all but the groups of the pins.
+    /// Validates the policy, except for the pins' groups, which depend on the cluster.
     ///
     /// # Errors
     /// The first contradiction or exceeded limit, as a sentence.

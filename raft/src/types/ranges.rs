@@ -11,11 +11,11 @@ use bytes::Bytes;
 use engine::KeyRange;
 use serde::{Deserialize, Serialize};
 
-/// Boundary rules, and pins, of a policy at most.
+/// Maximum number of boundary rules, and of pins, in a policy.
 pub const RULES_MAX: usize = 256;
-/// Bytes of a prefix in a policy at most.
+/// Maximum length of a prefix in a policy, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 1024;
-/// Path segments of a rule at most.
+/// Maximum number of path segments in a rule.
 pub const SEGMENTS_MAX: u32 = 16;
 /// The highest [`RangePolicy::ranges_max`].
 pub const RANGES_MAX: u32 = 4096;
@@ -24,12 +24,12 @@ pub const SECONDS_MAX: u64 = 30 * 24 * 3600;
 /// The longest [`RangePolicy::load_window_seconds`].
 pub const WINDOW_SECONDS_MAX: u64 = 600;
 
-/// See the module's text.
+/// The policy for automatic range splits, merges and moves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RangePolicy {
-    /// Nothing is done. Ranges are still measured, and the plan is still shown.
+    /// Suspends all actions. Ranges are still measured, and the plan is still shown.
     pub paused: bool,
     /// A range with more live bytes is split at once.
     pub split_bytes: u64,
@@ -113,7 +113,7 @@ pub struct RangeStats {
     pub bytes: u64,
     /// Keys put or deleted, from samples. Always 0 in a cluster with one group.
     pub writes_per_second: u64,
-    /// Bytes of the keys and values written, likewise.
+    /// Bytes of the keys and values written, from the same samples.
     pub write_bytes_per_second: u64,
     /// Whether the reconciler made the boundary at `start`. It never removes any other.
     pub is_automatic: bool,
@@ -121,13 +121,13 @@ pub struct RangeStats {
     pub pinned_to: Option<u32>,
 }
 
-/// What the reconciler would do now, and what it leaves undone.
+/// The actions that the reconciler would take now, and its reasons for skipping others.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RangePlan {
     /// Why none of the actions is carried out: the policy is paused, the cluster has one group, or its version is below 3.
     pub inactive: Option<String>,
-    /// In order.
+    /// The actions, in execution order.
     pub actions: Vec<PlannedAction>,
     /// Why something is not done, one sentence each, with keys escaped.
     pub notes: Vec<String>,
@@ -137,7 +137,7 @@ pub struct RangePlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PlannedAction {
-    /// What is to be done.
+    /// The action to take.
     pub action: RangeAction,
     /// One sentence, with keys escaped.
     pub reason: String,
@@ -255,13 +255,13 @@ impl fmt::Display for RangeAction {
     }
 }
 
-/// An action with what it was planned on. The home leader rejects it if any of that has changed.
+/// An action with its preconditions. The home leader rejects it if they have changed since it was planned.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) action: RangeAction,
     /// Start and end of the range to split or move, or of the two to merge.
     pub(crate) span: (Bytes, Option<Bytes>),
-    /// How often the policy had been set.
+    /// The version of the policy that it was planned under.
     pub(crate) policy_version: u64,
 }
 

@@ -6,7 +6,7 @@ use super::command::Response;
 use super::error::{Error, Result};
 use super::request::At;
 
-/// Where a response goes. Dropping it tells the receiver that the request had no effect.
+/// The sending end for a response. Dropping it signals that the request had no effect.
 pub(crate) struct Reply {
     /// The shard on which the receiver waits.
     pub(crate) shard: usize,

@@ -44,13 +44,13 @@ pub struct SetsStatus {
     pub own_set: SetId,
     /// See [`crate::Store::check_own_set`].
     pub own_set_has_leaders: bool,
-    /// By id.
+    /// The sets, sorted by ID.
     pub sets: Vec<SetStatus>,
-    /// The first one is in progress.
+    /// The queued moves; the first is in progress.
     pub moves: Vec<MoveStatus>,
-    /// How fast they go.
+    /// The rate limit and pause state of the moves.
     pub pace: MovePace,
-    /// So many slices have moved since the last compaction that the next one waits for another.
+    /// Whether moves wait for a compaction, because too many slices have moved since the last one.
     pub waits_for_compaction: bool,
     /// Slices that have moved since the cluster was created.
     pub slices_moved: u64,
@@ -72,7 +72,7 @@ pub struct SetStatus {
     pub ranges: u64,
     /// The revision of its last move, until a compaction has passed it. The set cannot be removed before.
     pub history_until: Option<i64>,
-    /// Whether one of its members has given the following figures. They are 0 otherwise.
+    /// Whether a member of the set reported the following statistics. They are 0 otherwise.
     pub responded: bool,
     /// Whether that member knows no leader of one of the set's groups.
     pub lacks_leader: bool,
@@ -94,7 +94,7 @@ pub struct SetStatus {
 pub struct MoveStatus {
     /// Its first key.
     pub start: Bytes,
-    /// The first key behind it; `None`: it has all that follow.
+    /// The exclusive end key; `None` if unbounded.
     pub end: Option<Bytes>,
     /// The keys before this one have moved.
     pub next: Bytes,

@@ -40,7 +40,7 @@ pub struct Usage {
     pub revision: i64,
     /// The compaction revision; 0 if there was none.
     pub compacted: i64,
-    /// Of all keys.
+    /// The size of all keys that match the query.
     pub total: Size,
     /// By the next path segment. The keys without one are listed under the query's prefix.
     pub prefixes: Table,
@@ -62,13 +62,13 @@ pub struct Usage {
 pub struct Size {
     /// Live keys.
     pub keys: u64,
-    /// Of the live keys.
+    /// Bytes of the live keys and their values.
     pub live_bytes: u64,
-    /// Of the older versions and the deletions that compaction has left.
+    /// Bytes of the older versions and tombstones that are not compacted yet.
     pub history_bytes: u64,
-    /// How far `keys` may be off; 0 if it is exact.
+    /// The error margin of `keys`; 0 if it is exact.
     pub keys_error: u64,
-    /// The same for each of `live_bytes` and `history_bytes`.
+    /// The error margin of each of `live_bytes` and `history_bytes`.
     pub bytes_error: u64,
 }
 
@@ -88,7 +88,7 @@ pub struct Table {
 pub struct LargeKey {
     /// Its first [`KEY_BYTES_MAX`] bytes.
     pub key: Bytes,
-    /// Of key and value.
+    /// Bytes of its key and value.
     pub bytes: u64,
     /// etcd's version.
     pub version: i64,
@@ -114,13 +114,13 @@ pub struct KeyHistory {
 pub struct KeyVersion {
     /// The revision of the change.
     pub revision: i64,
-    /// By the leader's clock, since 1970. `None` if this member's log does not have the revision.
+    /// Unix milliseconds, by the leader's clock. `None` if this member's log does not have the revision.
     pub time_ms: Option<u64>,
     /// `None` for a deletion.
     pub value_bytes: Option<u64>,
     /// etcd's version.
     pub version: i64,
-    /// 0 for none.
+    /// The lease ID; 0 for none.
     pub lease: i64,
 }
 

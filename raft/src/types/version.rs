@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 /// Bytes of a release name or a commit that are kept.
 const LABEL_BYTES_MAX: usize = 64;
 
-/// See the module's text.
+/// Identifies a set of log, peer message and file formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FormatVersion(u32);
@@ -41,7 +41,7 @@ impl FormatVersion {
     pub const V7: FormatVersion = FormatVersion(7);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
-    /// The highest.
+    /// The highest version that this binary supports.
     pub const NEWEST: FormatVersion = FormatVersion::V7;
 
     /// The version with this number, if this binary supports it.
@@ -56,7 +56,7 @@ impl FormatVersion {
         self.0
     }
 
-    /// Whether it is the version of a state that names none.
+    /// Whether this is the version of a stored state that records none.
     pub(crate) fn is_default(&self) -> bool {
         *self == FormatVersion::default()
     }
@@ -149,7 +149,7 @@ impl Default for Build {
     }
 }
 
-/// What one member knows of another's binary.
+/// A member's build, as known to another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberVersion {
@@ -159,7 +159,7 @@ pub struct MemberVersion {
     pub name: String,
     /// Whether it is this member, or connected to it now.
     pub is_connected: bool,
-    /// What it reported last. `None` if it runs release 1068678, or has not connected since this member started.
+    /// The build that it last reported. `None` if it runs release 1068678, or has not connected since this member started.
     pub build: Option<Build>,
 }
 

@@ -12,7 +12,7 @@ use crate::types::auth::{AuthChange, Permission};
 use crate::types::{Error, Result};
 
 impl Auth {
-    /// Makes a change. `false`: all was so before, and there is nothing to log.
+    /// Applies a change. Returns `false` if it had no effect, so that there is nothing to log.
     ///
     /// # Errors
     /// Those of [`Error`] about users, roles and permissions; nothing is changed then.
@@ -45,7 +45,7 @@ impl Auth {
                 let has_one = self.user(name)?.password.is_some();
                 let (since, sessions_from) = (self.revision + 1, self.sessions.next_stamp());
                 let user = self.edit_user(name);
-                // Who proves by a certificate who it is goes on doing so.
+                // A user without a password remains certificate-only.
                 user.password = has_one.then(|| password.clone());
                 user.since = since;
                 user.sessions_from = sessions_from;
@@ -171,13 +171,13 @@ impl Auth {
         self.roles.get(name).map(|role| &role.permissions[..]).ok_or(Error::RoleNotFound)
     }
 
-    /// The permissions of a role that is there, for a change.
+    /// Returns the permissions of an existing role for modification.
     fn edit_role(&mut self, name: &str) -> &mut Vec<Permission> {
         self.epoch = Epoch::default();
         &mut self.roles.get_mut_cow(name).expect("it is there").permissions
     }
 
-    /// An existing user, for a change. Drops its void grants and its cached permissions.
+    /// Returns an existing user for modification. Drops its grants of deleted roles, and its cached permissions.
     fn edit_user(&mut self, name: &str) -> &mut User {
         let held = self.held_roles(self.user(name).expect("it is there")).cloned().collect();
         let user = self.users.get_mut_cow(name).expect("it is there").edit();

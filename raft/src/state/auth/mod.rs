@@ -54,17 +54,17 @@ use crate::types::auth::{Accounts, Permission, RoleRecord, SessionId, UserRecord
 /// The user and the role that may do everything.
 const ROOT: &str = "root";
 
-/// See the module's text. Cheap to clone.
+/// The replicated users, roles and sessions. Cheap to clone.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Auth {
     enabled: bool,
     revision: u64,
-    /// Credentials of an older revision are void: authentication was off since.
+    /// The auth revision at which authentication was last disabled. Older credentials are invalid.
     off_at: u64,
     users: CowMap<String, Shared<User>>,
     roles: CowMap<String, Role>,
     sessions: Sessions,
-    /// Auth revision at which the role `root` was last deleted. It can be granted without being there.
+    /// Auth revision at which the role `root` was last deleted. That role can be granted even if it does not exist.
     #[serde(skip)]
     root_deleted_at: u64,
     /// Replaced whenever a role's permissions change.
@@ -79,7 +79,7 @@ pub(crate) struct Auth {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(transparent)]
 struct Role {
-    /// By key and end.
+    /// Sorted by key and range end.
     permissions: Vec<Permission>,
     /// Auth revision at which it was created.
     #[serde(skip)]
@@ -89,20 +89,20 @@ struct Role {
 /// A user.
 #[derive(Debug, Clone, Default, Deserialize)]
 struct User {
-    /// A bcrypt hash; `None`: a certificate alone proves who it is.
+    /// A bcrypt hash; `None` if the user authenticates only by certificate.
     password: Option<Bytes>,
     /// The roles that it held at `granted_at`. Some may have been deleted since.
     #[serde(rename = "roles")]
     granted: BTreeSet<String>,
-    /// An auth revision.
+    /// The auth revision at which `granted` was last updated.
     #[serde(skip)]
     granted_at: u64,
     /// Its sessions with a lower stamp have ended.
     #[serde(skip)]
     sessions_from: Stamp,
-    /// Auth revision at which it was made or got its password.
+    /// Auth revision at which the user was created or its password last changed.
     since: u64,
-    /// What its roles permit, once somebody wanted to know.
+    /// The merged permissions of its roles, computed on first use.
     #[serde(skip)]
     reach: Reach,
 }
@@ -124,7 +124,7 @@ impl Default for Auth {
 }
 
 impl Auth {
-    /// What another store had.
+    /// Builds the state from imported accounts.
     pub(crate) fn of(accounts: Accounts) -> Auth {
         let Accounts { enabled, revision, users, roles } = accounts;
         let revision = revision.max(1);
@@ -142,7 +142,7 @@ impl Auth {
         auth
     }
 
-    /// Everything but who is logged in.
+    /// Exports the users and roles, without sessions.
     pub(crate) fn accounts(&self) -> Accounts {
         let users = self.users.into_iter().map(|(name, user)| UserRecord {
             name: name.clone(),

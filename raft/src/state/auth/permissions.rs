@@ -18,7 +18,8 @@ const EPOCHS_MAX: usize = 2;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Epoch(Arc<()>);
 
-/// What a user may read and write. Worked out when it is first asked for; a copy, which is made to be changed, forgets it.
+/// A cache of the key ranges that a user may read and write, filled on first use. A clone starts empty, since it is
+/// made to be modified.
 #[derive(Debug, Default)]
 pub(super) struct Reach(RwLock<Vec<(Epoch, Intervals)>>);
 
@@ -109,7 +110,7 @@ fn merged(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     merged
 }
 
-/// Whether one interval has all from `key` to `range_end`. As in etcd, an end at or before the key asks for the key alone.
+/// Whether a single interval covers `key` to `range_end`. As in etcd, an end at or before the key means the key alone.
 fn has(intervals: &[KeyRange], key: &[u8], range_end: &[u8]) -> bool {
     let after = intervals.partition_point(|interval| interval.start <= key);
     let Some(interval) = after.checked_sub(1).map(|at| &intervals[at]) else { return false };

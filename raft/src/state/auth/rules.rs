@@ -15,8 +15,8 @@ impl Auth {
     /// Whether `caller` has `access` to all keys from `key` to `range_end`.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] if it has not; [`Error::UserEmpty`], [`Error::InvalidToken`],
-    /// [`Error::AuthRevisionOld`] if it has not proved who it is.
+    /// [`Error::PermissionDenied`] if not; [`Error::UserEmpty`], [`Error::InvalidToken`] or [`Error::AuthRevisionOld`]
+    /// if the caller is not authenticated.
     pub(crate) fn check_keys(
         &self,
         caller: &Caller,
@@ -26,7 +26,7 @@ impl Auth {
     ) -> Result<()> {
         let Some((name, revision)) = self.proved(caller)? else { return Ok(()) };
         let Some(user) = self.users.get(name) else {
-            // Either it is gone since, or a certificate names somebody who is no user.
+            // Either the user was deleted since the login, or a certificate names an unknown user.
             let is_old = revision < self.revision;
             return Err(if is_old { Error::AuthRevisionOld } else { Error::PermissionDenied });
         };
@@ -76,7 +76,7 @@ impl Auth {
         self.holds(user, ROOT) || user.reach.covers(&self.epoch, permissions, access, key, range_end)
     }
 
-    /// Whether `caller` may do everything.
+    /// Checks that `caller` has the root role.
     ///
     /// # Errors
     /// As [`Auth::check_keys`], and [`Error::UserNotFound`].
@@ -87,7 +87,7 @@ impl Auth {
         if self.holds(user, ROOT) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
-    /// Whether `caller` has proved to be somebody.
+    /// Checks that `caller` is authenticated.
     ///
     /// # Errors
     /// [`Error::UserEmpty`], [`Error::InvalidToken`].
@@ -95,7 +95,7 @@ impl Auth {
         self.proved(caller).map(drop)
     }
 
-    /// The name that `caller` has proved, and when; `None` if it needs none.
+    /// The caller's authenticated name and auth revision; `None` if it needs no authentication.
     fn proved<'a>(&self, caller: &'a Caller) -> Result<Option<(&'a str, u64)>> {
         if !self.enabled {
             return Ok(None);
@@ -113,18 +113,18 @@ impl Auth {
         if revision < user.since { Err(Error::AuthRevisionOld) } else { Ok(()) }
     }
 
-    /// Whose session this is, at `now_ms` of the calendar, and until when.
+    /// The user and expiry time of a session, if it is still valid at the wall-clock time `now_ms`.
     pub(crate) fn session_of(&self, id: &SessionId, now_ms: u64) -> Option<(Caller, u64)> {
         let session = self.live_session(id).filter(|session| session.until_ms > now_ms)?;
         Some((self.caller(session.user.clone()), session.until_ms))
     }
 
-    /// Somebody who has proved its name just now.
+    /// The caller for a user that has authenticated at the current auth revision.
     pub(crate) fn caller(&self, name: String) -> Caller {
         Caller::User { name, revision: self.revision }
     }
 
-    /// The hash of a user's password, and what [`super::AuthChange::BeginSession`] wants to know of it.
+    /// A user's password hash, and the `since` revision for [`super::AuthChange::BeginSession`].
     ///
     /// # Errors
     /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`], [`Error::NoPasswordUser`].
@@ -137,14 +137,14 @@ impl Auth {
         Ok((password, user.since))
     }
 
-    /// The roles of a user, for root and for itself.
+    /// The roles of a user. Allowed for root and for that user.
     ///
     /// # Errors
     /// Those of [`Auth::check_root`], [`Error::UserNotFound`].
     pub(crate) fn roles_of(&self, caller: &Caller, name: &str) -> Result<Vec<String>> {
         let is_itself = match caller {
             Caller::User { name: own, .. } => own == name,
-            // Who has no name asks for the user without one, whom there never is.
+            // An anonymous caller may query the empty user name, which never exists.
             Caller::Nobody => name.is_empty(),
             Caller::Impostor | Caller::Member => false,
         };
@@ -153,7 +153,7 @@ impl Auth {
         Ok(self.held_roles(user).cloned().collect())
     }
 
-    /// What a role permits, for root and for those who have it.
+    /// The permissions of a role. Allowed for root and for users with that role.
     ///
     /// # Errors
     /// Those of [`Auth::check_root`], [`Error::RoleNotFound`].
@@ -165,7 +165,7 @@ impl Auth {
         self.check_root(caller).or_else(|error| if has_it { Ok(()) } else { Err(error) })?;
         let permissions = &self.roles.get(role).ok_or(Error::RoleNotFound)?.permissions;
         if role == ROOT {
-            // Whatever it was granted.
+            // The root role has full access, regardless of its grants.
             let (key, range_end) = (bytes::Bytes::new(), bytes::Bytes::from_static(&[0]));
             return Ok(vec![Permission { access: Access::ReadWrite, key, range_end }]);
         }

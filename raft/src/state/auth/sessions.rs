@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::cow_map::{CowMap, first};
 use crate::types::auth::SessionId;
 
-/// Expired sessions that one change removes from memory, at most. A login adds only one.
+/// Maximum number of expired sessions that one change removes from memory. A login adds only one.
 pub(super) const REMOVED_MAX: usize = 16;
 
 /// Orders sessions and the events that end them: an event affects only sessions with a lower stamp.
@@ -16,7 +16,7 @@ pub(super) type Stamp = u64;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
     pub(super) user: String,
-    /// When it ends unless it is extended: by the calendar, milliseconds since 1970.
+    /// Expiry time, in Unix milliseconds.
     pub(super) until_ms: u64,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Session {
 pub(super) struct Sessions {
     by_id: CowMap<SessionId, (Session, Stamp)>,
     by_end: CowMap<(u64, SessionId), ()>,
-    /// That of the last event.
+    /// The stamp of the last event.
     stamp: Stamp,
     /// The calls of `end_expired` that no later one covers, with their `now_ms`. Stamps rise and times fall, so there are several only
     /// after a time that was ahead, such as that of a member with a fast clock.
@@ -41,7 +41,7 @@ impl Sessions {
         (!has_ended).then_some((session, *stamp))
     }
 
-    /// Of all sessions in memory, including ended ones.
+    /// The IDs of all sessions in memory, including ended ones.
     pub(super) fn ids(&self) -> impl Iterator<Item = &SessionId> {
         self.by_id.into_iter().map(|(id, _)| id)
     }

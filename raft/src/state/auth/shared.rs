@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer};
 
-/// See the module's text. It is stored as the value itself.
+/// A copy-on-write value. It is serialized as the inner value.
 #[derive(Debug, Default)]
 pub(super) struct Shared<T>(Arc<T>);
 
@@ -17,7 +17,7 @@ impl<T> Shared<T> {
 }
 
 impl<T: Clone> Shared<T> {
-    /// The value for changing it; it is copied first if others have it.
+    /// Returns the value for modification, after cloning it if it is shared.
     pub(super) fn edit(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }

@@ -3,12 +3,12 @@
 
 use crate::types::request::{KeyValue, TxnOpAnswer};
 
-/// Stands for the revision that a transaction will get.
+/// Placeholder for the revision that a transaction will be assigned.
 pub(crate) const OWN: i64 = i64::MAX;
-/// Stands for the one before it.
+/// Placeholder for the preceding revision.
 pub(crate) const BEFORE: i64 = OWN - 1;
 
-/// Puts the revision in its places.
+/// Replaces the placeholders in a response, given the assigned `revision`.
 pub(crate) fn number(answer: &mut TxnOpAnswer, revision: i64) {
     let now = |number: &mut i64| match *number {
         OWN => *number = revision,

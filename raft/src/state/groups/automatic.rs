@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::ranges::RangePolicy;
 
-/// See the module's text.
+/// The range policy, and the boundaries and preferred leaders that the reconciler chose.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Automatic {
     /// `None` is the default one, which is not stored so that it follows later releases.
     policy: Option<Box<RangePolicy>>,
-    /// How often the policy was set.
+    /// Incremented each time the policy is set.
     pub(crate) policy_version: u64,
     /// Invariant: a range starts at each.
     pub(crate) boundaries: BTreeSet<Bytes>,
@@ -25,12 +25,12 @@ pub(crate) struct Automatic {
     pub(crate) leaders: BTreeSet<GroupId>,
 }
 
-/// Who made a choice. The order of the variants is their encoding.
+/// Records whether the reconciler or an operator made a choice. The order of the variants is their encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Placed {
     /// The reconciler made this boundary.
     AutomaticBoundary(Bytes),
-    /// An operator has asked for a boundary that the reconciler had made.
+    /// An operator has requested a boundary that the reconciler had made.
     PermanentBoundary(Bytes),
     /// The reconciler set this group's preferred leader.
     AutomaticLeader(GroupId),

@@ -16,22 +16,22 @@ use serde::{Deserialize, Serialize};
 use crate::state::order::Order;
 use crate::types::{Lock, TxnId};
 
-/// Which transactions are over, and the locks of the others.
+/// Tracks finished cross-group transactions, and the locks of unfinished ones.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Locks {
-    /// Those that a cut has passed: every write of their group before them has its revision.
+    /// The locks that a cut has passed: every earlier write of their group has its revision.
     standing: Vec<(GroupId, Lock)>,
-    /// Likewise, locks on leases. Each comes with a lock on keys.
+    /// The lease locks that a cut has passed. Each comes with a lock on keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     leases: Vec<(GroupId, TxnId, i64)>,
-    /// Numbers of the last fence's transactions that are over, from `live` on.
+    /// Numbers of the last fence's finished transactions, from `live` on.
     over: BTreeSet<u64>,
-    /// All below are over.
+    /// All transactions with lower numbers are finished.
     live: u64,
 }
 
 impl Locks {
-    /// Whether nothing may happen any more in the name of a transaction. `order` is the home group's.
+    /// Whether a transaction is committed or aborted, so that it can have no further effect. `order` is the home group's.
     pub(crate) fn is_over(&self, txn: TxnId, order: &Order) -> bool {
         match (txn.term, txn.generation).cmp(&(order.term, order.generation)) {
             Ordering::Less => true,
@@ -41,14 +41,14 @@ impl Locks {
         }
     }
 
-    /// A lock of a group stands.
+    /// Records a group's lock, unless its transaction is finished.
     pub(crate) fn stand(&mut self, group: GroupId, lock: Lock, order: &Order) {
         if !self.is_over(lock.txn, order) {
             self.standing.push((group, lock));
         }
     }
 
-    /// A group's lock on a lease stands.
+    /// Records a group's lock on a lease, unless its transaction is finished.
     pub(crate) fn stand_on_lease(&mut self, group: GroupId, txn: TxnId, lease: i64, order: &Order) {
         if !self.is_over(txn, order) {
             self.leases.push((group, txn, lease));
@@ -60,7 +60,7 @@ impl Locks {
         self.leases.iter().filter(move |(of, ..)| *of == group).map(|(_, txn, lease)| (*txn, *lease))
     }
 
-    /// A transaction of the last fence is over, and all below `live`.
+    /// Finishes a transaction of the last fence, and all with numbers below `live`.
     pub(crate) fn end(&mut self, number: u64, live: u64) {
         self.standing.retain(|(_, lock)| lock.txn.number != number);
         self.leases.retain(|(_, txn, _)| txn.number != number);
@@ -69,23 +69,23 @@ impl Locks {
         self.over.retain(|number| *number >= live);
     }
 
-    /// A new fence: nobody runs what was begun before it.
+    /// Aborts all transactions, at a new fence.
     pub(crate) fn end_all(&mut self) {
         *self = Locks::default();
     }
 
-    /// Drops the locks, and keeps which transactions are over.
+    /// Drops the locks, but keeps the record of finished transactions.
     pub(crate) fn forget_standing(&mut self) {
         self.standing.clear();
         self.leases.clear();
     }
 
-    /// Those of a group.
+    /// The locks of a group.
     pub(crate) fn of(&self, group: GroupId) -> impl Iterator<Item = &Lock> {
         self.standing.iter().filter(move |(of, _)| *of == group).map(|(_, lock)| lock)
     }
 
-    /// Whether a group's lock for a transaction stands.
+    /// Whether a group holds a lock for a transaction.
     pub(crate) fn stands(&self, group: GroupId, txn: TxnId) -> bool {
         self.of(group).any(|lock| lock.txn == txn)
     }
@@ -97,7 +97,7 @@ pub(crate) fn meet(a: &KeyRange, b: &KeyRange) -> bool {
     !a.is_empty() && !b.is_empty() && !before(a, b) && !before(b, a)
 }
 
-/// Keys that are taken.
+/// A set of latched keys and key ranges.
 #[derive(Debug, Default)]
 pub(crate) struct Latches {
     keys: BTreeSet<Bytes>,
@@ -105,7 +105,7 @@ pub(crate) struct Latches {
 }
 
 impl Latches {
-    /// Takes an interval, for good.
+    /// Latches a key range. There is no way to release a single latch.
     pub(crate) fn take(&mut self, keys: &KeyRange) {
         if is_single(keys) {
             self.keys.insert(keys.start.clone());
@@ -114,7 +114,7 @@ impl Latches {
         }
     }
 
-    /// Whether anything of an interval is taken.
+    /// Whether any key in `keys` is latched.
     pub(crate) fn meets(&self, keys: &KeyRange) -> bool {
         let is_taken = if is_single(keys) {
             self.keys.contains(&keys.start)
@@ -125,7 +125,7 @@ impl Latches {
     }
 }
 
-/// Whether an interval can have one key alone.
+/// Whether a key range covers exactly one key.
 fn is_single(keys: &KeyRange) -> bool {
     keys.end.as_ref().is_some_and(|end| end.split_last() == Some((&0, &keys.start[..])))
 }

@@ -63,12 +63,12 @@ impl OpenLeases {
         self.change_classes(|groups| groups.extend(groups.contains(&from).then_some(to)));
     }
 
-    /// The group is retired.
+    /// Closes all leases for a retired group.
     pub(crate) fn close_for(&mut self, group: GroupId) {
         self.change_classes(|groups| groups.retain(|open| *open != group));
     }
 
-    /// The lease has ended.
+    /// Forgets a revoked lease.
     pub(crate) fn close(&mut self, lease: i64) {
         let Some(id) = self.class_of.remove_cow(&lease) else { return };
         let class = self.classes.get_mut_cow(&id).expect("it has a lease");

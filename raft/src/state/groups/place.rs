@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::order::Order;
 
-/// A place in the log of another group than home: a pure function of that log up to there.
+/// A position in the log of a group other than home. It is a pure function of the log up to that entry.
 ///
 /// A batch in such a log has transactions or notes, never both. The rows of a slice count as part of their note.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -17,16 +17,16 @@ pub(crate) struct Place {
     pub(crate) index: u64,
     /// Its term.
     pub(crate) term: u64,
-    /// Which batch may follow.
+    /// The fence and sequence number that the next batch must follow.
     pub(crate) order: Order,
-    /// Transactions that count, since the group began.
+    /// Number of valid transactions since the group was created.
     pub(crate) txns: u64,
-    /// Bytes of its batches, since the group began.
+    /// Bytes of batches since the group was created.
     pub(crate) bytes: u64,
 }
 
 impl Place {
-    /// Goes on behind the next entry; gives the batch in it, if it is one that counts.
+    /// Advances past the next entry. Returns its batch, if it has a valid one.
     ///
     /// # Errors
     /// [`Malformed`] if it is a batch that does not decode.
@@ -52,17 +52,17 @@ impl Place {
     }
 }
 
-/// What one entry of the home log gives revisions to: the transactions of a group between two places, in the order of its log.
+/// Assigns revisions, in log order, to a group's transactions between two positions. It is logged in the home group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cut {
     pub(crate) group: GroupId,
-    /// Where the last one ended.
+    /// The end of the previous cut.
     pub(crate) from: Place,
     pub(crate) to: Place,
 }
 
 impl Cut {
-    /// Revisions that it takes.
+    /// The number of revisions that it assigns.
     pub(crate) fn revisions(&self) -> i64 {
         i64::try_from(self.to.txns - self.from.txns).expect("fewer transactions than revisions")
     }

@@ -18,24 +18,24 @@ pub(crate) struct Ranges {
 }
 
 impl Default for Ranges {
-    /// Everything is the home group's.
+    /// The home group owns all keys.
     fn default() -> Self {
         Ranges { starts: vec![(Bytes::new(), HOME)], automatic: Automatic::default() }
     }
 }
 
 impl Ranges {
-    /// The place of the interval that has `key`.
+    /// The index of the range that contains `key`.
     fn at(&self, key: &[u8]) -> usize {
         self.starts.partition_point(|(start, _)| &start[..] <= key) - 1
     }
 
-    /// Who owns a key.
+    /// The group that owns a key.
     pub(crate) fn owner(&self, key: &[u8]) -> GroupId {
         self.starts[self.at(key)].1
     }
 
-    /// Who owns all of an interval; `None` if several do. Of one without keys, who would own its start.
+    /// The group that owns all of `keys`; `None` if there are several owners. For an empty range, the owner of its start.
     pub(crate) fn owner_of(&self, keys: &KeyRange) -> Option<GroupId> {
         let first = self.at(&keys.start);
         let owner = self.starts[first].1;
@@ -89,7 +89,7 @@ impl Ranges {
         }
     }
 
-    /// Lets an interval begin at a key.
+    /// Splits a range so that a new one starts at `key`.
     ///
     /// # Errors
     /// [`Error::RangeExists`].
@@ -102,7 +102,7 @@ impl Ranges {
         Ok(())
     }
 
-    /// Joins the interval that begins at a key with the one before it.
+    /// Merges the range that starts at `key` into the preceding one.
     ///
     /// # Errors
     /// [`Error::RangeNotFound`], [`Error::RangeOwners`].
@@ -119,12 +119,12 @@ impl Ranges {
         Ok(())
     }
 
-    /// Gives an interval to a group.
+    /// Assigns a key range to a group.
     pub(crate) fn assign(&mut self, keys: &KeyRange, group: GroupId) {
         if keys.is_empty() {
             return;
         }
-        // Where one begins already, nothing is to be done.
+        // The split fails harmlessly if a range already starts there.
         for key in keys.end.iter().chain([&keys.start]) {
             let _ = self.split(key);
         }

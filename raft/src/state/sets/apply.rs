@@ -13,7 +13,8 @@ use crate::state::home::HomeState;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Lock, TxnId};
 
-/// Gives keys to a group of the set that has them. Outside the first set, the openings of leases go along.
+/// Assigns keys to a group of the set that holds them. Outside the first set, the group inherits the previous owners'
+/// open leases.
 pub(crate) fn assign(
     sets: &Sets,
     ranges: &mut Ranges,

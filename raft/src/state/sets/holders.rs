@@ -16,7 +16,7 @@ use crate::state::groups::Ranges;
 use crate::state::home::HomeState;
 use crate::types::sets::SetId;
 
-/// Where keys, groups and members are, as of one moment.
+/// A snapshot of the assignment of keys, groups and members to replica sets.
 #[derive(Debug, Clone)]
 pub(crate) struct Placement {
     /// This member's set.

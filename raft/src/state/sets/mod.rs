@@ -26,7 +26,7 @@ pub(crate) use note::{SetNote, Slice};
 use crate::types::interval;
 use crate::types::sets::{FIRST_SET, MovePace, SetId};
 
-/// See the module's text. The default is a cluster that never had a second set.
+/// The replicated state of the replica sets. The default is a cluster that never had a second set.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Sets {
     /// The sets other than the first.
@@ -43,7 +43,7 @@ pub(crate) struct Sets {
     pub(crate) divided_at: i64,
     /// Slices that have ever moved between sets.
     pub(crate) epoch: u32,
-    /// Those that compaction has not passed, oldest first.
+    /// The completed moves that compaction has not passed, oldest first.
     pub(crate) moved: VecDeque<Moved>,
     /// Ranges that are still to move; the first is moving.
     pub(crate) jobs: VecDeque<MoveJob>,
@@ -76,7 +76,7 @@ pub(crate) struct Moved {
 /// A range on its way to a group of another set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MoveJob {
-    /// All of it.
+    /// The whole range to move.
     #[serde(with = "interval")]
     pub(crate) keys: KeyRange,
     /// The part that has not moved.
@@ -90,9 +90,9 @@ pub(crate) struct MoveJob {
 }
 
 impl Sets {
-    /// Moves that may be listed. Further slices wait for a compaction.
+    /// Maximum length of `moved`. Further slices wait for a compaction.
     pub(crate) const MOVED_MAX: usize = 4096;
-    /// Ranges that may wait for their move.
+    /// Maximum number of queued moves.
     pub(crate) const JOBS_MAX: usize = 1024;
 
     pub(crate) fn is_divided(&self) -> bool {

@@ -13,7 +13,7 @@ use crate::types::{TxnId, interval};
 /// The order of the variants is their encoding. Append only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SetNote {
-    /// A set begins, without members or groups.
+    /// Creates a set, without members or groups.
     Add(SetId),
     /// A member belongs to a set. It precedes the member's first `MemberUpdate`.
     Member {
@@ -30,7 +30,7 @@ pub(crate) enum SetNote {
         set: SetId,
         is_draining: bool,
     },
-    /// A set ends. It has no running group, and no listed move names it.
+    /// Removes a set. It has no running group, and no listed move refers to it.
     Remove(SetId),
     /// A range is to move to a group.
     Queue {
@@ -38,11 +38,11 @@ pub(crate) enum SetNote {
         keys: KeyRange,
         to: GroupId,
     },
-    /// The first `count` moves end where they are.
+    /// Cancels the first `count` moves; slices that have moved stay moved.
     Cancel {
         count: u32,
     },
-    /// The first move becomes the last, since it fails.
+    /// Sends the first move to the back of the queue, because it is failing.
     Defer,
     Pace(MovePace),
     /// The next slice of the first move goes to its group, at the end of this batch.
@@ -58,7 +58,7 @@ pub(crate) enum SetNote {
         txn: TxnId,
         modified: Vec<(i64, u32)>,
     },
-    /// The first move ends where it is, for this reason. Since format version 4.
+    /// Abandons the first move for this reason; slices that have moved stay moved. Since format version 4.
     Abandon(String),
 }
 
