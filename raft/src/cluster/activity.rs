@@ -18,10 +18,10 @@ use crate::types::FormatVersion;
 use crate::types::activity::{DEPTH_MAX, KEY_BYTES_MAX, Query, ROWS_MAX, Report, WatcherLag, printable};
 use crate::watch::{Lag, Sources};
 
-/// How long the other members are waited for.
+/// Timeout for the other members' responses.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module's text.
+/// Builds activity reports from this member's statistics and its peers'.
 pub(crate) struct Activity {
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) events: EventLog,

@@ -27,9 +27,9 @@ use crate::types::{Command, Counters, Error, Result};
 /// How long a member may take for its hash.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// See the module's text.
+/// Periodically compares the history hashes of a replica set's members.
 pub(crate) struct Comparer {
-    /// Zero: never.
+    /// Time between comparisons; zero disables them.
     pub(crate) interval: Duration,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,

@@ -15,9 +15,9 @@ use crate::replica::{HOME_SHARD, ValueCompression};
 use crate::types::Command;
 use crate::types::dictionary::DictionaryChange;
 
-/// See the module's text.
+/// Proposes trained dictionaries, and removes obsolete ones.
 pub(crate) struct DictionaryKeeper {
-    /// Between two checks.
+    /// Time between two checks.
     pub(crate) interval: Duration,
     pub(crate) compression: Arc<ValueCompression>,
     pub(crate) groups: Arc<GroupSet>,
@@ -49,7 +49,7 @@ impl DictionaryKeeper {
         }
     }
 
-    /// `false` also if a set does not respond.
+    /// Whether the dictionary's prefix has no keys. `false` if a set does not respond.
     async fn has_no_keys(&self, dictionary: &Dictionary) -> bool {
         let keys = KeyRange::prefix(dictionary.prefix());
         self.remote.count(&keys, self.remote.engine.revision()).await == Ok(0)

@@ -63,7 +63,7 @@ fn need(me: u64, own: &DiskReport, reports: &Reports) -> Need {
         })
     };
     let is_far_behind = reports.iter().any(|(_, report)| report.applied > own.applied + LAG_ENTRIES_MAX);
-    // Catching up would use up its reserve, while others can commit what frees space.
+    // Catching up would use up its reserve, while the others can commit the entries that free space.
     let stays_out = own.is_withdrawn && is_far_behind;
     let can_write = |report: &DiskReport| report.has_space || stays_out && !report.is_withdrawn;
     if is_majority(&|report| report.is_some_and(|report| can_write(report) && report.has_leader)) {
@@ -75,7 +75,7 @@ fn need(me: u64, own: &DiskReport, reports: &Reports) -> Need {
     }
 }
 
-/// See the module's text.
+/// Suspends this member while its disk is full, if the cluster can continue without it.
 pub(crate) struct DiskGuard {
     /// The election timeout.
     pub(crate) election: Duration,
@@ -89,7 +89,7 @@ pub(crate) struct DiskGuard {
     pub(crate) space: Arc<SpaceMonitor>,
 }
 
-/// What a member remembers while its disk is full.
+/// The guard's state while the disk is full.
 #[derive(Default)]
 struct FullDisk {
     /// Since when every round has ended in [`Need::Unknown`].
@@ -151,7 +151,7 @@ impl DiskGuard {
         full.unknown_since = unknown_since;
         match need {
             Need::No => self.withdraw().await,
-            // An election is no reason for an alarm.
+            // Do not raise an alarm just because an election is in progress.
             Need::Unknown if unknown_since.is_some_and(|since| since.elapsed() < 2 * self.election) => {}
             Need::Unknown | Need::Yes => {
                 self.take_part(Participation::Required);
@@ -174,7 +174,7 @@ impl DiskGuard {
         join_all(others.into_iter().map(request)).await.into_iter().flatten().collect()
     }
 
-    /// Goes on replicating, or begins again.
+    /// Continues or resumes replication.
     fn take_part(&self, participation: Participation) {
         let availability = &self.availability;
         if availability.participation().is_withdrawn() {

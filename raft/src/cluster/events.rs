@@ -30,14 +30,14 @@ const EVENTS_MAX: usize = ROWS_MAX as usize;
 /// Changes of ranges that one tick lists. More are one event, so that they do not displace all other events.
 const RANGE_EVENTS_MAX: usize = 5;
 
-/// See the module's text.
+/// The recent cluster events that this member has observed.
 pub(crate) struct EventLog {
     config: Arc<StoreConfig>,
     applied: Arc<AppliedState>,
     groups: Arc<GroupSet>,
     counters: Arc<Counters>,
     remote: Arc<Remote>,
-    /// At the last tick.
+    /// The facts at the last tick.
     facts: Mutex<Facts>,
     /// Oldest first.
     events: Mutex<VecDeque<ClusterEvent>>,
@@ -77,7 +77,7 @@ impl EventLog {
             facts: Mutex::default(),
             events: Mutex::default(),
         };
-        // Every leader is news to a member that starts.
+        // A starting member reports every leader as an event.
         *log.facts.lock() = Facts { leaders: BTreeMap::new(), ..log.observe() };
         log.add("start", format!("{} started", log.own_name()));
         log

@@ -29,12 +29,12 @@ use crate::transport::{Admitted, Links, admit, kinds};
 use crate::types::{Connection, Counters, codec};
 use crate::watch::Sources;
 
-/// See the module's text.
+/// Dispatches peer requests to their handlers.
 pub(crate) struct PeerService {
     pub(crate) links: Arc<Links>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) engine: Arc<Engine>,
-    /// Negative: none.
+    /// Negative for no quota.
     pub(crate) quota_bytes: i64,
     pub(crate) raft: RaftService,
     pub(crate) router: Arc<Router>,

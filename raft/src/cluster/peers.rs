@@ -14,7 +14,7 @@ use crate::replica::{AppliedState, Lifecycle};
 use crate::transport::{Known, Links, Refused, Us};
 use crate::types::{Error, Spawners};
 
-/// See the module's text.
+/// The transport's source of peer addresses and identities.
 pub(crate) struct Peers {
     member: u64,
     applied: Arc<AppliedState>,
@@ -37,8 +37,8 @@ impl Peers {
         Peers { member, applied, memberships, versions, met, announced_urls: Mutex::default() }
     }
 
-    /// The links to the other members, kept on the home shard, which calls this, or on their group's.
-    /// The store fails if a peer shuts this member out.
+    /// Creates the links to the other members. Call it on the home shard; each connection runs there, or on its group's
+    /// shard. The store fails if a peer rejects this member as removed or wiped.
     pub(crate) fn links(
         self: &Arc<Self>,
         config: &StoreConfig,
@@ -72,7 +72,7 @@ impl Peers {
         }
     }
 
-    /// Waits until a member has left for good, or is too old for the cluster version; possibly for ever.
+    /// Waits until a member has been removed, or is too old for the cluster version. May never return.
     pub(super) async fn until_excluded(&self, id: u64) {
         let is_excluded = |(): &()| self.has_left(id) || self.versions.conflict(self.member, id).is_some();
         // The sender lives as long as `self`.
@@ -91,7 +91,7 @@ impl Peers {
         urls
     }
 
-    /// What is known of a member that connects with `store`.
+    /// Identifies a member that connects with the store ID `store`.
     fn identify(&self, id: u64, store: u64) -> Known {
         if self.has_left(id) {
             return Known::Removed;
@@ -106,7 +106,7 @@ impl Peers {
         }
     }
 
-    /// Whether a member was removed, and raft has agreed to go on without it.
+    /// Whether a member was removed, and is no longer in the raft configuration.
     fn has_left(&self, id: u64) -> bool {
         self.applied.is_removed(id) && !self.is_in_raft(id)
     }

@@ -19,14 +19,14 @@ use crate::types::{Command, HOME, Result};
 const FLUSH_WAIT: Duration = Duration::from_millis(200);
 /// How long to wait until all members are known to have the log, and open reads have ended.
 const FLOOR_WAIT: Duration = Duration::from_secs(2);
-/// Idle steps of the engine's maintenance after which all space is freed that can be.
+/// Number of idle maintenance steps after which all reclaimable space has been freed.
 const IDLE_STEPS: u64 = 4;
 /// Below this number of segments, a backup ends the newest one whatever its length.
 const SHORT_SEGMENTS_MAX: usize = 32;
 /// From then on, it must have this many bytes for each older one.
 const BYTES_PER_SEGMENT: u64 = 1024;
 
-/// See the module's text.
+/// Flushes or defragments this member's storage.
 pub(crate) struct Reclaimer<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) applied: &'a AppliedState,
@@ -158,7 +158,7 @@ impl Reclaimer<'_> {
     /// leader, the log's newest segment ends too.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if the store has ended.
+    /// [`crate::Error::Storage`] if the store has stopped.
     pub(crate) async fn flush(&self) -> Result<u64> {
         self.engine.end_early();
         // The next segment starts with an entry.

@@ -22,7 +22,7 @@ use crate::transfer::{Piece, Want, fetch};
 use crate::transport::Links;
 use crate::types::{Error, FormatVersion};
 
-/// See the module's text.
+/// Stops retired groups on this member.
 pub(crate) struct GroupRetirer {
     pub(crate) election: Duration,
     pub(crate) engine: Arc<Engine>,
@@ -58,7 +58,7 @@ impl GroupRetirer {
         self.engine.log().end_group(id);
     }
 
-    /// Has this member's store replaced if it waits for entries of a group that its peers have retired.
+    /// Triggers a rebuild of this member's store if it waits for entries of a group that its peers have retired.
     async fn check_left_behind(&self, group: &Group, progress: &GroupProgress) {
         let Some(awaited) = *progress.awaited.lock() else { return };
         let id = group.id();
@@ -87,7 +87,7 @@ impl GroupRetirer {
     }
 }
 
-/// Tells an engine that was just opened which groups in its log have ended, by the state of its last flush.
+/// Notifies a newly opened engine of the groups in its log that have ended, according to the state of its last flush.
 pub(crate) fn end_retired_groups(engine: &Engine, flushed: &HomeState) {
     let ended = |group: &GroupId| flushed.has_ended(*group);
     for group in engine.log().groups().into_iter().filter(ended) {

@@ -30,7 +30,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// of checks, since a stalled process or a slow commit delays those.
 const CLEAR_AFTER: Duration = Duration::from_secs(5);
 
-/// See the module's text.
+/// Raises and clears this member's NOSPACE alarm.
 pub(crate) struct SpaceMonitor {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<Engine>,
@@ -77,8 +77,9 @@ impl SpaceMonitor {
             }
             if saving.is_none() {
                 saving = Some(self.engine.save_space());
-                // The first class writes on, so no compaction is at the newest revision, and the history after it keeps its segment. That
-                // must not be the segment with the data to be freed. A full disk has no such writes, and no segment to spare.
+                // Class `system` keeps writing, so no compaction is at the newest revision, and the later history pins
+                // its segment. That must not be the segment with the data to be freed. A full disk has no such writes,
+                // and no segment to spare.
                 if !self.engine.is_short_of_space() {
                     self.engine.end_early();
                     // If it fails, the space is freed by a later compaction.
@@ -112,7 +113,8 @@ impl SpaceMonitor {
         }
     }
 
-    /// Clears this member's alarm if only its disk is to blame: the cluster goes on without it. If that fails, the leader clears it later.
+    /// Clears this member's alarm if only its full disk caused it, since the cluster continues without the member. If
+    /// that fails, the leader clears it later.
     pub(super) async fn withdraw_alarm(&self) {
         if self.has_quota_left() && self.clear_alarm().await {
             tracing::info!("a majority of members has free space; cleared NOSPACE alarm");

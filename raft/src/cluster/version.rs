@@ -29,7 +29,7 @@ use crate::types::{Error, FormatVersion, Internal, Result, codec};
 /// Pause after an attempt that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// See the module's text.
+/// Raises the cluster version once all members support a higher one.
 pub(crate) struct VersionRaiser {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) disk: Arc<dyn Disk>,
@@ -54,7 +54,7 @@ impl VersionRaiser {
         if self.next_version().is_none() {
             return Ok(());
         }
-        // Marks cannot be taken back, so they are not based on an outdated list of members.
+        // Marks cannot be undone, so they must not be based on an outdated member list.
         self.groups.home.confirm().await?;
         let Some((version, members)) = self.next_version() else { return Ok(()) };
         let marks = members.iter().map(|&member| async move {
@@ -92,7 +92,7 @@ impl VersionRaiser {
         while !self.versions.allows(self.versions.build().max_version()) {
             group.until_leader().await;
             let pause = match self.try_raise().await {
-                // The next leader goes on.
+                // The next leader continues.
                 Ok(()) | Err(Error::NoLeader | Error::LeaderChanged | Error::Stopped) => {
                     Duration::from_millis(self.config.heartbeat_ms)
                 }

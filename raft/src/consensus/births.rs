@@ -25,14 +25,14 @@ pub(super) struct Prepared {
     pub(super) machine: Machine,
 }
 
-/// A group to be started, and who waits for it.
+/// A group to start, and the channel for the result.
 type Birth = (Prepared, oneshot::Sender<io::Result<()>>);
 
-/// Where groups are asked for. The task ends with it.
+/// Opens new groups. Its background task ends when it is dropped.
 pub(super) struct Births {
     other_groups: Arc<OtherGroups>,
     memberships: Arc<Memberships>,
-    /// The home group's.
+    /// The home group's log store.
     store: LogStore,
     /// `None` once the replay is over.
     deferred: Option<Vec<Prepared>>,
@@ -40,7 +40,7 @@ pub(super) struct Births {
 }
 
 impl Births {
-    /// Opens groups on the log of `store`; each one that starts after the replay is given away by `born`.
+    /// Opens groups on the log of `store`. Each group that starts after the replay is sent to `born`.
     pub(super) fn start(
         starter: Starter,
         memberships: Arc<Memberships>,
@@ -62,7 +62,7 @@ impl Births {
                 let group = with_seed(seed, starter.start(prepared)).await;
                 let result = group.map(|group| {
                     tracing::info!(group = id, "starting raft group");
-                    // Whoever is gone needs no groups.
+                    // The receiver is gone only if the store has stopped.
                     let _ = born.send((id, group));
                 });
                 let _ = started.send(result.map_err(|error| io::Error::other(error.to_string())));
@@ -99,7 +99,7 @@ impl Births {
         result.await.map_err(|_| ended())?.map(|()| log)
     }
 
-    /// Ends the replay; gives the groups that were opened so far.
+    /// Ends the replay, and returns the groups that were opened so far.
     pub(super) fn end_replay(&mut self) -> Vec<Prepared> {
         self.deferred.take().unwrap_or_default()
     }

@@ -63,15 +63,15 @@ struct State {
     slow: Option<(Duration, Instant)>,
     /// When `slow` reached the election timeout. Only later requests raise it further, so a single stall does not.
     late_since: Option<Instant>,
-    /// As `slow`, of any peer.
+    /// As `slow`, but over the responses of all peers.
     slowest: Option<(Duration, Instant)>,
-    /// Time of this clock that is yet to pass without counting.
+    /// The remaining pause: time that passes without advancing this clock.
     pause: Duration,
     /// Stops the clock.
     is_saving_vote: bool,
 }
 
-/// A reading of the clock of the current task; outside a raft instance, of real time. Compared by the former alone.
+/// A reading of the current task's raft clock, or of real time outside a raft instance. Comparisons use only the `raft` field.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RaftInstant {
     raft: Instant,
@@ -162,7 +162,7 @@ impl Clock {
             .map_or(Duration::ZERO, |(took, _)| took)
     }
 
-    /// The same among the responses that a quorum needed.
+    /// The slowest recent response that a quorum needed; zero if none was slow.
     pub(super) fn response_time(&self) -> Duration {
         let mut state = self.state.lock();
         self.advance(&mut state);
@@ -205,7 +205,7 @@ pub(super) async fn while_saving_vote<T>(sync: impl Future<Output = T>) -> T {
     clock.set_saving_vote(true);
     let result = sync.await;
     clock.set_saving_vote(false);
-    // A peer's next message waits for a like sync, and perhaps for the one before it.
+    // A peer's next message waits for a similar sync, and perhaps for the one before it.
     let expected = (2 * started.elapsed()).min(clock.election * RESPONSE_TIMEOUTS_MAX);
     clock.note_response(expected, true);
     // The first slowdown covers one election timeout. A pause covers the rest for this round alone.

@@ -17,15 +17,15 @@ use crate::replica::{AppliedState, Leadership};
 use crate::transport::{Lane, Links, kinds};
 use crate::types::{Error, Result, codec};
 
-/// Confirmations given in one round at most.
+/// Maximum number of reads confirmed in one round.
 const WAITING_MAX: usize = 4096;
 /// Pause after a round that failed, unless the leader changes before.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A confirmation to come: the term of the leader that gave it. Safe to poll again after dropping a wait for it.
+/// A pending confirmation, which yields the confirming leader's term. Waiting for it is cancel safe.
 pub(crate) type Confirmation = oneshot::Receiver<u64>;
 
-/// Where confirmations are asked for. Cheap to clone.
+/// A handle for requesting read confirmations. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Confirmer {
     requests: mpsc::UnboundedSender<oneshot::Sender<u64>>,
@@ -50,15 +50,15 @@ impl Confirmer {
         !self.leadership.leads_alone()
     }
 
-    /// Asks for a confirmation.
+    /// Requests a confirmation.
     pub(crate) fn ask(&self) -> Confirmation {
         let (answer, confirmation) = oneshot::channel();
-        // If the rounds have ended, so has the confirmation.
+        // If the task has ended, the receiver reports it.
         let _ = self.requests.send(answer);
         confirmation
     }
 
-    /// Waits for a confirmation; gives the leader's term.
+    /// Waits for a confirmation, and returns the leader's term.
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -81,7 +81,7 @@ impl Rounds {
                 match self.round().await {
                     Ok(term) => {
                         for answer in asked.drain(..) {
-                            // Whoever asked may be gone.
+                            // The requester may have stopped waiting.
                             let _ = answer.send(term);
                         }
                         break;
@@ -89,7 +89,7 @@ impl Rounds {
                     Err(Error::Stopped) => return,
                     Err(_) => self.group.leader_changed_within(PAUSE).await,
                 }
-                // The next round begins after these asked.
+                // These requests arrived before the next round starts, so it can confirm them too.
                 while asked.len() < WAITING_MAX
                     && let Ok(more) = waiting.try_recv()
                 {
@@ -113,7 +113,7 @@ impl Rounds {
         let answer = self.group.unless_deposed(leader, link.call(kinds::CONFIRM, vec![term])).await?;
         let answer = answer.map_err(|_| Error::NoLeader)?;
         let confirmed: Result<(u64, u64)> = codec::decode(&answer).ok_or(Error::NoLeader)?;
-        // Also if it is about to end: this member is not.
+        // Also if the leader is stopping, since this member is not.
         let (term, index) = confirmed.map_err(|_| Error::NoLeader)?;
         self.applied.until_index(index).await;
         // The entry there has the leader's term, unless this member has diverged.

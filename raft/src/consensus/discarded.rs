@@ -19,11 +19,12 @@ use super::log_store::LogView;
 use crate::state::{BodyAt, Effects, HomeState, Place};
 use crate::types::HOME;
 
-/// Logs, for each group and in total, what follows the state `kept`. `others` has the log of each other group with the
-/// raft index of its last entry that stays. Reads the rest, so it is to be called before any log is cut short.
+/// Logs the entries after the state `kept` that will be discarded, per group and in total. `others` has each other
+/// group's log, with the raft index of its last kept entry. It reads the discarded entries, so call it before any log
+/// is truncated.
 pub(super) async fn report(kept: &HomeState, home: &LogView, others: &[(LogView, u64)]) {
     if let Err(error) = try_report(kept, home, others).await {
-        // The cluster goes on all the same: it needs none of these entries.
+        // Not fatal: the cluster needs none of these entries.
         tracing::warn!(revision = kept.revision, %error, "forcing a new cluster; failed to count the discarded log entries");
     }
 }

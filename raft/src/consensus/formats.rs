@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use super::types::{self};
 use super::types::{CommittedLeaderId, TypeConfig};
 
-/// Largest term or index: no log gets there.
+/// The largest valid term or index; no real log reaches it.
 const NUMBER_MAX: u64 = i64::MAX as u64;
 
 /// A type of openraft's that is encoded as one of ours.
 pub(super) trait Format: Sized {
-    /// What is encoded in its place.
+    /// The type that is encoded in its place.
     type Own: Serialize + DeserializeOwned;
 
     fn to_own(&self) -> Self::Own;
@@ -38,7 +38,7 @@ pub(super) fn to_json(value: &impl Format) -> Vec<u8> {
 }
 
 /// # Errors
-/// If `bytes` are not what [`to_json`] writes.
+/// If `bytes` are not valid output of [`to_json`].
 pub(super) fn from_json<T: Format>(bytes: &[u8]) -> io::Result<T> {
     T::from_own(serde_json::from_slice(bytes)?)
 }

@@ -9,7 +9,7 @@ use crate::replica::Registry;
 use crate::types::HOME;
 use crate::types::sets::{FIRST_SET, SetId};
 
-/// See the module's text.
+/// The raft groups that run on this member.
 pub(crate) struct GroupSet {
     pub(crate) home: Arc<Group>,
     pub(crate) others: Registry<Group>,

@@ -1,11 +1,10 @@
-//! openraft's logs on the node's one log.
+//! Stores every group's raft log in the member's one shared log.
 //!
-//! Appending is memory only; the answer to openraft ("flushed") comes from [`Committer::step`], which writes
-//! and syncs one frame for all that waits and then completes everything up to what is durable. Votes take the
-//! same way, so votes and entries keep their order.
+//! An append only buffers in memory. [`Committer::step`] writes and syncs one frame with all waiting records, and then
+//! notifies openraft of those that are durable. Votes take the same path, so votes and entries keep their order.
 //!
-//! Entries that are no longer in memory are read by [`LogReads`], in a thread that may wait for the disk: the home shard
-//! serves everybody while a member that was away catches up.
+//! Entries that are no longer in memory are read by [`LogReads`], on a thread that may block on the disk. So the home
+//! shard keeps serving clients while a lagging member catches up.
 //!
 //! A failed read would end raft. Once the groups have started it is retried instead, while the repair runs.
 //!
@@ -34,7 +33,7 @@ use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
 use crate::replica::{Availability, GroupProgress, Lifecycle, OtherGroups};
 use crate::types::{HOME, Result};
 
-/// Bodies read from the log in one go, bytes.
+/// Maximum bytes of entry bodies in one read of the log.
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// Pause before a failed read of the log is retried.
@@ -43,7 +42,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Wakes the thread or task that calls [`Committer::step`].
 pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// Who waits for records to be durable.
+/// A waiter for records to become durable.
 enum Waiter {
     /// With the group and the raft index of the first entry, if there are entries.
     Append(IOFlushed<TypeConfig>, Option<(GroupId, u64)>),
@@ -109,7 +108,7 @@ impl Committer {
         self.log.poisoned().is_some()
     }
 
-    /// To be called at a clean stop, when nothing waits any more: writes down how far the log reaches.
+    /// Records the end of the log. Call it at a clean shutdown, when no append is pending.
     ///
     /// # Errors
     /// The log's error.
@@ -145,7 +144,7 @@ impl Committer {
 
     fn append(&self, records: impl IntoIterator<Item = Record>, waiter: Waiter) -> io::Result<()> {
         {
-            // Under one lock, so that waiters stand in the order of their tickets.
+            // Under one lock, so that waiters are queued in ticket order.
             let mut waiters = self.waiters.lock();
             let ticket = self.log.append(records).map_err(into_io)?;
             if waiters.is_empty() {
@@ -158,12 +157,12 @@ impl Committer {
     }
 }
 
-/// Reads of the log that wait for the disk. Its owner calls [`LogRead::run`] on each, where blocking hurts nobody.
+/// The queue of log reads that block on the disk. Its owner calls [`LogRead::run`] on each, on a thread that may block.
 #[derive(Debug)]
 pub struct LogReads(mpsc::UnboundedReceiver<LogRead>);
 
 impl LogReads {
-    /// Waits for the next read; `None` once the store has ended. Safe to drop and call again.
+    /// Waits for the next read; `None` once the store has stopped. Cancel safe.
     pub async fn next(&mut self) -> Option<LogRead> {
         self.0.recv().await
     }
@@ -179,18 +178,18 @@ impl std::fmt::Debug for LogRead {
 }
 
 impl LogRead {
-    /// Reads the disk and hands over what was found.
+    /// Performs the blocking work, and sends the result to the waiting task.
     pub fn run(self) {
         self.0();
     }
 }
 
-/// See the module's text.
+/// openraft's log storage for one group, on the member's shared log.
 #[derive(Clone)]
 pub(super) struct LogStore {
     log: Arc<Log>,
     group: GroupId,
-    /// Told when the log changes, unless it is the home group's.
+    /// Notified when the log changes; `None` for the home group.
     progress: Option<(Arc<GroupProgress>, Arc<OtherGroups>)>,
     committer: Arc<Committer>,
     reads: mpsc::UnboundedSender<LogRead>,
@@ -203,7 +202,7 @@ pub(super) struct LogStore {
 }
 
 impl LogStore {
-    /// That of the home group.
+    /// Creates the home group's log store.
     pub(super) fn new(log: Arc<Log>, committer: Arc<Committer>) -> (Self, LogReads) {
         let (reads, asked) = mpsc::unbounded_channel();
         let (running, committed, ahead) = Default::default();
@@ -212,7 +211,7 @@ impl LogStore {
         (store, LogReads(asked))
     }
 
-    /// That of another group.
+    /// The log store of another group.
     pub(super) fn of(&self, group: GroupId, progress: Arc<GroupProgress>, all: Arc<OtherGroups>) -> Self {
         let (committed, ahead) = Default::default();
         LogStore { group, progress: Some((progress, all)), committed, ahead, ..self.clone() }
@@ -227,8 +226,8 @@ impl LogStore {
         }
     }
 
-    /// Ends the log behind the entry at `(term, index)` with one that makes `member` the only one that decides. To be called before
-    /// raft starts: the entry is durable before the first vote is.
+    /// Truncates the log after `(term, index)`, and appends a membership with `member` as the only voter. Call it
+    /// before raft starts, so that the entry is durable before the first vote is.
     pub(super) fn leave_to(&self, member: u64, (term, index): (u64, u64)) -> Result<()> {
         let index = index + 1;
         let (body, _) = founding(&[member], (term, index))?;
@@ -255,7 +254,7 @@ impl LogStore {
         self.ahead.drain(..count).map(entry_of).collect()
     }
 
-    /// For reading alone, as long as raft runs.
+    /// A read-only view, usable as long as raft runs.
     pub(super) fn view(&self) -> LogView {
         LogView {
             log: Arc::clone(&self.log),
@@ -266,7 +265,7 @@ impl LogStore {
     }
 }
 
-/// A group's log for reading. Keeps nobody from ending.
+/// A read-only view of a group's log. It does not keep the read queue open.
 #[derive(Clone)]
 pub(super) struct LogView {
     log: Arc<Log>,
@@ -276,12 +275,11 @@ pub(super) struct LogView {
 }
 
 impl LogView {
-    /// That of another group.
+    /// The view of another group's log.
     pub(super) fn of(&self, group: GroupId) -> LogView {
         LogView { group, ..self.clone() }
     }
 
-    /// Whose log it is.
     pub(super) fn group(&self) -> GroupId {
         self.group
     }
@@ -300,7 +298,7 @@ impl LogView {
         }
     }
 
-    /// One attempt of [`LogView::entries`]; `None` once it is time for the next.
+    /// One attempt of [`LogView::entries`]. Returns `None`, after a pause, if the caller should retry.
     async fn entries_or_pause(&self, from: u64, to: u64) -> io::Result<Option<Vec<Entry>>> {
         match self.read(from, to).await? {
             Err(error) if self.running.get().is_some_and(|lifecycle| !lifecycle.is_stopping()) => {

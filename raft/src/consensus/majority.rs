@@ -25,7 +25,7 @@ use crate::transport::{Lane, Links, kinds};
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{HOME, codec};
 
-/// See the module's text.
+/// Polls the voters for the log positions that a majority has applied.
 pub(crate) struct Majority {
     applied: Arc<AppliedState>,
     memberships: Arc<Memberships>,

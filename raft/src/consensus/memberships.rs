@@ -15,7 +15,7 @@ use super::types::{StoredMembership, StoredState};
 use crate::state::HomeState;
 use crate::types::HOME;
 
-/// See the module's text.
+/// The applied raft membership of each group.
 pub(crate) struct Memberships {
     home: Mutex<StoredMembership>,
     /// As of the last entry that has a revision.
@@ -37,7 +37,7 @@ impl Memberships {
         self.home.lock().voter_ids().eq([member])
     }
 
-    /// What the engine stores with `home` at a flush.
+    /// The state that the engine stores at a flush: `home` and the memberships.
     pub(crate) fn stored_with(&self, home: HomeState) -> StoredState {
         let membership = self.get(HOME);
         StoredState { home, membership, others: self.others.lock().clone() }

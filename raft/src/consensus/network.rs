@@ -1,8 +1,8 @@
 //! How openraft's messages reach other members: over [`crate::transport`].
 //!
-//! Entries go out one request after another without waiting for answers, up to [`IN_FLIGHT`]; openraft is asked for the
-//! next only when there is room, so what a slow follower holds in this member's memory is bounded. Answers are handed
-//! back in the order of the requests. A connection that ends takes all of a session's answers with it.
+//! Append requests are pipelined, up to [`IN_FLIGHT`]. The next one is taken from openraft only when there is room,
+//! which bounds the memory that a slow follower holds on this member. Responses are returned in request order. When a
+//! connection closes, all pending requests of its session fail.
 //!
 //! COMMIT NOTICES are requests without entries. One is held until it is due (see `notices`), and dropped if another request comes first.
 //! At cluster version 3 it gets no response, and a group other than home sends none: its entries are applied by a cut, and the home
@@ -41,8 +41,8 @@ use crate::replica::AppliedState;
 use crate::transport::{Answer, CallError, Lane, Link, Links};
 use crate::types::{FormatVersion, HOME};
 
-/// Requests to append, and bytes of them, that may wait for their answers. The number exceeds the depth of an evaluator's pipeline, with a
-/// notice for each batch.
+/// Maximum number and bytes of append requests that await a response. The number exceeds the depth of an evaluator's
+/// pipeline, including a commit notice for each batch.
 const IN_FLIGHT: (usize, usize) = (256, 8 * 1024 * 1024);
 
 /// Makes connections to peers, for one group.
@@ -96,7 +96,7 @@ impl Network {
     }
 }
 
-/// What openraft sends to a peer with.
+/// openraft's connection to one peer.
 pub(super) struct Peer {
     group: GroupId,
     target: u64,
@@ -105,7 +105,7 @@ pub(super) struct Peer {
     awaited: Arc<Awaited>,
     clock: Arc<Clock>,
     is_for_heartbeats: bool,
-    /// For entries, and for heartbeats if it was made for them.
+    /// The link for entries, and for heartbeats if this peer was created for them.
     appends: Link,
     control: Link,
 }
@@ -138,7 +138,7 @@ fn unanswered(error: CallError) -> RPCError<TypeConfig> {
     }
 }
 
-/// Requests to append that were sent, and where the next come from.
+/// A replication stream: the append requests in flight, and the source of further ones.
 struct Session<S> {
     group: GroupId,
     target: u64,
@@ -146,20 +146,20 @@ struct Session<S> {
     applied: Arc<AppliedState>,
     clock: Arc<Clock>,
     link: Link,
-    /// `None` at its end.
+    /// The source of requests; `None` once it has ended.
     input: Option<S>,
     /// The last request, if it has no entries and awaits no response. If the input ends with it, it is a probe, and needs one.
     held: Option<AppendEntriesRequest<TypeConfig>>,
     /// Whether `held` is yet to be sent as a notice.
     is_notice_pending: bool,
     notices: NoticeTimer,
-    /// With their bytes, and the time of those that have entries.
+    /// The requests in flight, each with its size and, if it has entries, its send time.
     sent: VecDeque<(usize, Option<Instant>, Sent, Answer)>,
     sent_bytes: usize,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
-    /// The next answer; `None` at the end.
+    /// The next response; `None` at the end of the stream.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         loop {
             let has_room = self.sent.len() < IN_FLIGHT.0 && self.sent_bytes < IN_FLIGHT.1;
@@ -247,7 +247,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
         self.applied.cluster_version() >= FormatVersion::V3
     }
 
-    /// What openraft is to see of a response. It retries a member that is unreachable after a pause, and others at once.
+    /// Converts a response for openraft, which retries an unreachable member after a pause, and other failures at once.
     fn response(
         &mut self,
         sent: Sent,
@@ -325,7 +325,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let answers = futures_util::stream::unfold(Some(session), async |session| {
             let mut session = session?;
             let answer = session.next().await?;
-            // After an error or a refusal, what else was sent is of no use.
+            // After an error or a rejection, the later requests in flight are useless.
             let goes_on = matches!(answer, Ok(Ok(_)));
             Some((answer, goes_on.then_some(session)))
         });
@@ -381,7 +381,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let has: Option<VoteOf<TypeConfig>> = self.ask(wire::GONE, &snapshot.meta.last_log_id).await?;
-        // It fetches what it lacks by itself, from any member. Until then it is asked again, with pauses.
+        // The follower fetches the snapshot itself, from any member. Until it has, openraft retries with pauses.
         let busy = || io::Error::other("member is installing a snapshot");
         has.map(SnapshotResponse::new).ok_or_else(|| StreamingError::Unreachable(Unreachable::new(&busy())))
     }

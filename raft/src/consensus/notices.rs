@@ -47,7 +47,7 @@ impl Awaited {
 /// Times the notices of one replication session.
 pub(super) struct NoticeTimer {
     awaited: watch::Receiver<u64>,
-    /// What the follower said in its last response.
+    /// Whether the follower reported being idle in its last response.
     pub(super) is_follower_idle: bool,
     /// The commit index in the last request that was sent.
     sent_commit: u64,

@@ -37,7 +37,7 @@ impl StoredState {
     }
 }
 
-/// What an entry is.
+/// The kind of a log entry.
 pub(crate) enum EntryKind {
     Blank,
     Membership(Voters),
@@ -45,7 +45,7 @@ pub(crate) enum EntryKind {
 }
 
 impl EntryKind {
-    /// `None` if `body` is no raft entry: a bulk load stores plain values as entries of term 1.
+    /// `None` if `body` is not a raft entry: a bulk load stores plain values as entries of term 1.
     pub(crate) fn of(at: (u64, u64), body: &[u8]) -> Option<EntryKind> {
         if body.first() == Some(&KIND_BATCH) {
             return (at.0 != 1 || is_batch(body)).then_some(EntryKind::Batch);
@@ -65,7 +65,7 @@ fn is_batch(body: &[u8]) -> bool {
     std::iter::from_fn(|| batch.next_stored(&mut ops).transpose()).all(|item| item.is_ok())
 }
 
-/// The term of a vote that [`engine::log::Log::vote`] gave.
+/// The term of a vote from [`engine::log::Log::vote`].
 pub(crate) fn vote_term(body: &[u8]) -> Option<u64> {
     formats::from_json::<VoteOf<TypeConfig>>(body).ok().map(|vote| vote.leader_id.term)
 }
@@ -75,10 +75,10 @@ pub(crate) fn abstention(term: u64) -> Bytes {
     formats::to_json(&VoteOf::<TypeConfig>::new(term, 0)).into()
 }
 
-/// The record of such a vote.
+/// The log record for an encoded vote.
 ///
 /// # Errors
-/// [`Error::Storage`] if it is none.
+/// [`Error::Storage`] if `body` is not a valid vote.
 pub(crate) fn vote_record(group: GroupId, body: Bytes) -> Result<Record> {
     let term = vote_term(&body).ok_or_else(|| Error::Storage("invalid vote in the log".to_owned()))?;
     Ok(Record { group, kind: Kind::Vote, term, index: 0, body })

@@ -27,30 +27,31 @@ use super::machine::Machine;
 use super::types::{TypeConfig, position};
 use crate::state::Note;
 
-/// What the caller knows to be committed.
+/// The part of the log that the caller knows to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Known {
     /// The entry with this term and raft index, and all before it.
     UpTo((u64, u64)),
-    /// All that can be applied: the member goes on as a new cluster.
+    /// Every entry that can be applied: the member continues as a new cluster.
     All,
 }
 
-/// Positions are terms and raft indexes.
+/// The result of a replay. Positions are pairs of term and raft index.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Replayed {
     /// The last entry that the machine has now; zeros if it has none.
     pub(super) applied: (u64, u64),
-    /// Of the home group: the last entry behind `applied` that changes what clients can see.
+    /// For the home group: the last entry after `applied` that changes client-visible state.
     pub(super) unconfirmed: Option<(u64, u64)>,
     /// Whether it stopped at a committed cut of entries that this member lacks.
     pub(super) is_blocked: bool,
 }
 
-/// Applies the committed entries behind those that `machine` has. Stops at a cut of entries that have not reached this member.
+/// Applies the committed entries after those that `machine` has applied. Stops at a cut of entries that have not
+/// reached this member.
 ///
 /// # Errors
-/// As reading the log and applying.
+/// Any error from reading the log or applying an entry.
 pub(super) async fn replay(
     machine: &mut Machine,
     log: &mut LogStore,
@@ -92,7 +93,7 @@ pub(super) async fn replay(
         }
         let count = waiting.partition_point(|entry| position(&entry.log_id).1 <= committed);
         let ready = waiting.drain(..count).collect();
-        // The read is requested first, and goes on in a thread of its own.
+        // The next read is started first, and runs on another thread meanwhile.
         let (ahead, applied_all) = future::join(read(next), machine.replay(ready)).await;
         if !applied_all? {
             is_blocked = true;

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 use super::types::{TypeConfig, position};
 
-/// What the leader of one group knows of its followers' acknowledgements.
+/// A leader's record of its followers' acknowledgements, in one group.
 #[derive(Debug, Default)]
 pub(super) struct Reversions {
     followers: Mutex<BTreeMap<u64, Follower>>,
@@ -34,7 +34,7 @@ struct Follower {
     is_quarantined: bool,
 }
 
-/// What was known of a follower when a request was sent to it.
+/// A follower's state at the time that a request was sent to it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sent {
     epoch: (u64, u64),

@@ -31,7 +31,7 @@ pub(super) async fn on_shard<T>(shard: Option<&Spawner>, task: impl Future<Outpu
     }
 }
 
-/// See the module's text.
+/// An openraft runtime that spawns tasks on their group's shard.
 #[derive(Debug)]
 pub(crate) struct ShardRuntime(TokioRuntime);
 

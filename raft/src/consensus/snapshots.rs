@@ -22,23 +22,23 @@ use crate::state::Place;
 /// The positions of a group's flushes.
 #[derive(Clone)]
 pub(super) struct Snapshots {
-    /// Raft index up to which the engine's tables hold what was applied.
+    /// Raft index up to which the engine's tables hold the applied entries.
     durable: watch::Receiver<u64>,
-    /// Of another group than home: what its raft knows to be committed. A cut may tell more, sooner.
+    /// For a group other than home: the commit position known to its raft instance. A cut may reveal a higher one sooner.
     committed: Option<watch::Receiver<Place>>,
     positions: Arc<Mutex<Positions>>,
 }
 
 #[derive(Default)]
 struct Positions {
-    /// What a flush under way will have made durable.
+    /// The position that the flush in progress will make durable.
     flushing: Option<SnapshotMetaOf<TypeConfig>>,
     flushed: Option<SnapshotMetaOf<TypeConfig>>,
     /// The last entry that is purged or about to be. `None` while raft starts.
     purged: Option<LogIdOf<TypeConfig>>,
 }
 
-/// The snapshot at `(term, index)`; none at the beginning.
+/// The snapshot metadata at `(term, index)`; `None` for an empty log.
 fn meta((term, index): (u64, u64), members: &StoredMembership) -> Option<SnapshotMetaOf<TypeConfig>> {
     (index > 0).then(|| SnapshotMetaOf::<TypeConfig> {
         last_log_id: Some(log_id(term, index)),
@@ -47,7 +47,7 @@ fn meta((term, index): (u64, u64), members: &StoredMembership) -> Option<Snapsho
 }
 
 impl Snapshots {
-    /// Of a group whose state is durable up to `at`.
+    /// For a group whose state is durable up to `at`.
     pub(super) fn new(
         durable: watch::Receiver<u64>,
         committed: Option<watch::Receiver<Place>>,

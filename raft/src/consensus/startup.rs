@@ -53,7 +53,7 @@ pub(crate) async fn start_groups(
 
     let is_forced = starter.config.forces_new_cluster;
     if is_forced {
-        // What is committed tells, and applying that changes nothing.
+        // The committed entries show whether there are several sets, and applying them is harmless.
         recover(&starter, &mut home, Known::UpTo(committed)).await?;
         check_undivided(&starter)?;
         starter.applied.forced_after.get_or_init(|| starter.applied.snapshot().revision);
@@ -79,7 +79,7 @@ pub(crate) async fn start_groups(
         let numbered = progress.numbered.borrow().0;
         ends.push(recover(&starter, group, Known::UpTo((numbered.term, numbered.index))).await?.applied);
     }
-    // A cluster that never began has nothing to go on with.
+    // A cluster that has never applied an entry has no state to continue from.
     if is_forced && starter.applied.index() > 0 {
         let logs: Vec<_> =
             prepared.iter().zip(&ends).map(|(group, end)| (group.store.view(), end.1)).collect();
@@ -103,7 +103,7 @@ pub(crate) async fn start_groups(
     Ok(Started { home, others, created })
 }
 
-/// No member of a cluster with several replica sets has all keys, so none can go on alone.
+/// Rejects a forced new cluster if there are several replica sets, since no member has all keys.
 fn check_undivided(starter: &Starter) -> Result<()> {
     if starter.applied.is_divided() || starter.applied.awaits_initial_sets(&starter.config.identity) {
         return Err(Error::SetChange(

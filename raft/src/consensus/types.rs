@@ -7,7 +7,7 @@
 //! | 2 | ... |          a batch (engine::batch)
 //! ```
 //! The state that the engine keeps at each flush is JSON: `{"home": ..., "membership": ...}`, and `"others"` if there are
-//! other groups: who takes part in them.
+//! other groups: their memberships.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ openraft::declare_raft_types!(
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BatchBody {
     pub(crate) body: Bytes,
-    /// Where the body lies in the log of this node, once it was read from there.
+    /// The location of the body in this member's log, once it was read from there.
     #[serde(skip)]
     pub(crate) at: Option<BodyAt>,
 }
@@ -57,8 +57,8 @@ impl std::fmt::Display for BatchBody {
     }
 }
 
-/// openraft's log id of the entry that lies at `index` in our log. openraft's first entry has index 0, ours
-/// has 1, as etcd's has, so that 0 says "none".
+/// openraft's log ID for the entry at `index` in our log. openraft counts from 0; we count from 1, as etcd does, so
+/// that 0 means "none".
 pub(super) fn log_id(term: u64, index: u64) -> LogIdOf<TypeConfig> {
     assert!(index > 0, "no entry has index 0");
     LogIdOf::<TypeConfig>::new(CommittedLeaderId::new(term), index - 1)
@@ -69,7 +69,8 @@ pub(super) fn position(id: &LogIdOf<TypeConfig>) -> (u64, u64) {
     (id.committed_leader_id().term, id.index() + 1)
 }
 
-/// What the entry at `position` says that makes `voters` the cluster, and what the state machine keeps of it.
+/// Encodes a membership entry with `voters` at the given term and index. Returns its body, and the membership for the
+/// state machine.
 ///
 /// # Errors
 /// [`Error::Storage`] if it cannot be encoded.
@@ -100,7 +101,7 @@ pub(super) fn entry_of(stored: engine::log::Entry) -> std::io::Result<EntryOf<Ty
     Ok(Entry { log_id: log_id(stored.term, stored.index), payload })
 }
 
-/// What the body of the entry at `index` says; `at` is its place in the log of this node.
+/// Decodes the body of the entry at `index`; `at` is its location in this member's log.
 pub(super) fn payload_of(
     body: Bytes,
     at: Option<BodyAt>,
@@ -117,19 +118,19 @@ pub(super) fn payload_of(
     })
 }
 
-/// What the engine keeps for us at each flush.
+/// The replicated state that the engine stores at each flush.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StoredState {
     pub(crate) home: HomeState,
     #[serde(with = "formats::field")]
     pub(crate) membership: StoredMembership,
-    /// Those of other groups, as of where their entries have revisions.
+    /// The memberships of the other groups, as of their last entries with revisions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", with = "formats::field")]
     pub(crate) others: BTreeMap<GroupId, StoredMembership>,
 }
 
 impl StoredState {
-    /// Reads what [`StoredState::encode`] wrote; `None` is a new store.
+    /// Decodes the output of [`StoredState::encode`]; `None` means a new store.
     pub(crate) fn open(state: Option<&[u8]>) -> Result<StoredState> {
         let Some(bytes) = state else { return Ok(StoredState::default()) };
         let state = serde_json::from_slice::<StoredState>(bytes);
@@ -146,7 +147,7 @@ impl StoredState {
         state.map_err(|error| Error::Storage(format!("the stored state: {error}")))
     }
 
-    /// Raft groups that there are, the home group among them, as far as a stored state knows.
+    /// The number of raft groups in a stored state, including the home group.
     ///
     /// # Errors
     /// [`Error::Storage`].

@@ -21,16 +21,16 @@ use super::formats::{self};
 use super::types::{TypeConfig, log_id, payload_of, position, record_of};
 use crate::types::codec;
 
-/// Kinds of message; their answers need none.
+/// Message kinds. Responses have no kind.
 pub(super) const APPEND: u8 = 1;
 pub(super) const VOTE: u8 = 2;
 pub(super) const PRE_VOTE: u8 = 3;
 pub(super) const TRANSFER_LEADER: u8 = 4;
-/// The log is gone up to a committed entry, whose id this is: do you have it? The answer is the vote of one that has it, or
-/// nothing: it will.
+/// Notifies a follower that the log is purged up to the given committed entry. A follower that has the entry responds
+/// with its vote; any other responds without one, and installs a snapshot.
 pub(super) const GONE: u8 = 5;
 
-/// A request to append, without the bodies of its entries.
+/// An append request, without the bodies of its entries.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct AppendHead {
     vote: formats::Vote,
@@ -45,10 +45,10 @@ fn index_after(previous: Option<&LogIdOf<TypeConfig>>) -> u64 {
     previous.map_or(0, |id| position(id).1) + 1
 }
 
-/// The group that a message is for; what is left is the message.
+/// Removes the group ID from the front of `message`, and returns it.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] if it ends before.
+/// [`io::ErrorKind::InvalidData`] if the message is too short.
 pub(crate) fn group_of(message: &mut Bytes) -> io::Result<GroupId> {
     message.try_get_u32_le().map_err(|_| invalid("message has no group id"))
 }
@@ -74,10 +74,10 @@ pub(super) fn encode_append(
     Ok(pieces)
 }
 
-/// Reads a request behind the number of its group.
+/// Decodes an append request, after its group ID.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] for anything but what [`encode_append`] makes.
+/// [`io::ErrorKind::InvalidData`] if it is not valid output of [`encode_append`].
 pub(super) fn decode_append(mut message: Bytes) -> io::Result<AppendEntriesRequest<TypeConfig>> {
     let ends_early = || invalid("truncated append request");
     let head_len = message.try_get_u32_le().map_err(|_| ends_early())? as usize;

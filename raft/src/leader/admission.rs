@@ -19,15 +19,15 @@ use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind, Put, Txn, TxnOp};
 use crate::types::{Command, Error, FormatVersion, Result, Write};
 
-/// What etcd's quota charges for a put beside its key and value, bytes.
+/// Bytes that etcd's quota charges for a put, in addition to its key and value.
 const PUT_OVERHEAD: usize = 256;
-/// What it charges for a lease.
+/// Bytes that etcd's quota charges for a lease.
 const LEASE_COST: usize = 64;
 
-/// The smallest reserve, bytes. It is also what the first class may write while a flush is overdue.
+/// The smallest reserve, in bytes. Class `system` may also write this much while a flush is overdue.
 const RESERVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
-/// See the module's text. Each evaluator has its own.
+/// Checks requests against alarms, disk space, the quota and back-pressure. Each evaluator has its own.
 pub(crate) struct Admission {
     engine: Arc<Engine>,
     availability: Arc<Availability>,
@@ -49,7 +49,7 @@ pub(super) struct Fill {
     is_flush_overdue: bool,
 }
 
-/// What a request needs.
+/// The resources that a request needs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Demand {
     /// Bytes that it is expected to add to the log.
@@ -109,7 +109,7 @@ impl Demand {
         }
     }
 
-    /// The rows of a slice.
+    /// The demand of a moved slice's rows.
     pub(super) fn of_rows(bytes: usize) -> Demand {
         Demand { bytes, touches_data: false }
     }

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::admission::Demand;
 use crate::types::{Command, Internal, Reply, Request};
 
-/// Requests taken in one turn at most.
+/// Maximum number of requests in one turn.
 pub(super) const TURN_REQUESTS_MAX: usize = 1024;
 
 /// Renewals that stay queued after their clients have given up.

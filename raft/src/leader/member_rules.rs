@@ -17,24 +17,24 @@ use crate::types::{Error, Result};
 /// How long a member must have been connected to count as healthy.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
-/// What a change is judged by.
+/// The cluster state against which a membership change is validated.
 pub(crate) struct Situation<'a> {
     /// The members of the replica set that changes. Quorums and the limit on learners are its own.
     pub(crate) members: &'a BTreeMap<u64, Member>,
-    /// Those of all sets.
+    /// The members of all sets.
     pub(crate) all: &'a BTreeMap<u64, Member>,
-    /// Those who were removed.
+    /// The removed members.
     pub(crate) removed: &'a BTreeMap<u64, Vec<String>>,
-    /// Who judges: the leader.
+    /// The ID of the leader, which validates the change.
     pub(crate) leader: u64,
-    /// How long it has been connected to another member.
+    /// How long the leader has been connected to a member.
     pub(crate) connected_for: &'a dyn Fn(u64) -> Option<Duration>,
-    /// How far another member is.
+    /// A member's replication progress.
     pub(crate) progress: &'a dyn Fn(u64) -> Option<Progress>,
     pub(crate) rules: MemberRules,
 }
 
-/// What the log is to say of a change.
+/// Validates a membership change, and returns the note to log.
 ///
 /// # Errors
 /// Those of [`Error`] about members.
@@ -59,7 +59,7 @@ pub(crate) fn set_without_quorum(set: SetId) -> Error {
     ))
 }
 
-/// Whether those who have started are a majority of `voters`.
+/// Whether `started` members are a majority of `voters`.
 fn is_majority(started: usize, voters: usize) -> bool {
     started > voters / 2
 }
@@ -73,12 +73,12 @@ impl Situation<'_> {
         self.members.values().filter(|member| !member.is_learner)
     }
 
-    /// Voters that have told their names.
+    /// The number of voters that have started, and so published their names.
     fn started(&self) -> usize {
         self.voters().filter(|member| !member.name.is_empty()).count()
     }
 
-    /// Voters that have been there for a while, the leader among them.
+    /// The number of voters that have been connected for long enough to count as healthy, including the leader.
     fn healthy(&self) -> usize {
         let is_healthy = |id| (self.connected_for)(id).is_some_and(|time| time > HEALTHY_AFTER);
         self.voters().filter(|member| member.id == self.leader || is_healthy(member.id)).count()
@@ -93,7 +93,7 @@ impl Situation<'_> {
     fn add(&self, member: &Member) -> Result<Note> {
         let voters = self.voters().count();
         if self.rules.strict {
-            // A member alone may always get company.
+            // A single-member cluster may always add a member.
             let may_start = voters == 1 && self.started() == 1;
             if !member.is_learner && !may_start && !is_majority(self.started(), voters + 1) {
                 return Err(Error::NotEnoughMembers);
@@ -128,7 +128,7 @@ impl Situation<'_> {
             if !is_majority(self.voters().filter(stays).count(), others) {
                 return Err(Error::NotEnoughMembers);
             }
-            // Whoever is down is not missed.
+            // Removing a member that is down cannot cost the quorum.
             let is_there = id == self.leader || (self.connected_for)(id).is_some();
             if is_there && self.healthy() < 2 + (self.voters().count() - 1) / 2 {
                 return Err(Error::Unhealthy);

@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Pause before a probe is repeated.
 const PROBE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The home evaluator's way to the other groups.
+/// Sends commands from the home evaluator to the other groups.
 #[derive(Clone)]
 pub(crate) struct ToGroups {
     pub(crate) remote: Arc<Remote>,
@@ -36,7 +36,7 @@ pub(crate) struct ToGroups {
     pub(crate) links: Arc<Links>,
 }
 
-/// Another group's way to the home evaluator. It does not keep that one running.
+/// Sends commands from another group to the home evaluator. It does not keep that evaluator alive.
 #[derive(Clone)]
 pub(crate) struct ToHome {
     pub(crate) group: Arc<Group>,
@@ -66,7 +66,7 @@ impl ToGroups {
         }
     }
 
-    /// Sends a command that may be repeated, until the group's leader has taken it.
+    /// Sends an idempotent command, and retries until the group's leader has accepted it.
     ///
     /// # Errors
     /// The reason for its rejection; [`Error::SetUnavailable`].

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 pub(super) const DEPTH_MIN: usize = 2;
 /// A batch with this many requests suggests that more are about to arrive.
 pub(super) const BUSY_REQUESTS: usize = 8;
-/// No batch is early behind this many.
+/// No batch is early while this many are in flight.
 const DEPTH_MAX: usize = 64;
 /// Half of [`DEPTH_MAX`], since latencies vary.
 const BATCHES_PER_LATENCY: u32 = 32;
@@ -27,9 +27,10 @@ const BATCHES_PER_LATENCY: u32 = 32;
 const LATENCY_MIN: Duration = Duration::from_millis(2);
 /// Tokens are this many turns apart.
 const TURNS_PER_TOKEN: u32 = 8;
-/// The same after an urgent batch.
+/// Turns between tokens after an urgent batch.
 const URGENT_TURNS_PER_TOKEN: u32 = 2;
-/// The same after a busy batch, if there are several groups. Each member pays for the entries of all of them, and for their cuts.
+/// Turns between tokens after a busy batch, if there are several groups. Each member pays for the entries of all
+/// groups, and for their cuts.
 const SHARED_TURNS_PER_TOKEN: u32 = 32;
 /// Longer turns count as this. A hundred entries a second are cheap even for a busy leader.
 const TURN_MAX: Duration = Duration::from_micros(1250);
@@ -44,9 +45,9 @@ pub(super) struct Pipeline {
     proposals: VecDeque<Instant>,
     /// Moving average of the time from proposal to apply.
     latency: Duration,
-    /// Moving average.
+    /// Moving average of the duration of a turn.
     turn: Duration,
-    /// From when the bucket has a token.
+    /// When the bucket next has a token.
     token_at: Instant,
 }
 
@@ -85,12 +86,12 @@ impl Pipeline {
         latency
     }
 
-    /// Leadership or a proposal is lost.
+    /// Clears the batches in flight, after the loss of leadership or of a proposal.
     pub(super) fn reset(&mut self) {
         self.proposals.clear();
     }
 
-    /// From when a batch may be early; `None` if not before another is applied.
+    /// The earliest time for an early batch; `None` if another batch must be applied first.
     pub(super) fn early_at(&self, now: Instant) -> Option<Instant> {
         let is_moving = |oldest: &Instant| now - *oldest <= self.latency * STALL_LATENCIES;
         (self.is_slow() && self.proposals.len() < DEPTH_MAX && self.proposals.front().is_some_and(is_moving))

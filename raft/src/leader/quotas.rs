@@ -32,11 +32,11 @@ pub(super) struct Previous {
     pub(super) other_set: Option<SetId>,
 }
 
-/// What one write does to one quota.
+/// The effect of one write on one quota.
 struct Demand {
     /// By [`Previous::other_set`].
     changes: BTreeMap<Option<SetId>, Size>,
-    /// As applied, with `shares`.
+    /// The applied usage, including `shares`.
     used: Size,
     shares: Shares,
     hard_bytes: Option<u64>,
@@ -44,7 +44,7 @@ struct Demand {
 }
 
 impl Previous {
-    /// Of a key in this member's set. `op` was evaluated on `view`.
+    /// The previous state of a key in this member's set. `op` was evaluated on `view`.
     pub(super) fn local(view: &impl View, op: &Op) -> Result<Previous> {
         let row = if op.change.weight() > 0 { None } else { view.get(&op.key, view.revision())? };
         Ok(Previous { value_bytes: row.map(|row| row.value.len()), other_set: None })
@@ -135,7 +135,7 @@ impl QuotaGuard {
     }
 }
 
-/// By prefix.
+/// The effects of `ops` on the hard quotas, by prefix.
 fn demands(
     usage: &Usage,
     previous: impl Fn(&Op) -> Result<Previous>,

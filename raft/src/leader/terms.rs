@@ -25,7 +25,7 @@ pub(super) const BATCH_BYTES: usize = 1024 * 1024;
 /// Pause between a loss and the next fence.
 const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(10);
 
-/// What differs between the home group's evaluator and those of other groups.
+/// The operations that differ between the home group's evaluator and those of other groups.
 pub(super) trait Evaluator {
     fn group_and_inbox(&mut self) -> (&mut Group, &mut Inbox);
 
@@ -35,7 +35,7 @@ pub(super) trait Evaluator {
     /// Evaluates until leadership or a proposal is lost. Returns the reason: [`Error::Stopped`] if the queue is closed.
     async fn lead(&mut self, term: u64) -> Error;
 
-    /// Fails all batches in flight, and drops the requests that were set aside.
+    /// Fails all batches in flight, and drops the deferred requests.
     fn reset(&mut self, reason: &Error);
 }
 

@@ -16,18 +16,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 /// The id of a request that gets no response. Since format version 3.
 pub(super) const ONE_WAY: u64 = 0;
 const HEADER_BYTES: usize = 17;
-/// Longest body. A longer one is a peer that talks nonsense.
+/// Maximum body length. A longer one is a protocol error.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 30;
-/// Longest hello, or answer to one.
+/// Maximum length of a handshake request or response.
 const HELLO_BYTES_MAX: usize = 16 * 1024;
-/// Pieces up to here are copied together, which is cheaper than to write them apart.
+/// Chunks up to this size are copied into one buffer, which is cheaper than writing them separately.
 const COPIED_BYTES_MAX: usize = 2048;
 /// The least room that is reserved for reading.
 const READ_BYTES: usize = 64 * 1024;
 /// The most room for a frame whose bytes have not arrived yet. Beyond it the buffer doubles, which copies it.
 const RESERVED_BYTES_MAX: usize = 8 << 20;
 
-/// A request or an answer.
+/// A request or a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) id: u64,
@@ -36,13 +36,13 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    /// What it took on the wire.
+    /// Its size on the wire.
     pub(super) fn bytes(&self) -> u64 {
         (HEADER_BYTES + self.body.len()) as u64
     }
 }
 
-/// Frames on their way out. Large pieces of their bodies are not copied.
+/// A buffer of frames to write. Large chunks of their bodies are not copied.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     pieces: VecDeque<Bytes>,
@@ -52,7 +52,7 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Adds a frame whose body is the `pieces` one after the other.
+    /// Adds a frame whose body is the concatenation of `pieces`.
     pub(super) fn push(&mut self, id: u64, kind: u8, pieces: &[Bytes]) {
         let len: usize = pieces.iter().map(Bytes::len).sum();
         let mut crc = crc32fast::Hasher::new();
@@ -73,7 +73,7 @@ impl Outgoing {
         }
     }
 
-    /// Makes all of it ready to be written.
+    /// Makes all buffered frames ready to be written.
     pub(super) fn seal(&mut self) {
         if !self.open.is_empty() {
             let open = self.open.split().freeze();
@@ -115,7 +115,7 @@ impl Buf for Outgoing {
     }
 }
 
-/// Frames from a connection.
+/// Reads frames from a connection.
 #[derive(Debug)]
 pub(super) struct Incoming<R> {
     source: R,
@@ -128,17 +128,17 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
         Incoming { source, buffer: BytesMut::new(), body_bytes_max: BODY_BYTES_MAX }
     }
 
-    /// For the first frame of somebody unknown.
+    /// A reader with the handshake's size limit, for a peer that is not identified yet.
     pub(super) fn of_stranger(source: R) -> Self {
         Incoming { body_bytes_max: HELLO_BYTES_MAX, ..Incoming::new(source) }
     }
 
-    /// Whether nothing has come beyond the last frame.
+    /// Whether no bytes have arrived after the last frame.
     pub(super) fn is_drained(&self) -> bool {
         self.buffer.is_empty()
     }
 
-    /// The next frame. Safe to drop and call again.
+    /// The next frame. Cancel safe.
     ///
     /// # Errors
     /// As [`Incoming::more`].
@@ -150,11 +150,10 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
         }
     }
 
-    /// The next frame, or `None` as soon as a part of it has come. Safe to drop and call again.
+    /// The next frame, or `None` as soon as part of it has arrived. Cancel safe.
     ///
     /// # Errors
-    /// Those of the connection; [`io::ErrorKind::UnexpectedEof`] at its end, [`io::ErrorKind::InvalidData`] for what is
-    /// no frame.
+    /// The connection's errors; [`io::ErrorKind::UnexpectedEof`] at its end; [`io::ErrorKind::InvalidData`] for an invalid frame.
     pub(super) async fn more(&mut self) -> io::Result<Option<Frame>> {
         let missing = match take(&mut self.buffer, self.body_bytes_max)? {
             Ok(frame) => return Ok(Some(frame)),
@@ -172,7 +171,7 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
     }
 }
 
-/// Takes a frame from the front, or tells how many bytes it lacks.
+/// Takes a frame from the front of `buffer`, or returns the number of missing bytes.
 fn take(buffer: &mut BytesMut, body_bytes_max: usize) -> io::Result<Result<Frame, usize>> {
     let Some(mut header) = buffer.get(..HEADER_BYTES) else { return Ok(Err(HEADER_BYTES - buffer.len())) };
     let len = header.get_u32_le() as usize;
@@ -188,7 +187,7 @@ fn take(buffer: &mut BytesMut, body_bytes_max: usize) -> io::Result<Result<Frame
         return Err(invalid("frame checksum mismatch"));
     }
     buffer.advance(HEADER_BYTES);
-    // Small ones are copied, so that what keeps them does not keep the whole buffer.
+    // Small bodies are copied, so that they do not keep the whole buffer alive.
     let body = if len <= COPIED_BYTES_MAX {
         let body = Bytes::copy_from_slice(&buffer[..len]);
         buffer.advance(len);

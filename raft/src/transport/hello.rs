@@ -39,24 +39,24 @@ const MAGIC: u32 = 0x4b50_4545;
 /// Version of the hello and of frames; unrelated to format versions.
 const FORMAT: u32 = 3;
 
-/// What is known of a member.
+/// A peer's membership status, as this member knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Known {
-    /// It was one, and left for good.
+    /// It was removed from the cluster.
     Removed,
-    /// It is one, with this store.
+    /// It is a member, with this store ID.
     Member(u64),
-    /// It cannot be written down who it is, for this reason.
+    /// Its store ID could not be persisted, for this reason.
     Unsure(String),
 }
 
-/// Why a connection is refused.
+/// Why a connection is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Refused {
-    /// Who dials was removed from the cluster.
+    /// The dialling member was removed from the cluster.
     #[error("the member has been permanently removed from the cluster")]
     Removed,
-    /// Who dials has another store than it had.
+    /// The member with this ID has a different store ID than before, so it has lost its data.
     #[error(
         "member {0:x} lost its data and possibly acknowledged writes; remove it from the cluster and add it again"
     )]
@@ -70,31 +70,31 @@ pub(crate) enum Refused {
     Version(String),
 }
 
-/// Who this member is, and whom it knows.
+/// This member's identity, and its callbacks for looking up peers.
 #[derive(Clone)]
 pub(crate) struct Us {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
     pub(crate) store_id: u64,
-    /// Counts what passes between the members.
+    /// Per-peer traffic counters.
     pub(crate) traffic: Arc<Traffic>,
-    /// What this member announces, and what others have.
+    /// The versions that this member and its peers announce.
     pub(crate) versions: Arc<Versions>,
-    /// What is known of a member, by its id. Told which store it comes with, for when none is known yet.
+    /// Looks up a member by ID. The second argument is the store ID that it presents, which is used if none is known yet.
     pub(crate) known: Arc<dyn Fn(u64, u64) -> Known + Send + Sync>,
-    /// The store of a member, if it has been met.
+    /// The recorded store ID of a member, if any.
     pub(crate) met: Arc<dyn Fn(u64) -> Option<u64> + Send + Sync>,
-    /// Where this member is reached.
+    /// This member's peer URLs.
     pub(crate) urls: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
-    /// Told where a member that was let in is reached.
+    /// Called with the peer URLs that an admitted member has announced.
     pub(crate) reached_at: Arc<dyn Fn(u64, Vec<String>) + Send + Sync>,
-    /// Called when another member says that this one was removed, or has lost its data.
+    /// Called when a peer reports that this member was removed, or has lost its data.
     pub(crate) shut_out: Arc<dyn Fn(&Refused) + Send + Sync>,
 }
 
 #[cfg(any(test, feature = "fuzzing"))]
 impl Us {
-    /// A member that takes everybody for what they say, and tells nobody anything.
+    /// An identity that trusts every peer's claims, and ignores all notifications.
     pub(super) fn trusting(cluster_id: u64, member_id: u64, store_id: u64) -> Us {
         Us {
             cluster_id,
@@ -117,8 +117,7 @@ impl fmt::Debug for Us {
     }
 }
 
-/// What the dialling side says, followed by the URLs at which it is reached: nothing follows from builds that say none, and those
-/// do not look at what follows.
+/// The dialling side's handshake request, followed by its peer URLs. Builds that send no URLs also ignore trailing bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hello {
     magic: u32,
@@ -127,11 +126,11 @@ pub(super) struct Hello {
     from: u64,
     store_id: u64,
     to: u64,
-    /// The store that the other one has, as far as is known.
+    /// The receiver's store ID, if the sender knows it.
     to_store: Option<u64>,
 }
 
-/// What the other side says to that: its store, or why it refuses.
+/// The handshake response: the receiver's store ID, or the reason for the rejection.
 type Welcome = Result<u64, Refused>;
 
 /// The member that has dialled, or why it is rejected; and the response to its hello.
@@ -149,7 +148,7 @@ impl Hello {
     }
 }
 
-/// Decodes what follows a hello's URLs, or its response.
+/// Decodes the version announcement that follows a hello's URLs, or its response.
 fn announcement(rest: &[u8]) -> Result<Option<Announcement>, Refused> {
     let announced = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose();
     announced.map_err(|_| Refused::For("malformed announcement of versions".to_owned()))
@@ -168,7 +167,7 @@ impl Us {
         postcard::to_extend(&self.versions.announcement(), hello).expect("plain data")
     }
 
-    /// The same, on a connection for `group`.
+    /// The hello for member `to`, on a connection for `group`.
     pub(super) fn hello_for(&self, to: u64, group: GroupId) -> Vec<u8> {
         let hello = self.hello(to);
         if group == HOME { hello } else { postcard::to_extend(&group, hello).expect("plain data") }
@@ -179,7 +178,7 @@ impl Us {
         self.verdict(self.admit(bytes))
     }
 
-    /// The same on a member that rebuilds its store. It rejects raft's connections, so that peers count it as down.
+    /// Checks a hello on a member that is rebuilding its store. It rejects raft's connections, so that peers count it as down.
     pub(super) fn judge_transfer(&self, bytes: &[u8]) -> Verdict {
         self.verdict(self.admit(bytes).and_then(|from| match group_of(bytes) {
             TRANSFERS => Ok(from),
@@ -225,7 +224,7 @@ impl Us {
             Err(_) if rest.is_empty() => (None, rest),
             Err(_) => return refused("malformed URLs in handshake request"),
         };
-        // Before its store is written down: a rejected member may come back upgraded, with an empty directory.
+        // Check versions before the store ID is persisted: a rejected member may return upgraded, with an empty directory.
         self.negotiate(hello.from, announcement(rest)?)?;
         if hello.to != self.member_id {
             return refused(&format!("this is member {:x}, not {:x}", self.member_id, hello.to));
@@ -247,14 +246,14 @@ impl Us {
         self.versions.conflict(self.member_id, member).map_or(Ok(()), |reason| Err(Refused::Version(reason)))
     }
 
-    /// Judges the answer to a hello that was sent to member `to`.
+    /// Checks the response to a hello that was sent to member `to`.
     pub(super) fn welcomed(&self, to: u64, bytes: &[u8]) -> io::Result<()> {
         let refused = |reason: Refused| io::Error::new(io::ErrorKind::PermissionDenied, reason);
         let (welcome, rest): (Welcome, _) = postcard::take_from_bytes(bytes)
             .map_err(|_| refused(Refused::For("malformed handshake response".to_owned())))?;
         match &welcome {
             Err(reason @ Refused::Removed) => (self.shut_out)(reason),
-            // The other one may say so of itself.
+            // The peer may also report this about itself.
             Err(reason @ Refused::Wiped(id)) if *id == self.member_id => (self.shut_out)(reason),
             _ => {}
         }

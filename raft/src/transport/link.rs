@@ -40,14 +40,14 @@ use crate::types::{Connection, Dialer, HOME};
 pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Requests taken from the queue at a time.
 const TAKEN_MAX: usize = 256;
-/// First and longest pause before dialling again.
+/// The initial and the maximum backoff before redialling.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 /// Consecutive slow responses after which a connection logs a warning.
 const SLOW_RESPONSES: u32 = 5;
 /// The most that a long round trip adds to the allowed silence: etcd's read timeout on peer connections.
 const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
     /// The request never left this member.
@@ -58,7 +58,7 @@ pub(crate) enum CallError {
     Unanswered,
 }
 
-/// An answer to come. Safe to poll again after dropping a wait for it.
+/// A pending response. Waiting for it is cancel safe.
 pub(crate) type Answer = oneshot::Receiver<Result<Bytes, CallError>>;
 
 /// A request that is yet to be written.
@@ -101,10 +101,10 @@ pub(crate) struct Link {
 /// When the last attempt to connect ended, if it was refused.
 type Refusal = Arc<Mutex<Option<Instant>>>;
 
-/// Since when there is a connection; `None`: there is none.
+/// When the current connection was established; `None` if there is none.
 pub(super) type Connected = watch::Receiver<Option<Instant>>;
 
-/// Waits until the connection that there is now, or else the next one, has ended.
+/// Waits until the current connection, or else the next one, has ended.
 async fn until_ended(mut connected: Connected) {
     let since = connected.wait_for(Option::is_some).await.map(|since| *since);
     if let Ok(since) = since
@@ -112,11 +112,11 @@ async fn until_ended(mut connected: Connected) {
     {
         return;
     }
-    // Nobody keeps it any more: that says nothing of the member.
+    // The link was dropped, which says nothing about the peer.
     std::future::pending().await
 }
 
-/// When a connection sends a probe; see the module's text.
+/// When a connection sends a probe.
 enum Probes {
     /// At each tick, unless there was a request since the previous one.
     Idle(Interval),
@@ -126,7 +126,7 @@ enum Probes {
 }
 
 impl Probes {
-    /// Safe to drop and call again.
+    /// Waits until a probe is due. Cancel safe.
     async fn next(&mut self) {
         match self {
             Probes::Idle(ticks) => _ = ticks.tick().await,
@@ -140,28 +140,28 @@ impl Probes {
     }
 }
 
-/// What keeps a link.
+/// The settings of the task that maintains a link's connection.
 pub(crate) struct Keeper {
-    /// Who dials.
+    /// This member.
     pub(crate) us: Us,
-    /// Who is dialled.
+    /// The ID of the peer to dial.
     pub(crate) to: u64,
     pub(crate) lane: Lane,
     /// The raft group that the connection is for.
     pub(crate) group: GroupId,
-    /// Tells of the link for control to the same member, unless this is it.
+    /// The connection state of the control link to the same member; `None` if this is that link.
     pub(super) control: Option<Connected>,
     pub(crate) dialer: Dialer,
-    /// Where the member is reached, as is known now.
+    /// Looks up a member's current peer URLs.
     pub(crate) urls: Arc<dyn Fn(u64) -> Vec<String> + Send + Sync>,
-    /// Silence after which a connection with waiting requests is given up; also how long they wait for one.
+    /// The inactivity timeout of a connection with pending requests; also how long requests wait for a connection.
     pub(crate) silence: Duration,
     /// Seed of the pauses between attempts.
     pub(crate) seed: u64,
 }
 
 impl Link {
-    /// Makes a link, and the future that keeps its connection.
+    /// Creates a link, and the future that maintains its connection.
     pub(crate) fn new(keeper: Keeper) -> (Link, impl Future<Output = ()> + Send) {
         let (calls, waiting) = mpsc::unbounded_channel();
         let queued = Arc::new(AtomicUsize::new(0));
@@ -176,7 +176,7 @@ impl Link {
         (link, keeper.run(Waiting { calls: waiting, queued }, connected, refused))
     }
 
-    /// Sends a request, whose body is the pieces one after the other. Requests go out in the order of these calls.
+    /// Sends a request whose body is the concatenation of the chunks in `body`. Requests are sent in the order of these calls.
     pub(crate) fn send(&self, kind: u8, body: Vec<Bytes>) -> Answer {
         let (call, answer) = Call::new(kind, body);
         self.enqueue(call);
@@ -200,7 +200,7 @@ impl Link {
     /// Waits until there is no connection.
     #[cfg(test)]
     pub(crate) async fn until_lost(&mut self) {
-        // Its keeper ends with the connection too.
+        // If the link's task has ended, so has the connection.
         let _ = self.connected.wait_for(Option::is_none).await;
     }
 
@@ -208,7 +208,7 @@ impl Link {
         self.connected.clone()
     }
 
-    /// Since when there is a connection, if there is one.
+    /// When the current connection was established, if there is one.
     pub(crate) fn connected_since(&self) -> Option<Instant> {
         *self.connected.borrow()
     }
@@ -218,9 +218,9 @@ impl Link {
         self.refused.lock().is_some_and(|at| at >= start)
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub(crate) async fn call(&self, kind: u8, body: Vec<Bytes>) -> Result<Bytes, CallError> {
-        // The keeper answers all that it takes; if it ended, nobody knows how far it came.
+        // The link's task completes every call that it takes. If the task has ended, the request may or may not have been sent.
         self.send(kind, body).await.unwrap_or(Err(CallError::Unanswered))
     }
 }
@@ -232,14 +232,14 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Takes what waits; nothing once nobody can ask any more. Safe to drop and call again.
+    /// Takes the queued requests; none once all senders are dropped. Cancel safe.
     async fn take(&mut self, calls: &mut Vec<Call>) {
         self.calls.recv_many(calls, TAKEN_MAX).await;
         let bytes = calls.iter().map(|call| call.bytes).sum();
         self.queued.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Refuses everything, until nobody can ask any more.
+    /// Rejects every request, until all senders are dropped.
     async fn refuse(&mut self, counts: &Counts) {
         let mut calls = Vec::new();
         loop {
@@ -253,10 +253,10 @@ impl Waiting {
     }
 }
 
-/// Who waits for answers since when, by the ids of their requests.
+/// The pending requests by ID, each with its send time and response channel.
 type Asked = Mutex<BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>>;
 
-/// A connection after the hellos, and their round trip.
+/// A connection after the handshake, and the handshake's round-trip time.
 type Greeted = (Box<dyn Connection>, Duration);
 
 /// The attempt to connect that requests no longer wait for, if there is one.
@@ -264,7 +264,7 @@ type Greeted = (Box<dyn Connection>, Duration);
 struct SlowAttempt<'a>(Option<BoxFuture<'a, io::Result<Greeted>>>);
 
 impl SlowAttempt<'_> {
-    /// Safe to drop and call again.
+    /// Waits for the attempt's result. Cancel safe.
     async fn ended(&mut self) -> io::Result<Greeted> {
         let Some(attempt) = &mut self.0 else { return std::future::pending().await };
         let result = attempt.await;
@@ -310,7 +310,7 @@ impl Keeper {
                         Err(_) => {}
                     }
                 }
-                // Each reason once: the first is often only that the member has not started yet.
+                // Log each reason once: the first is often just that the member has not started yet.
                 Err(error) if counts.is_new_failure(error.to_string()) => {
                     tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "failed to reach peer");
                 }
@@ -325,7 +325,8 @@ impl Keeper {
         }
     }
 
-    /// Connects, for as long as requests may wait. An attempt that takes longer goes on in `slow`, unless another does.
+    /// Tries to connect for as long as requests may wait. An attempt that takes longer continues in `slow`, unless
+    /// another already does.
     async fn attempt<'a>(&'a self, slow: &mut SlowAttempt<'a>) -> io::Result<Greeted> {
         let mut attempt = Box::pin(self.connect());
         let result = tokio::select! {
@@ -385,7 +386,7 @@ impl Keeper {
         }
     }
 
-    /// Sends requests and hands out answers until the connection ends, or nobody can ask any more.
+    /// Sends requests and delivers responses until the connection ends, or all senders are dropped.
     async fn converse(
         &self,
         (connection, round_trip): Greeted,
@@ -431,7 +432,7 @@ impl Keeper {
                     let now = Instant::now();
                     let mut asked = asked.lock();
                     let was_idle = asked.is_empty();
-                    // What nobody waits for any more need not be done.
+                    // Skip requests whose callers have stopped waiting.
                     calls.retain(|call| !call.answer.as_ref().is_some_and(oneshot::Sender::is_closed));
                     counts.requests(self.lane).fetch_add(calls.len() as u64, Ordering::Relaxed);
                     for call in calls.drain(..) {
@@ -454,7 +455,7 @@ impl Keeper {
             let mut incoming = Incoming::new(reader);
             // Runs while there are requests; an idle connection costs nothing.
             let mut look = tokio::time::interval(self.silence / 4);
-            // After a pause of this process what has arrived is read first.
+            // After this process was paused, read the data that has arrived before timing out.
             look.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let (mut silent, mut slow) = (0, 0);
             let extra = (2 * round_trip).min(EXTRA_SILENCE_MAX);
@@ -465,7 +466,7 @@ impl Keeper {
                 tokio::select! {
                     biased;
                     frame = incoming.more() => {
-                        // Also a part of an answer is a word.
+                        // A partial frame also counts as activity.
                         silent = 0;
                         let Some(frame) = frame? else { continue };
                         counts.received.fetch_add(frame.bytes(), Ordering::Relaxed);
@@ -476,11 +477,11 @@ impl Keeper {
                             return Err(invalid("response to an unknown request"));
                         };
                         if self.lane == Lane::Control {
-                            // On the other lane the time is that of the work.
+                            // On other lanes the time mostly measures the request's work.
                             counts.round_trip(since.elapsed());
                             self.note_round_trip(since.elapsed(), &mut slow);
                         }
-                        // Whoever asked may be gone.
+                        // The caller may have stopped waiting.
                         let _ = answer.send(Ok(frame.body));
                     }
                     () = began_to_wait.notified() => {
@@ -493,7 +494,7 @@ impl Keeper {
                             return Err(io::ErrorKind::TimedOut.into());
                         }
                     }
-                    // Who waits hears of it above, if there is nothing more to hear.
+                    // With requests pending, the inactivity timeout above decides instead, since responses may still arrive.
                     () = &mut control_ended, if !is_waiting => {
                         return Err(io::ErrorKind::ConnectionAborted.into());
                     }
@@ -507,7 +508,7 @@ impl Keeper {
     }
 }
 
-/// Writes all of it out; gives how many bytes that were.
+/// Writes and flushes all buffered frames. Returns the number of bytes.
 pub(super) async fn write(
     writer: &mut (impl AsyncWrite + Unpin),
     outgoing: &mut Outgoing,

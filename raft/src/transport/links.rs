@@ -14,17 +14,17 @@ use super::hello::Us;
 use super::link::{Keeper, Link};
 use crate::types::{Dialer, HOME, Spawners, TRANSFERS};
 
-/// See the module's text. Their connections end with it, and with the links taken from it.
+/// The links to all other members. Their connections close once this and all links taken from it are dropped.
 pub(crate) struct Links {
     pub(crate) us: Us,
     pub(crate) dialer: Dialer,
-    /// Where a member is reached, as is known now.
+    /// Looks up a member's current peer URLs.
     pub(crate) urls: Arc<dyn Fn(u64) -> Vec<String> + Send + Sync>,
-    /// Silence after which a connection with waiting requests is given up.
+    /// The inactivity timeout of a connection with pending requests.
     pub(crate) silence: Duration,
     /// Seed of the pauses between attempts to connect.
     pub(crate) seed: u64,
-    /// That of the home shard, which keeps the connections unless their group has another shard.
+    /// The home shard's runtime, which runs the connections unless their group has another shard.
     pub(crate) runtime: Handle,
     pub(crate) spawners: Spawners,
     pub(crate) made: Mutex<Made>,
@@ -39,17 +39,17 @@ impl Links {
         self.for_group(member, lane, HOME)
     }
 
-    /// The same for the messages of one raft group. Its connection runs on that group's shard.
+    /// The link to a member for one raft group's messages. Its connection runs on that group's shard.
     pub(crate) fn for_group(&self, member: u64, lane: Lane, group: GroupId) -> Link {
         self.among(&mut self.made.lock(), member, lane, group)
     }
 
-    /// The link for parts of stores. It is the only one that a member accepts while it rebuilds its own.
+    /// The link for store transfers. It is the only one that a member accepts while it rebuilds its store.
     pub(crate) fn for_transfer(&self, member: u64) -> Link {
         self.for_group(member, Lane::Data, TRANSFERS)
     }
 
-    /// Closes those links once they are dropped.
+    /// Closes the transfer connections once their last link is dropped.
     pub(crate) fn close_transfers(&self) {
         self.close_group(TRANSFERS);
     }
@@ -78,12 +78,12 @@ impl Links {
         link
     }
 
-    /// Since when this member is connected to another one, if it is.
+    /// When the current connection to a member was established, if there is one.
     pub(crate) fn connected_since(&self, member: u64) -> Option<Instant> {
         self.to(member, Lane::Control).connected_since()
     }
 
-    /// Ends the connections to all but `members` once nobody uses their links any more.
+    /// Closes the connections to all peers but `members`, once their last link is dropped.
     pub(crate) fn keep(&self, members: &BTreeSet<u64>) {
         self.made.lock().retain(|(member, ..), _| members.contains(member));
     }
@@ -93,7 +93,7 @@ impl Links {
         self.made.lock().retain(|(.., of), _| *of != group);
     }
 
-    /// Ends all connections once nobody uses their links any more.
+    /// Closes all connections once their last link is dropped.
     pub(crate) fn close(&self) {
         self.made.lock().clear();
     }

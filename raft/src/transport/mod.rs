@@ -52,8 +52,8 @@ mod tests;
 pub(crate) enum Lane {
     /// Votes, heartbeats, confirmations.
     Control,
-    /// Log entries, pieces of stores.
+    /// Log entries, and chunks of raft snapshots.
     Data,
-    /// What clients ask here, and another member has to do.
+    /// Client requests that are forwarded to another member.
     Requests,
 }

@@ -22,24 +22,24 @@ use crate::types::Connection;
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Kind of the first frame each way.
 pub(super) const HELLO: u8 = 0;
-/// Kind of a frame that says only that requests are coming in, or are still being worked on. It has no id.
+/// Kind of a keepalive frame, sent while requests are arriving or in progress. It has no ID.
 pub(super) const ALIVE: u8 = u8::MAX;
-/// Requests of a connection that may be under way.
+/// Maximum number of requests in progress on a connection.
 pub(super) const UNDER_WAY_MAX: usize = 8192;
-/// No further request is read while those under way have this many bytes.
+/// No further request is read while those in progress have this many bytes.
 pub(super) const UNDER_WAY_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Answers that may wait to be written.
+/// Maximum number of responses that wait to be written.
 const WRITTEN_LATER_MAX: usize = 256;
 
 /// A connection that another member dialled, after the hellos.
 pub(crate) struct Admitted {
     connection: Box<dyn Connection>,
     from: u64,
-    /// The raft group that it is for, as the other member says.
+    /// The raft group that the peer named in its hello.
     pub(crate) group: GroupId,
 }
 
-/// Exchanges hellos on a connection that another member dialled. `silence` is what the other side allows.
+/// Performs the handshake on an incoming connection. `silence` is the peer's inactivity timeout.
 ///
 /// # Errors
 /// Why it is rejected, or has ended.
@@ -54,7 +54,7 @@ pub(crate) async fn admit(
 /// As [`admit`], on a member that rebuilds its store.
 ///
 /// # Errors
-/// As there.
+/// As [`admit`].
 pub(crate) async fn admit_transfer(
     connection: Box<dyn Connection>,
     us: &Us,
@@ -74,8 +74,8 @@ async fn admit_by(
 }
 
 impl Admitted {
-    /// Serves the connection until it ends. `answer` is given the member, kind and body of each request, and is called and first polled in
-    /// the order in which they came. Once `left` ends for a member it is listened to no more.
+    /// Serves the connection until it ends. `answer` receives the sender, kind and body of each request, and is called
+    /// and first polled in arrival order. Serving stops once `left` completes for the peer.
     ///
     /// # Errors
     /// Why it ended.
@@ -108,7 +108,7 @@ impl Admitted {
             let mut look = tokio::time::interval(silence / 4);
             look.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
-                // A large request may be long on its way, and whoever sends it hears nothing else meanwhile.
+                // A large request can take long to arrive, and its sender receives nothing else meanwhile.
                 let is_busy = !under_way.is_empty() || !incoming.is_drained();
                 tokio::select! {
                     biased;
@@ -134,7 +134,7 @@ impl Admitted {
                         under_way.push(answer(from, kind, body).map(move |response| (id, len, response)));
                     }
                     _ = look.tick(), if is_busy => {
-                        // If answers wait to be written, they tell as much.
+                        // If responses are queued, they serve as the keepalive.
                         let _ = answers.try_send((0, ALIVE, Vec::new()));
                     }
                 }
@@ -160,10 +160,10 @@ pub(super) async fn serve<A: Future<Output = Vec<Bytes>>, L: Future<Output = ()>
     admit(connection, us, silence).await?.serve(us, silence, answer, left).await
 }
 
-/// An answer: id, kind, body.
+/// A response: ID, kind and body.
 type Made = (u64, u8, Vec<Bytes>);
 
-/// Exchanges hellos; gives the member at the other end, and the group that it names.
+/// Performs the handshake. Returns the peer's member ID, and the group that it names.
 async fn greet(
     connection: &mut Box<dyn Connection>,
     judge: impl FnOnce(&[u8]) -> Verdict,
@@ -181,7 +181,7 @@ async fn greet(
     outgoing.push(0, HELLO, &[welcome.into()]);
     write(connection, &mut outgoing).await?;
     if matches!(judged, Err(Refused::Removed | Refused::Version(_))) {
-        // It has to hear that: the connection ends once it hangs up.
+        // The peer must receive the rejection, so wait for it to close the connection.
         let mut rest = [0; 64];
         let hung_up = async { while connection.read(&mut rest).await.is_ok_and(|read| read > 0) {} };
         let _ = tokio::time::timeout(silence / 2, hung_up).await;

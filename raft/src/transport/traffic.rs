@@ -9,31 +9,31 @@ use parking_lot::Mutex;
 
 use super::Lane;
 
-/// Classes of round trips, see [`PeerTraffic::round_trips`].
+/// Number of round-trip histogram buckets; see [`PeerTraffic::round_trips`].
 const CLASSES: usize = 17;
-/// Different reasons that are logged while a member cannot be reached.
+/// Maximum number of distinct failure reasons that are logged while a member is unreachable.
 const REASONS_MAX: usize = 8;
 
-/// What has passed since the start between this member and another one.
+/// The traffic between this member and one peer since the start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerTraffic {
-    /// The other one.
+    /// The peer's member ID.
     pub member: u64,
     /// Bytes written to it.
     pub sent_bytes: u64,
     /// Bytes read from it.
     pub received_bytes: u64,
-    /// Requests that never left, or whose connection ended before the answer.
+    /// Requests that were never sent, or whose connection ended before the response.
     pub failures: u64,
-    /// Urgent requests by the time to their answer: up to [`PeerTraffic::FASTEST`], up to twice that, and so on; the last are all
-    /// that took longer.
+    /// Histogram of the round-trip times of control requests: up to [`PeerTraffic::FASTEST`], up to twice that, and so
+    /// on. The last bucket has all that took longer.
     pub round_trips: [u64; CLASSES],
-    /// Time of all of them together.
+    /// The sum of those round-trip times.
     pub waited: Duration,
 }
 
 impl PeerTraffic {
-    /// The first class of round trips, as in etcd.
+    /// The upper bound of the first round-trip bucket, as in etcd.
     pub const FASTEST: Duration = Duration::from_micros(100);
 }
 
@@ -55,7 +55,7 @@ pub struct PeerMessages {
 #[derive(Debug, Default)]
 pub(crate) struct Traffic(Mutex<BTreeMap<u64, Arc<Counts>>>);
 
-/// Those of one.
+/// The counters for one peer.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) sent: AtomicU64,
@@ -71,7 +71,7 @@ pub(super) struct Counts {
 }
 
 impl Traffic {
-    /// Where to count what passes between this member and `member`.
+    /// The counters for the traffic with `member`.
     pub(super) fn with(&self, member: u64) -> Arc<Counts> {
         Arc::clone(self.0.lock().entry(member).or_default())
     }

@@ -15,12 +15,12 @@ use crate::types::sets::FIRST_SET;
 const REST_MIN: Duration = Duration::from_secs(5 * 60);
 const REST_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Assesses this member.
+/// Assesses this member's fitness as a leader.
 pub(super) struct FitnessMonitor {
     election: Duration,
     groups: Arc<GroupSet>,
     probe: ReachabilityProbe,
-    /// The start and the length of the last rest.
+    /// The start and length of the last cooldown.
     rest: Option<(Instant, Duration)>,
 }
 

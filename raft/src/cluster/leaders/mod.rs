@@ -132,7 +132,7 @@ impl Leaders {
         !placed.is_empty()
     }
 
-    /// If a transfer is to be started now, whether it was started before.
+    /// `None` if no transfer is due now; otherwise whether it is a retry.
     fn take_due(&self, group: GroupId, reason: Reason) -> Option<bool> {
         // A peer that has just returned is connected again within two election timeouts.
         let patience = match (reason, group) {
@@ -166,7 +166,7 @@ impl Leaders {
         let mut peers = BTreeMap::new();
         for (id, response) in join_all(candidates.into_iter().map(request)).await {
             if response.is_none() {
-                // A preference is not worth the risk that the member has just failed.
+                // Drop the preference, since the member may have just failed.
                 groups.iter_mut().for_each(|group| _ = group.preferred.take_if(|preferred| *preferred == id));
             }
             peers.extend(response.or_else(|| probe.recent(id)).map(|probed| (id, probed)));

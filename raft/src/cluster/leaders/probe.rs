@@ -21,7 +21,7 @@ use crate::transport::{Lane, Links, kinds};
 use crate::types::codec;
 use crate::types::sets::FIRST_SET;
 
-/// A lead of this many entries of the home log makes no difference.
+/// A difference of up to this many home log entries is ignored.
 const APPLIED_SLACK: u64 = 100;
 
 /// The response to [`kinds::REACH`].
@@ -43,7 +43,7 @@ pub(crate) struct Details {
     pub(crate) lost_sets: usize,
 }
 
-/// The reasons against a member as a leader, the gravest first.
+/// The reasons against a member as a leader, the most serious first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Handicap {
     /// It is stopping, its disk is stalled, or it reaches no majority of its set.
@@ -52,7 +52,7 @@ pub(crate) struct Handicap {
     pub(crate) lacks_home: bool,
     /// The members of its set that the home leader reaches and it does not. They could apply no cut of its group.
     pub(crate) stranded_peers: usize,
-    /// The same in all sets. They could not write to its group.
+    /// As `stranded_peers`, but over all sets. These members could not write to its group.
     pub(crate) stranded: usize,
     /// Its disk is much slower than those of a majority, or recently was slow or stalled while it led.
     pub(crate) is_slow: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Fitness {
 #[derive(Debug, Clone)]
 pub(crate) struct Probed {
     pub(crate) theirs: Reachability,
-    /// This member's, when the response arrived.
+    /// This member's own reachability when the response arrived.
     pub(crate) ours: Reachability,
     /// `None` from an earlier release.
     pub(crate) details: Option<Details>,

@@ -44,10 +44,10 @@ use crate::types::{Error, HOME};
 use step::{Next, Of, next};
 pub(crate) use votes::agreed_voters;
 
-/// Pause before a leader looks again at a member that lacks the log, or tries again what was refused.
+/// Pause before a leader rechecks a lagging member, or retries a rejected change.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// See the module's text.
+/// Reconciles each group's raft configuration with the member list.
 pub(crate) struct Reconciler {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) applied: Arc<AppliedState>,
@@ -59,7 +59,7 @@ pub(crate) struct Reconciler {
 }
 
 impl Reconciler {
-    /// Keeps a group's membership in step with the members whenever this member leads it; for ever.
+    /// Reconciles a group's membership with the member list whenever this member leads the group.
     pub(crate) async fn reconcile(&self, id: GroupId) {
         if self.config.forces_new_cluster && self.groups.home.standing().is_alone {
             self.until_lost_are_removed().await;
@@ -68,7 +68,7 @@ impl Reconciler {
         let Some(mut group) = self.groups.get(id).as_deref().cloned() else { return };
         loop {
             let term = group.until_leader().await;
-            // Once that is confirmed, all that leaders before it wrote down is applied here.
+            // Once leadership is confirmed, all entries that earlier leaders committed are applied here.
             if group.confirm().await.is_err() {
                 tokio::time::sleep(PAUSE).await;
                 continue;
@@ -88,11 +88,12 @@ impl Reconciler {
         let _ = self.applied.subscribe_members().wait_for(are_removed).await;
     }
 
-    /// Does what is to be done next, or waits until there is something.
+    /// Takes the next reconciliation step, or waits until there is one.
     async fn take_step(&self, id: GroupId, group: &mut Group) {
         let mut changes = self.applied.subscribe_members();
         let wanted = self.applied.roles_in(id);
-        // A group that has only just begun may count on who is to leave. Imported data names the founders before their sets.
+        // A group that is still starting may need the vote of a departing member. Imported data names the founders
+        // before their sets.
         let awaits_sets = self.applied.awaits_initial_sets(&self.config.identity);
         if awaits_sets || id == HOME && !have_all_started(&self.applied, &self.groups) {
             tokio::time::sleep(PAUSE).await;
@@ -156,12 +157,12 @@ impl Reconciler {
         }
     }
 
-    /// Whether these are the members. Who leads another group than home may be late with what the home group says.
+    /// Confirms that `members` is current. The leader of a group other than home may lag behind the home log.
     async fn are_members(&self, id: GroupId, members: &BTreeMap<u64, Member>) -> bool {
         self.router.confirm().await.is_ok() && self.applied.roles_in(id) == *members
     }
 
-    /// Connects to each new home leader, so that the first forwarded request need not wait for that; for ever.
+    /// Connects to each new home leader in advance, so that the first forwarded request need not wait for a connection.
     pub(crate) async fn keep_connected_to_leader(&self) {
         let home = &self.groups.home;
         loop {
@@ -174,7 +175,7 @@ impl Reconciler {
         }
     }
 
-    /// Keeps a connection to each other member, and to no other peer; for ever.
+    /// Keeps a connection to every other member, and to no other peer.
     pub(crate) async fn keep_connected(&self) {
         let mut changes = self.applied.subscribe_members();
         loop {
@@ -199,12 +200,13 @@ fn have_all_started(applied: &AppliedState, groups: &GroupSet) -> bool {
     applied.position_in_all_groups().into_keys().all(|group| groups.get(group).is_some())
 }
 
-/// Waits until no group counts on a removed member any more; for ever if the others have no quorum. It leaves the home group last.
+/// Waits until a removed member has left every group, which never happens if the others have no quorum. It leaves the
+/// home group last.
 pub(crate) async fn until_left(groups: &GroupSet, lifecycle: &Lifecycle, id: u64) {
     if id != groups.home.member() {
         Group::clone(&groups.home).until_agreed(|now| !now.members().contains(&id)).await;
     } else if lifecycle.until_failed().await != Error::Removed {
-        // It is not sent the entry that drops it, so only a peer's rejection tells it.
+        // A removed member is not sent the entry that drops it, so it learns of that only from a peer's rejection.
         std::future::pending::<()>().await;
     }
 }

@@ -6,33 +6,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::consensus::{Configuration, Progress};
 use crate::types::request::Member;
 
-/// Entries that a learner may lack when it gets its vote: a moment's worth.
+/// Maximum lag, in entries, at which a learner is promoted.
 const LACKS_MAX: u64 = 100;
 
-/// What a leader does next.
+/// A leader's next reconciliation step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Next {
     /// Nothing, until something changes.
     Rest,
-    /// Look again soon: somebody lacks the log.
+    /// Check again soon: a member is still catching up.
     Wait,
-    /// Let these take part.
+    /// Change to this configuration.
     Reconfigure(Configuration),
-    /// It is to leave itself: let another one lead, which goes on.
+    /// The leader itself is being removed: transfer leadership, and the new leader continues.
     HandOver,
 }
 
-/// Whose membership it is, and so how a member that goes is let go of.
+/// The kind of group, which determines when a departing member may be dropped.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Of<'a> {
-    /// The home group's. It keeps those who vote in another group, until that one has agreed to go on without them.
+    /// The home group. It keeps a member that votes in another group until that group has committed the removal.
     Home {
-        /// These.
+        /// The members that vote in another group.
         voters_elsewhere: &'a BTreeSet<u64>,
     },
-    /// Another group's. It takes their votes, and lets them learn as long as they are in the home group: what cuts name they must have.
+    /// Any other group. It demotes departing voters, and keeps them as learners while they are in the home group, since
+    /// they need the entries that cuts name.
     Other {
-        /// These.
+        /// The members of the home group.
         in_home: &'a BTreeSet<u64>,
     },
 }
@@ -46,7 +47,7 @@ impl Of<'_> {
     }
 }
 
-/// What `leader` does next, if `now` is agreed and `wanted` are the members.
+/// The next step for `leader`, given the committed configuration `now` and the desired members `wanted`.
 pub(super) fn next(
     of: Of<'_>,
     leader: u64,
@@ -55,7 +56,7 @@ pub(super) fn next(
     progress: impl Fn(u64) -> Option<Progress>,
 ) -> Next {
     if wanted.is_empty() {
-        // The log does not name them yet.
+        // The log has no members yet.
         return Next::Rest;
     }
     let with = |change: &dyn Fn(&mut Configuration)| {
@@ -64,7 +65,7 @@ pub(super) fn next(
         Next::Reconfigure(to)
     };
     let members = now.members();
-    // The log takes the longest, so whoever needs it gets it first.
+    // Catching up takes the longest, so new members are added as learners first.
     if let Some(&new) = wanted.keys().find(|member| !members.contains(member)) {
         return with(&|to| _ = to.learners.insert(new));
     }
@@ -72,7 +73,7 @@ pub(super) fn next(
     if let Some(gone) = now.learners.iter().filter(goes).find(|learner| of.may_leave(**learner)) {
         return with(&|to| _ = to.learners.remove(gone));
     }
-    // Somebody must be left to decide.
+    // At least one voter must remain.
     let stays = now.voters.iter().any(|voter| wanted.contains_key(voter));
     if stays {
         let is_home = matches!(of, Of::Home { .. });

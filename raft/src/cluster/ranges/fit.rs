@@ -10,7 +10,8 @@ use crate::remote::Room;
 use crate::types::{Error, Result};
 
 impl RangeManager {
-    /// For an operator's move of the range with `key`. If a set does not respond, the move may be queued, and waits for that set.
+    /// Checks that the range with `key` fits into the set of `group`, for an operator's move. If a set does not
+    /// respond, the move may be queued, and waits for that set.
     ///
     /// # Errors
     /// [`Error::SetChange`] if the range does not fit.

@@ -16,14 +16,14 @@ use crate::replica::Sample;
 /// Sampling periods of a window.
 pub(super) const PERIODS: u32 = 10;
 
-/// See the module's text.
+/// The write samples of the current load window.
 #[derive(Default)]
 pub(super) struct LoadWindow {
     /// When the oldest period began; `None` until the first has ended.
     start: Option<Instant>,
     /// The end of each period, and its samples in the order of keys. Oldest first; [`PERIODS`] at most.
     periods: VecDeque<(Instant, Vec<Sample>)>,
-    /// What the samples are averaged over.
+    /// The duration over which the samples are averaged.
     length: Duration,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Load {
 impl LoadWindow {
     pub(super) fn add_period(&mut self, mut samples: Vec<Sample>, now: Instant, window: Duration) {
         let Some(start) = &mut self.start else {
-            // The first has the log that was replayed at the start, which is not load.
+            // The first period includes the log replay at startup, which is not load.
             self.start = Some(now);
             return;
         };
@@ -81,7 +81,7 @@ impl LoadWindow {
         Load { writes: self.per_second(writes * LOAD_UNIT), bytes_per_second: self.per_second(bytes), points }
     }
 
-    /// The most load that one sample stands for, in [`LOAD_UNIT`]s.
+    /// The highest load that one sample represents, in [`LOAD_UNIT`]s.
     pub(super) fn resolution(&self) -> u64 {
         let strides =
             self.periods.iter().filter_map(|(_, samples)| samples.first()).map(|sample| sample.writes);

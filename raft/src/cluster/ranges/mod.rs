@@ -50,10 +50,10 @@ use summary::RangeSummary;
 use survey::Conditions;
 use survey::{Report, Survey};
 
-/// Ranges whose size is measured again for a request, beside those that need it.
+/// Number of ranges whose size is refreshed for a request, in addition to those that need it.
 const REQUEST_MEASUREMENTS: usize = 64;
 
-/// What a [`RangeManager`] works with.
+/// The dependencies of a [`RangeManager`].
 pub(crate) struct RangeInputs {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
@@ -68,7 +68,7 @@ pub(crate) struct RangeInputs {
     pub(crate) router: Arc<Router>,
 }
 
-/// See the module's text.
+/// Measures the ranges, and plans and executes splits, merges and moves.
 pub(crate) struct RangeManager {
     io: RangeInputs,
     /// Held while the index is read, which yields to other tasks.

@@ -18,7 +18,7 @@ use crate::types::ranges::Step;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Command, Error};
 
-/// Ranges whose size is measured again in one check, beside those that need it.
+/// Number of ranges whose size is refreshed in one check, in addition to those that need it.
 const CHECK_MEASUREMENTS: usize = 4;
 /// A new policy takes effect after this time at the latest.
 const POLICY_POLL: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const RETRIES: Limits = Limits {
 type Wanted = BTreeMap<Step, String>;
 
 impl RangeManager {
-    /// Runs for ever, on the home shard. With one group it only waits for a second.
+    /// Runs on the home shard, and never returns. With one group, it only waits until there is a second group.
     pub(crate) async fn run(&self) {
         loop {
             while !self.has_groups() {

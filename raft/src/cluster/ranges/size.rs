@@ -21,16 +21,16 @@ const EXACT_KEYS_MAX: u64 = 8192;
 const CELLS: usize = 64;
 /// Keys read at each end of a cell.
 const END_KEYS: usize = 24;
-/// Keys read before other tasks get their turn.
+/// Number of keys read between yields.
 const STEP_KEYS: usize = 512;
-/// What a count or the start of a scan costs, in keys.
+/// The cost of a count or of starting a scan, in keys.
 const SEEK_KEYS: usize = 16;
 
 /// The live keys of a range.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Size {
     pub(super) keys: u64,
-    /// Of keys and values.
+    /// Bytes of keys and values.
     pub(super) bytes: u64,
     /// The bytes from each key up to the next. The first and the last key of the range are among them.
     pub(super) points: Vec<Point>,

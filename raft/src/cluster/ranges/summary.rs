@@ -21,7 +21,7 @@ pub(crate) type Summaries = BTreeMap<SetId, SetSummary>;
 /// One set, as one of its members sees it. The order of the fields is their encoding.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct SetSummary {
-    /// Its own, in the order of keys.
+    /// The set's own ranges, in key order.
     pub(crate) ranges: Vec<RangeSummary>,
     pub(crate) groups: BTreeMap<GroupId, GroupSummary>,
     /// Bytes that count against the member's quota.
@@ -39,9 +39,9 @@ pub(crate) struct RangeSummary {
     pub(crate) bytes: u64,
     pub(crate) writes_per_second: u64,
     pub(crate) write_bytes_per_second: u64,
-    /// Since any of its keys last moved.
+    /// Time since any of its keys last moved.
     pub(super) owner_age: Duration,
-    /// Where the policy would halve its bytes, and its writes.
+    /// The keys at which the policy would halve its bytes, and its writes.
     pub(super) split_keys: (Option<Bytes>, Option<Bytes>),
 }
 
@@ -56,14 +56,14 @@ pub(crate) struct GroupSummary {
 }
 
 impl RangeManager {
-    /// For a member of another set; `None` if the index cannot be read, or this member has stopped replicating.
+    /// Serves a request from another set; `None` if the index cannot be read, or this member has stopped replicating.
     pub(crate) async fn serve_summary(&self, is_periodic: bool) -> Option<SetSummary> {
         self.io.availability.check_replicating().ok()?;
         let report = self.report(if is_periodic { 0 } else { REQUEST_MEASUREMENTS }).await.ok()?;
         Some(self.summary(report.own))
     }
 
-    /// Those of all sets that respond in time.
+    /// The summaries of all sets that respond in time.
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
@@ -79,7 +79,7 @@ impl RangeManager {
         others.into_iter().flatten().chain([(placement.own_set, self.summary(own))]).collect()
     }
 
-    /// That of another set, if it responds in time.
+    /// Another set's summary, if it responds in time.
     pub(super) async fn summary_of(&self, set: SetId, is_periodic: bool) -> Option<SetSummary> {
         let response = self.io.remote.call(set, kinds::SET_SUMMARY, codec::encode(&is_periodic));
         Some(tokio::time::timeout(self.io.remote.patience / 2, response).await.ok()?.ok()?.1)

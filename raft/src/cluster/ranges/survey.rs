@@ -26,7 +26,7 @@ use crate::types::ranges::{RangePolicy, RangeStats};
 use crate::types::sets::FIRST_SET;
 use crate::types::{HOME, Result};
 
-/// See the module's text.
+/// The measurements and ages of the ranges, as input for the planner.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) load: LoadWindow,
@@ -73,14 +73,15 @@ struct Tracked {
     owner_since: Instant,
     /// Live keys, and the revision that they were counted at; 0 if they were not.
     count: (u64, i64),
-    /// The last measurement, and its revision, likewise. It keeps its points only if the range is too large.
+    /// The last measurement, and its revision; 0 if there was none. It keeps its points only if the range is too large.
     size: (Size, i64),
     /// Where the policy would halve it, by that measurement.
     middle: Option<Bytes>,
 }
 
 impl Survey {
-    /// Brings the survey up to date and plans. Beside the ranges that need it, the `measurements` with the oldest sizes are measured.
+    /// Updates the survey, and computes a plan. It measures the ranges that need it, and the `measurements` ranges with
+    /// the oldest sizes.
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
@@ -131,7 +132,7 @@ impl Survey {
         Ok(Report { policy, policy_version: map.automatic.policy_version, stats, plan, own })
     }
 
-    /// Takes over the range map. A range inherits its times from those that had its keys.
+    /// Updates the tracked ranges to match the range map. A range inherits its times from the ranges that had its keys.
     fn follow(&mut self, map: &Ranges, now: Instant) {
         let old = std::mem::take(&mut self.ranges);
         for (keys, group) in map.all() {

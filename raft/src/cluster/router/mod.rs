@@ -46,7 +46,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(160);
 /// Client requests that may wait for an evaluator or for their batch.
 const WAITING_MAX: usize = 65_536;
 
-/// What a router works with.
+/// The dependencies of a router.
 pub(crate) struct RouterInputs {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
@@ -65,7 +65,7 @@ pub(crate) struct RouterInputs {
     pub(crate) timeout: Duration,
 }
 
-/// See the module's text.
+/// Routes requests to the leaders that evaluate them.
 pub(crate) struct Router {
     io: RouterInputs,
     /// Client requests in progress.
@@ -114,7 +114,7 @@ impl Router {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Has a command evaluated and applied, for a task on `shard`.
+    /// Submits a command from a task on `shard`, and waits until it is applied.
     ///
     /// # Errors
     /// The reason for its rejection; [`Error::Timeout`]; [`Error::TooManyRequests`] if back-pressure lasts for the request timeout.
@@ -135,7 +135,7 @@ impl Router {
         }
     }
 
-    /// Takes a command to its evaluator, through changes of leader.
+    /// Routes a command to its evaluator, retrying across leader changes.
     async fn route(&self, command: &Command, shard: usize) -> Result<At<Response>> {
         let is_divided = self.io.applied.is_divided();
         // Without authentication a write needs no check.
@@ -168,7 +168,7 @@ impl Router {
         .await
     }
 
-    /// Has a request evaluated by this member, for a task on the home shard.
+    /// Submits a request to this member's home evaluator, from a task on the home shard.
     ///
     /// # Errors
     /// The reason for its rejection; [`Error::NoLeader`] if this member does not lead; [`Error::Timeout`].
@@ -176,7 +176,7 @@ impl Router {
         self.with_timeout(self.evaluate_here(&self.io.home_queue, request.into(), HOME_SHARD)).await
     }
 
-    /// Has this member, if it leads `group`, finish its batches in flight and then transfer leadership to `to`.
+    /// If this member leads `group`, makes it finish its batches in flight and then transfer leadership to `to`.
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -233,7 +233,7 @@ impl Router {
         settled.result
     }
 
-    /// Sends a request to the leader, and waits until this member has applied the entries that the response rests on.
+    /// Sends a request to the leader, and waits until this member has applied the entries that the response depends on.
     async fn forward<T: DeserializeOwned>(
         &self,
         leader: u64,

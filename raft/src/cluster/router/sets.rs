@@ -22,7 +22,7 @@ impl Router {
     /// Those of [`Router::check_lease`]; [`Error::SetUnavailable`]; [`Error::SetChange`].
     pub(super) async fn check_across_sets(&self, command: &Command) -> Result<()> {
         let leases = match command.without_caller() {
-            // It pauses all writes until every group has locked, so it is not even tried while one cannot.
+            // An auth change pauses all writes until every group has locked, so it is not attempted while a group is unavailable.
             Command::Auth(change) if !change.is_session() => {
                 let owners = self.io.applied.placement().ranges.owners().collect();
                 return self.check_leaders(owners).await;
@@ -90,7 +90,8 @@ impl Router {
         keys.iter().try_for_each(|key| auth.check_keys(caller, access, key, b""))
     }
 
-    /// The first set commits every change of members, so that proves the quorum of no other.
+    /// Checks that `set` has a quorum. The first set commits every membership change, which proves nothing about
+    /// another set's quorum.
     async fn check_quorum(&self, set: SetId) -> Result<()> {
         if set == FIRST_SET {
             return Ok(());

@@ -19,7 +19,7 @@ use crate::types::{Command, Error, Response, Result};
 
 /// Bytes of requests that may wait outside the window.
 const ROOM_BYTES: usize = 64 * 1024 * 1024;
-/// What a request counts as at least, so that 4,096 wait at most.
+/// The minimum size that a request counts as, so that at most 4,096 wait.
 const PLACE_BYTES_MIN: u64 = 16 * 1024;
 
 /// The bytes of requests that wait outside the write window.

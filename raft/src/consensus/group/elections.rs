@@ -11,7 +11,7 @@ use crate::types::{Counters, HOME};
 /// Runs until raft ends.
 pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counters>) {
     let group = raft_group.id();
-    // The leader at the last check, and the last one that there was; 0 is none.
+    // The leader at the last check, and the last known leader; 0 for none.
     let (mut current, mut previous) = (0, 0);
     let (mut reported_term, mut campaigned_in) = (0, 0);
     let mut is_silent = false;

@@ -111,7 +111,8 @@ impl RaftService {
         self.has_room_for(earlier + bytes).then_some(reservation)
     }
 
-    /// A failed write of the log ends the member. Rejected entries are like lost ones: the leader sends them again.
+    /// Whether `bytes` fit into the log. A failed log write stops the member, whereas rejected entries are like lost
+    /// ones: the leader resends them.
     fn has_room_for(&self, bytes: u64) -> bool {
         let is_short = self.engine.is_short_of_space();
         let is_checked = is_short || bytes >= LARGE_APPEND_BYTES;

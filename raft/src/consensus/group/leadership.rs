@@ -11,7 +11,7 @@ use crate::consensus::clock::OwnDisk;
 use crate::consensus::types::position;
 use crate::types::Error;
 
-/// What status and metrics show of a group.
+/// A group's raft state, for status and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RaftStatus {
     /// 0 if there is no leader, or it has been silent for an election timeout.
@@ -47,7 +47,7 @@ impl Group {
         self.server.borrow_watched().vote.leader_id.term
     }
 
-    /// By the newest membership in the log, committed or not.
+    /// This leader's standing under the newest membership in the log, committed or not.
     pub(crate) fn standing(&self) -> Standing {
         let server = self.server.borrow_watched();
         let membership = server.membership_config.membership();
@@ -169,7 +169,7 @@ impl Group {
         *self.clock.disk.lock() = OwnDisk { sync_time, is_slow };
     }
 
-    /// How long this member is known to have led in `term`, which it does.
+    /// How long this member is known to have led in `term`. It must be the leader.
     fn since_elected(&self, term: u64) -> Duration {
         let mut elected = self.elected.lock();
         if elected.0 != term {

@@ -49,7 +49,7 @@ use crate::types::{Error, Result};
 
 type Raft = openraft::Raft<TypeConfig, Machine>;
 
-/// See the module's text.
+/// A handle to one running raft group.
 #[derive(Clone)]
 pub(crate) struct Group {
     raft: Raft,

@@ -47,7 +47,7 @@ impl Proposed {
     }
 }
 
-/// What is known of a proposal that this member did not apply.
+/// The error for a proposal that this member did not apply.
 fn outcome(lost: &ClientWriteError<TypeConfig>) -> Error {
     match lost {
         // Reported before the entry is appended.

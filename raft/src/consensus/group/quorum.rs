@@ -23,13 +23,13 @@ use super::Group;
 use crate::consensus::network::{Acceptance, Network};
 use crate::consensus::types::{StoredMembership, TypeConfig};
 
-/// What a slow or failed follower adds to one round. The next round starts with those that were faster.
+/// The delay that a slow or failed follower adds to one round. The next round starts with the faster followers.
 const SPARE_AFTER: Duration = Duration::from_millis(1);
 
-/// What the rounds of one group share.
+/// State shared by a group's heartbeat rounds.
 pub(super) struct Quorum {
     network: Network,
-    /// Pause before a voter is asked again.
+    /// Pause before a heartbeat to a voter is retried.
     heartbeat: Duration,
     /// The members that completed the last round.
     fastest: Mutex<BTreeSet<u64>>,
@@ -67,8 +67,9 @@ impl Group {
         *self.quorum.fastest.lock() = confirmed;
     }
 
-    /// Waits, perhaps for ever, until no leader of a higher term can rest on a vote that a quarantined follower has forgotten: a quorum of
-    /// the others has confirmed `term`, or all voters have, so that none of them is that leader. A cluster of two has only the second way.
+    /// Waits, possibly forever, until no leader of a higher term can depend on a vote that a quarantined follower has
+    /// forgotten. That holds once a quorum of the other voters has confirmed `term`, or once all voters have, so that
+    /// none of them is such a leader. A cluster of two can meet only the second condition.
     pub(super) async fn until_safe_to_readmit(&self, term: u64) {
         let membership = Arc::clone(&self.server.borrow_watched().membership_config);
         let ask = |voter| async move { (voter, self.until_accepted(voter, term).await) };
@@ -96,8 +97,9 @@ impl Group {
         }
     }
 
-    /// It follows the last entry that the voter acknowledged, so one that has lost its log and its vote does not count (see `reversions`).
-    /// It has no commit index, since the one at hand may already be that of a later term.
+    /// Builds a heartbeat that follows the voter's last acknowledged entry, so that a voter that has lost its log and
+    /// its vote does not count (see `reversions`). It has no commit index, since the current one may already be from a
+    /// later term.
     fn heartbeat_for(&self, voter: u64, term: u64) -> AppendEntriesRequest<TypeConfig> {
         let data = self.data.borrow_watched();
         AppendEntriesRequest {

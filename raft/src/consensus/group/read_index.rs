@@ -31,8 +31,8 @@ impl Group {
         if self.are_heartbeats_paused(term) {
             return Err(Error::NoLeader);
         }
-        // openraft gives the read index at once while its lease lasts, and none during a leadership transfer. The lease proves nothing
-        // here, since it rests on clocks: the round below does.
+        // openraft returns the read index at once while its lease lasts, and none during a leadership transfer. The
+        // lease depends on clocks, so it proves nothing here; the round below confirms leadership.
         let read = match self.raft.get_read_linearizer(LinearizerOption::new(None, true)).await {
             Ok(read) if position(read.read_log_id().log_id()).0 == term => read,
             Ok(_) | Err(RaftError::APIError(_)) => return Err(Error::NoLeader),

@@ -31,7 +31,7 @@ use crate::types::FormatVersion;
 
 /// How long a raft snapshot, which is only a position, may take.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
-/// Pause before it is requested again.
+/// Pause before the snapshot is requested again.
 const SNAPSHOT_RETRY: Duration = Duration::from_millis(20);
 
 /// Computes log floors on a leader.
@@ -132,8 +132,9 @@ pub(super) async fn purge(
         }
         // openraft counts from 0.
         let Some(upto) = upto.checked_sub(1) else { continue };
-        // openraft keeps what no snapshot covers. Outside the home group it may learn of a commit later than a cut does, and its snapshot
-        // then ends at an earlier flush. After the deadline, the rest is purged with the next flush.
+        // openraft keeps the entries that no snapshot covers. Outside the home group it may learn of a commit later
+        // than a cut does, and its snapshot then ends at an earlier flush. After the deadline, the rest is purged with
+        // the next flush.
         let (trigger, metrics) = (group.raft.trigger(), group.raft.metrics());
         let deadline = Instant::now() + SNAPSHOT_WAIT;
         while metrics.borrow_watched().snapshot.is_none_or(|covered| covered.index() < upto)

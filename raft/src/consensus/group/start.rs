@@ -28,7 +28,7 @@ use crate::replica::{AppliedState, Flushes, Lifecycle, OtherGroups, unless_retir
 use crate::transport::Links;
 use crate::types::{Counters, Result, Spawners};
 
-/// What every group of a member is started with.
+/// The dependencies for starting any group on this member.
 #[derive(Clone)]
 pub(crate) struct Starter {
     pub(crate) config: Arc<StoreConfig>,
@@ -158,7 +158,7 @@ pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
         election_timeout_min: store.election_ms / 4,
         election_timeout_max: store.election_ms / 2,
         snapshot_policy: SnapshotPolicy::Never,
-        // Only `purge` knows what may go.
+        // Only `purge` decides which entries to drop.
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
         // Followers may hold entries that a leader lost in a crash. If it resumed the same term, it would write others under their ids.

@@ -13,8 +13,8 @@ use super::check_quorum::CheckQuorum;
 use crate::replica::Lifecycle;
 use crate::types::Error;
 
-/// Lets raft's clock tick on a follower only. It ticks several times a heartbeat, which would be most of an idle leader's work; so a
-/// leader's clock is stopped, and heartbeats are triggered from here. A group of one member needs neither.
+/// Enables raft's ticks on followers only. Several ticks per heartbeat would be most of an idle leader's work, so a
+/// leader's ticks are disabled, and this task triggers its heartbeats. A group of one member needs neither.
 pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
     loop {
         group.raft.runtime_config().tick(true);
@@ -79,7 +79,7 @@ pub(super) async fn readmit(group: Group, lifecycle: Arc<Lifecycle>) {
                 if waiting.is_empty() {
                     break;
                 }
-                // It starts over now and then, since the term or the voters may change.
+                // Restart the round periodically, since the term or the voters may change.
                 if tokio::time::timeout(group.silence_max(), group.until_safe_to_readmit(term)).await.is_ok()
                 {
                     group.reversions.readmit(term, &waiting);

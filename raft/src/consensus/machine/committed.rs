@@ -20,7 +20,7 @@ use crate::consensus::types::{StoredMembership, TypeConfig, log_id, position};
 use crate::replica::{GroupProgress, OtherGroups};
 use crate::state::{Note, Place};
 
-/// See the module's text.
+/// Tracks the commit position of a group other than home.
 pub(in crate::consensus) struct Committed {
     id: GroupId,
     groups: Arc<OtherGroups>,

@@ -40,7 +40,7 @@ use crate::types::sets::FIRST_SET;
 /// Bytes of batches after which the gathered changes are published, which bounds memory while a member replays or catches up.
 const GATHERED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What the home state machine writes to.
+/// The components that the home state machine updates.
 pub(crate) struct Outputs {
     pub(crate) state: StateWriter,
     pub(crate) memberships: Arc<Memberships>,
@@ -49,7 +49,7 @@ pub(crate) struct Outputs {
     pub(crate) publisher: Publisher,
 }
 
-/// See the module's text.
+/// The home group's state machine.
 pub(in crate::consensus) struct Home {
     pub(super) out: Outputs,
     pub(super) others: BTreeMap<GroupId, OtherLog>,
@@ -200,7 +200,7 @@ impl Home {
         }
     }
 
-    /// Publishes what was gathered, and starts gathering again.
+    /// Publishes the gathered changes, and starts gathering again.
     pub(super) fn publish_so_far(&self, gathered: &mut Gathered) {
         let publisher = &self.out.publisher;
         publisher.publish(
@@ -253,7 +253,7 @@ impl Home {
         Ok(())
     }
 
-    /// Puts the cluster version of the state to use.
+    /// Activates the state's cluster version.
     fn advance_version(&self) -> io::Result<()> {
         let (disk, version) = (self.out.publisher.engine.disk(), self.out.state.reader().cluster_version());
         self.out.versions.advance(&**disk, &self.config.identity, version).map_err(io::Error::other)
@@ -273,7 +273,7 @@ impl Home {
         Ok(())
     }
 
-    /// Lets go of the groups that the entry at raft index `at` has retired or dropped.
+    /// Releases the groups that the entry at raft index `at` has retired or dropped.
     fn end_groups(&mut self, at: u64, gathered: &mut Gathered) {
         let retired = std::mem::take(&mut gathered.effects.retired);
         let dropped = std::mem::take(&mut gathered.effects.dropped);

@@ -26,7 +26,7 @@ use super::snapshots::Snapshots;
 use super::types::TypeConfig;
 use home::Missing;
 
-/// See the module's text.
+/// The state machine of the home group, or of another group.
 pub(in crate::consensus) enum Machine {
     Home(Box<Home>),
     Other(Committed),
@@ -52,7 +52,7 @@ impl Machine {
         }
     }
 
-    /// Ends the replay; gives the groups that wait for their raft to start.
+    /// Ends the replay, and returns the groups whose raft instances are yet to start.
     pub(in crate::consensus) fn end_replay(&mut self) -> Vec<Prepared> {
         match self {
             Machine::Home(home) => home.end_replay(),
@@ -60,7 +60,7 @@ impl Machine {
         }
     }
 
-    /// Starts a flush of what is applied, unless one is under way. Other groups are flushed with the home group.
+    /// Starts a flush of the applied state, unless one is in progress. Other groups are flushed with the home group.
     pub(in crate::consensus) fn freeze(&mut self) {
         if let Machine::Home(home) = self {
             home.freeze();

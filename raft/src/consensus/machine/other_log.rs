@@ -18,10 +18,10 @@ use crate::consensus::snapshots::Snapshots;
 use crate::replica::{GroupProgress, Lifecycle};
 use crate::state::Place;
 
-/// See the module's text.
+/// A reader of another group's log, with read-ahead.
 pub(in crate::consensus) struct OtherLog {
     log: LogView,
-    /// Without a gap; the last ones may still be replaced.
+    /// Consecutive entries that were read ahead; the last ones may still be replaced.
     ahead: VecDeque<Entry>,
     pub(super) progress: Arc<GroupProgress>,
     pub(super) snapshots: Snapshots,
@@ -36,7 +36,7 @@ impl OtherLog {
         OtherLog { log, ahead: VecDeque::new(), progress, snapshots }
     }
 
-    /// Waits until the log here has the entry at a place: then everything before it is the same everywhere, and committed.
+    /// Waits until the local log has the entry at `place`. By log matching, all entries up to it are then the committed ones.
     pub(super) async fn until_at(&self, place: Place, lifecycle: &Lifecycle) -> io::Result<()> {
         while !self.has(place).await? {
             if lifecycle.is_stopping() {
@@ -49,7 +49,7 @@ impl OtherLog {
         Ok(())
     }
 
-    /// Whether the log here has the entry at a place.
+    /// Whether the local log has the entry at `place`.
     pub(super) async fn has(&self, place: Place) -> io::Result<bool> {
         if self.has_ahead(place) {
             return Ok(true);
@@ -64,7 +64,7 @@ impl OtherLog {
         at.is_some_and(|entry| entry.term == place.term)
     }
 
-    /// The first entries behind `after`, up to `to`, which the log has.
+    /// The first entries after index `after`, up to `to`. The log must have them.
     pub(super) async fn next(&mut self, after: u64, to: Place) -> io::Result<Vec<Entry>> {
         let first = after + 1;
         let follows = self.ahead.front().is_some_and(|entry| entry.index == first);

@@ -24,13 +24,13 @@ pub(super) struct Gathered {
     pub(super) effects: Effects,
     pub(super) replies: Vec<(Reply, Settled)>,
     pub(super) entries: u64,
-    /// Of the batches.
+    /// Bytes of the batches.
     pub(super) bytes: usize,
-    /// Where cuts have ended.
+    /// The end of each group's last cut.
     pub(super) numbered: BTreeMap<GroupId, Place>,
 }
 
-/// See the module's text.
+/// Makes the results of applied entries visible.
 pub(crate) struct Publisher {
     pub(crate) engine: Arc<Engine>,
     pub(crate) tail: Arc<Tail>,
@@ -44,7 +44,7 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     pub(super) fn start_gathering(&self, state: &StateWriter) -> Gathered {
-        // A watcher at another set may turn to this member at any time.
+        // A watcher on another set may request events from this member at any time.
         Gathered { want_events: self.tail.is_wanted() || state.reader().is_divided(), ..Gathered::default() }
     }
 
@@ -74,7 +74,7 @@ impl Publisher {
             self.load.add_writes(&effects.writes);
         }
         effects.add_dictionaries_to(&self.engine);
-        // If a value does not decompress, the engine reports that, and watches meet the error in the log.
+        // If a value does not decompress, the engine reports it, and watches get the error when they read the log.
         let events = want_events.then(|| effects.take_events(&self.engine).ok()).flatten();
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
         if effects.dictionaries {

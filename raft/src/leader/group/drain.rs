@@ -5,7 +5,7 @@ use super::GroupEvaluator;
 use crate::types::Command;
 
 impl GroupEvaluator {
-    /// If the group is draining, tells the home leader whether every member of its set has its log up to the last cut.
+    /// If the group is draining, reports to the home leader whether every member of its set has its log up to the last cut.
     pub(super) fn report_drain(&self) {
         let group = self.group.id();
         let Some(state) = self.io.applied.group(group).filter(|state| state.is_draining) else { return };

@@ -64,7 +64,8 @@ impl Evaluator for GroupEvaluator {
         let mut group = self.group.clone();
         let mut check_at = Instant::now();
         let mut timer = pin!(tokio::time::sleep_until(check_at));
-        // Both stay due until there is room. Neither starves requests: maintenance is periodic, and a retry takes them along.
+        // Both stay due until there is room. Neither starves requests: maintenance is periodic, and a retry includes
+        // the new requests.
         let (mut is_maintenance_due, mut is_retry_due) = (false, false);
         // The last commit, or the last time without a proposal in flight.
         let mut progress_at = check_at;
@@ -99,7 +100,7 @@ impl Evaluator for GroupEvaluator {
                     }
                     let order = numbered.borrow_and_update().0.order;
                     if (order.term, order.generation) != (self.order.term, self.order.generation) {
-                        // Another member leads, and raft here does not know yet.
+                        // Another member leads, and the local raft instance does not know yet.
                         return Error::LeaderChanged;
                     }
                     self.settle(order);
@@ -179,7 +180,7 @@ impl GroupEvaluator {
         Err(Error::LeaderChanged)
     }
 
-    /// Takes the outcome of the oldest proposal.
+    /// Handles the outcome of the oldest proposal.
     fn note_committed(&mut self, outcome: Result<()>) -> Result<()> {
         if outcome == Err(Error::NoLeader) {
             // Raft rejects proposals while a quorum is late. The batches behind a rejected one are void too.
@@ -205,7 +206,7 @@ impl GroupEvaluator {
         self.io.shards.respond_from_group(responses);
     }
 
-    /// All batches up to `upto` have revisions, and are applied.
+    /// Drops the backlog up to `upto`, whose batches have revisions and are applied.
     fn settle(&mut self, upto: Order) {
         while let Some(batch) = self.backlog.pop_front_if(|batch| batch.seq <= upto.seq) {
             self.backlog_bytes -= batch.bytes;

@@ -46,7 +46,7 @@ use crate::types::{Lock, Reply, Settled, TxnId};
 use pending::PendingRows;
 use visible::Visible;
 
-/// What the evaluator of a group reads and writes.
+/// The dependencies of a group's evaluator.
 pub(crate) struct GroupInputs {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<Engine>,
@@ -61,7 +61,7 @@ pub(crate) struct GroupInputs {
     pub(crate) to_home: ToHome,
 }
 
-/// See the module's text.
+/// Evaluates writes on the leader of a group other than home.
 struct GroupEvaluator {
     io: GroupInputs,
     group: Group,

@@ -27,18 +27,18 @@ pub(super) struct PendingRows {
     overlay: Overlay,
 }
 
-/// What a write needs of the pending rows.
+/// How a write depends on the pending rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dependence {
     None,
     /// It can be evaluated. Unless it then has effects, it must wait: the rows may never commit, and no read sees them yet.
     Contents,
-    /// It must wait.
+    /// It needs their revisions, so it must wait.
     Revisions,
 }
 
 impl PendingRows {
-    /// Records what batch `seq` leaves of a key.
+    /// Records a key's row after batch `seq`; `None` for a deletion.
     pub(super) fn put(&mut self, seq: u64, key: &Bytes, row: Option<Row>) {
         self.overlay.put(key, seq.cast_signed(), row);
     }
@@ -57,7 +57,7 @@ impl PendingRows {
         Layered::new(applied, &self.overlay, BEFORE)
     }
 
-    /// Both branches of a transaction count.
+    /// How `write` depends on the pending rows. Both branches of a transaction count.
     pub(super) fn dependence(&self, write: &Write, touched: &Touched) -> Dependence {
         let mut rows = touched.keys.iter().flat_map(|keys| self.rows(keys)).peekable();
         if rows.peek().is_none() {

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// Pause before a report from outside the first set is repeated.
 const REPEAT: Duration = Duration::from_millis(50);
 
-/// Runs for ever.
+/// Reports the group's commit position whenever it advances. Never returns.
 pub(super) async fn report_commits(
     group: Group,
     progress: Arc<GroupProgress>,
@@ -42,7 +42,7 @@ pub(super) async fn report_commits(
             () = tokio::time::sleep(REPEAT), if repeats => {}
         }
         let place = *committed.borrow_and_update();
-        // Only of an entry that was committed in its own term can the receiver tell, by its last entry, whether it has it.
+        // The receiver can check against its own last entry only if the reported entry was committed in its own term.
         let is_due = group.leads_in() == Some(place.term) && place.index > progress.numbered.borrow().0.index;
         let is_remote = applied.own_set() != FIRST_SET;
         if is_due && (is_remote || applied.cluster_version() >= FormatVersion::V3) {

@@ -40,7 +40,7 @@ impl Default for GroupBatch {
 }
 
 impl GroupEvaluator {
-    /// Takes the requests that were set aside, then all of `requests`, and proposes their effects.
+    /// Evaluates the deferred requests, then all of `requests`, and proposes their effects.
     pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
         self.prepare_to_receive(requests).await?;
         self.refresh().await;
@@ -57,7 +57,7 @@ impl GroupEvaluator {
         let mut all = std::mem::take(&mut self.blocked);
         all.append(requests);
         for (request, reply) in all.into_iter().filter(|queued| !is_abandoned(queued)) {
-            // A transfer follows the turn, and no other internal request comes here.
+            // A leadership transfer is handled after the turn, and no other internal request is sent here.
             let Request::Command(command) = request else { continue };
             let (caller, write) = match command.split_caller() {
                 (caller, Command::Write(write)) => (caller, write),
@@ -74,7 +74,7 @@ impl GroupEvaluator {
                     self.acknowledge(reply, received);
                     continue;
                 }
-                // A gateway checks that this group takes requests.
+                // A gateway's probe of whether this group accepts requests.
                 (_, Command::Mark) => {
                     self.acknowledge(reply, self.check_followed());
                     continue;
@@ -143,7 +143,7 @@ impl GroupEvaluator {
         if is_followed { Ok(()) } else { Err(Error::NoLeader) }
     }
 
-    /// Responds to a request that is no write.
+    /// Responds to a request other than a write.
     fn acknowledge(&mut self, reply: Option<Reply>, result: Result<()>) {
         let result = result.map(|()| At { revision: self.io.engine.revision(), answer: Response::Done });
         self.responses.extend(reply.map(|reply| (reply, Settled { result, confirm: None })));

@@ -21,7 +21,7 @@ use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
 /// Bytes of batches that may wait for their revisions. Beyond that, writes are rejected without effect.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What becomes of a write that is not rejected.
+/// The outcome of a write that is not rejected.
 pub(super) enum Verdict {
     /// These changes go into the log; the response follows once they have a revision.
     Propose(Outcome),
@@ -119,7 +119,8 @@ impl GroupEvaluator {
                 shortage.log();
                 self.io.to_home.send(Command::Short(self.group.member()));
             }
-            // Only the home leader can raise the alarm. The retry then meets it, so no client sees the error before the alarm.
+            // Only the home leader can raise the alarm. The retry then finds it raised, so no client sees the error
+            // before the alarm.
             if decision.result.is_err() {
                 return Err(Error::NoLeader);
             }

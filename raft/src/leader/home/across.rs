@@ -46,7 +46,7 @@ impl HomeEvaluator {
         keys: Vec<KeyRange>,
         reply: Option<Reply>,
     ) {
-        // With several sets it ends in time to name the one that is unavailable.
+        // With several sets, time out early enough to report which set is unavailable.
         let time = if self.layout.sets.is_divided() {
             self.io.remote.patience
         } else {
@@ -71,7 +71,7 @@ impl HomeEvaluator {
         self.record_end(ended, batch);
     }
 
-    /// Has the groups of slow transactions probed.
+    /// Marks the groups of slow transactions for probing.
     pub(super) fn suspect_slow_groups(&self, now: Instant) {
         let remote = &self.io.remote;
         let is_near = |deadline: Instant| deadline + remote.election / 4 <= now + remote.patience;

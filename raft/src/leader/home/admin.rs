@@ -22,7 +22,7 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// Logged even if the alarm is on: once an operator has raised it, it no longer clears by itself.
+    /// Raises an alarm. It is logged even if already active: once an operator has raised it, it no longer clears automatically.
     pub(super) fn raise_alarm(&mut self, alarm: Alarm, notes: &mut Vec<Note>) -> Response {
         self.alarms.insert(alarm);
         notes.push(Note::AlarmRaise(alarm));
@@ -60,7 +60,7 @@ impl HomeEvaluator {
             serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
         policy.check().map_err(Error::InvalidPolicy)?;
         if self.io.applied.cluster_version() < FormatVersion::V3 {
-            // The sender has applied the raise, and this member is about to.
+            // The sender has applied the cluster version upgrade, and this member is about to.
             return Err(Error::NoLeader);
         }
         tracing::info!(

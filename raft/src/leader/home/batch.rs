@@ -138,7 +138,7 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// The oldest batch in flight has been applied.
+    /// Updates the evaluator after the oldest batch in flight has been applied.
     pub(super) fn settle_oldest(&mut self) {
         let now = Instant::now();
         let (applied, commit) = self.batcher.applied(now);

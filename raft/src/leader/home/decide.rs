@@ -12,7 +12,7 @@ use crate::types::request::RangeChange;
 use crate::types::{Command, Counters, Error, Response, Result};
 
 impl HomeEvaluator {
-    /// The transactions that have all their locks, or whose deadline has passed; each with whether it has them.
+    /// The transactions that hold all their locks or are past their deadline, each with whether it holds them.
     pub(super) fn decidable(&self) -> Vec<(u64, bool)> {
         // A large deletion must find its keys unchanged at its end.
         if self.across.running() == 0 || self.large.is_some() {

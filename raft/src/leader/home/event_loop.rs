@@ -16,7 +16,7 @@ use crate::leader::inbox::{Queued, is_abandoned};
 use crate::leader::terms::{check_interval, oldest_applied, until};
 use crate::types::{Command, Error, Result};
 
-/// The work that waits in the loop itself, and in none of the machines.
+/// Pending work that the loop itself holds, outside the state machines.
 struct Waiting {
     requests: Vec<Queued>,
     /// As of the last agenda.

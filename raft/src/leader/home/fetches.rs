@@ -24,9 +24,9 @@ use crate::types::{Command, Result};
 
 /// The result of a fetch.
 pub(super) enum Arrival {
-    /// For the transaction with this number.
+    /// The fetched data for the transaction with this number.
     Supply(u64, Supply),
-    /// For the next part of the large deletion.
+    /// The rows for the next part of the large deletion.
     Part(Result<Rows>),
     /// The keys of the next slice, before it is locked.
     SliceBounds(KeyRange, Result<Rows>),
@@ -38,7 +38,7 @@ pub(super) enum Arrival {
     SliceSent(u64, Result<()>),
 }
 
-/// The fetches that run, and the supply of the transaction that is being evaluated.
+/// The running fetches, and the fetched data of the transaction that is being evaluated.
 #[derive(Default)]
 pub(super) struct Fetches {
     pub(super) running: JoinSet<Arrival>,
@@ -46,7 +46,7 @@ pub(super) struct Fetches {
 }
 
 impl HomeEvaluator {
-    /// Makes the supply of a transaction with all its locks the current one. Returns `false` if it has to wait for a fetch.
+    /// Makes the fetched data of a fully locked transaction current. Returns `false` if the transaction must wait for a fetch.
     pub(super) fn supply(&mut self, number: u64) -> bool {
         let (supply, remote) = (self.across.take_supply(number), Arc::clone(&self.io.remote));
         let command = self.across.get(number).expect("it runs").command.clone();

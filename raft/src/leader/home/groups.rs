@@ -11,7 +11,7 @@ use crate::types::request::RangeChange;
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Error, Response, Result};
 
-/// Entries that a member may lag by when a group is created.
+/// Maximum lag of a member, in entries, when a group is created.
 const LAG_ENTRIES_MAX: u64 = 100;
 
 impl HomeEvaluator {
@@ -25,7 +25,7 @@ impl HomeEvaluator {
         Response::Done
     }
 
-    /// Creates a group in the set with the fewest. No batch may be in flight.
+    /// Creates a group in the set with the fewest groups. No batch may be in flight.
     pub(super) fn add_group(&mut self, notes: &mut Vec<Note>) -> Result<GroupId> {
         let sets = self
             .layout
@@ -55,7 +55,8 @@ impl HomeEvaluator {
         Ok(group)
     }
 
-    /// Whether every member of a set is active and has the home log, and raft agrees on them: a new group can leave none behind.
+    /// Whether every member of a set is active, caught up on the home log and in the committed raft membership, so that
+    /// a new group omits none.
     pub(super) fn is_up_to_date(&self, set: SetId) -> bool {
         let members: BTreeSet<u64> = self.io.applied.members_of(set).into_keys().collect();
         let is_ready = |member: &u64| {

@@ -16,7 +16,7 @@ use crate::types::request::AlarmKind;
 use crate::types::{Command, Error, Result, Write};
 
 impl HomeEvaluator {
-    /// What `command` deletes, if that is too much for one batch.
+    /// The keys that `command` deletes, if they are too many for one batch.
     pub(super) fn large_deletion_of(&self, command: &Command) -> Option<Keys> {
         let engine = &self.io.engine;
         // Keys that cannot be counted cannot be deleted either; the evaluation reports why.
@@ -89,13 +89,13 @@ impl HomeEvaluator {
         let (response, keys) = large.end(self.revision);
         self.record(&mut batch, Ok((response, true)), &[Note::PartsEnd { first, keys }], reply);
         self.propose(batch).await?;
-        // What is evaluated next must see it, and the overlay does not have it.
+        // Later requests must see the deletion, and it is not in the overlay.
         self.drain().await?;
         self.across.start_waiting(&self.layout, Instant::now());
         self.retry_blocked().await
     }
 
-    /// The keys cannot be read, or the response is too large. A new fence voids the parts so far.
+    /// Aborts a deletion whose keys cannot be read, or whose response is too large. A new fence voids the parts so far.
     async fn give_up(&mut self, mut large: LargeDeletion, error: Error) -> Result<()> {
         self.drain().await?;
         if let Some(number) = large.across() {

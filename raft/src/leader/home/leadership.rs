@@ -98,7 +98,7 @@ impl Evaluator for HomeEvaluator {
 }
 
 impl HomeEvaluator {
-    /// What a new leader must record before it takes requests: the founding of the cluster, or a forced new one.
+    /// The requests that a new leader must log first: those that found the cluster, or force a new one.
     fn first_requests(&mut self) -> Vec<Internal> {
         let founds_sets =
             self.io.config.identity.replication_factor().is_some() && self.layout.sets.highest == FIRST_SET;

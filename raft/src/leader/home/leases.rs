@@ -15,7 +15,7 @@ use crate::types::auth::Caller;
 use crate::types::request::LeaseGrant;
 use crate::types::{Command, Counters, Error, Internal, Response, Result};
 
-/// Leases that expire in one batch at most.
+/// Maximum number of leases that expire in one batch.
 const EXPIRED_MAX: usize = 1000;
 
 impl HomeEvaluator {

@@ -12,8 +12,8 @@ use crate::types::sets::{FIRST_SET, SET_SIZES, SetId};
 use crate::types::{Error, FormatVersion, Internal, Response, Result};
 
 impl HomeEvaluator {
-    /// The requests that record the founders, if the log has no members yet; and, once, those that leave this member as the only one,
-    /// if it was started for that. Members that are added later stay.
+    /// The requests that record the founding members, if the log has no members yet. After `--force-new-cluster` also,
+    /// once, the requests that remove all other members. Members that are added later stay.
     pub(super) fn initial_members(&mut self) -> Vec<Internal> {
         let (me, members) = (self.group.member(), self.io.applied.logged_members());
         let mut requests = Vec::new();
@@ -52,7 +52,7 @@ impl HomeEvaluator {
         self.change_members_of(set, change, notes)
     }
 
-    /// The same within a given set.
+    /// Changes the members of a given set, and responds with the members after the change.
     pub(super) fn change_members_of(
         &mut self,
         set: SetId,

@@ -13,7 +13,7 @@ use crate::remote::{Remote, Room};
 use crate::types::sets::SetId;
 use crate::types::{Error, Result};
 
-/// What a row takes in the log and the index beside its key and value, about.
+/// Approximate bytes that a row takes in the log and the index, in addition to its key and value.
 const ROW_OVERHEAD_BYTES: usize = 64;
 
 /// The bounds of the next slice of `keys`, if its `rows` fit into the `set` of `group`. Values count uncompressed.

@@ -67,7 +67,7 @@ use crate::types::request::Alarm;
 use fetches::Fetches;
 use machines::{Batcher, Coordinator, LargeDeletion, Layout, Lessor, Mover};
 
-/// What the home evaluator reads and writes.
+/// The dependencies of the home evaluator.
 pub(crate) struct HomeInputs {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<Engine>,
@@ -114,7 +114,7 @@ struct HomeEvaluator {
     /// Raft index up to which some member wants to purge its log.
     floor_wanted: u64,
     standing: Standing,
-    /// The other members are lost, and are still to be removed.
+    /// Set after `--force-new-cluster`, until the lost members are removed.
     forces_new_cluster: bool,
 }
 

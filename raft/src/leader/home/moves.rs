@@ -19,7 +19,7 @@ use crate::types::sets::{FIRST_SET, MovePace, SentRow, SetCommand, SetId};
 use crate::types::{Command, Error, Result};
 
 impl HomeEvaluator {
-    /// Gives keys to a group: at once within a set, where they must be locked, and else by a move.
+    /// Assigns keys to a group. Within a set this is immediate, and the keys must be locked; between sets it queues a move.
     ///
     /// # Errors
     /// [`Error::SetChange`].
@@ -89,7 +89,7 @@ impl HomeEvaluator {
         }
     }
 
-    /// The range reconciler makes the moves.
+    /// Sets a replica set's draining flag. The range reconciler then makes the moves.
     pub(super) fn drain_set(&mut self, set: SetId, is_draining: bool, notes: &mut Vec<Note>) -> Result<()> {
         if set == FIRST_SET {
             return Err(Error::SetChange("replica set 0 cannot be drained: it runs the home group".into()));

@@ -90,7 +90,7 @@ impl HomeEvaluator {
     }
 
     pub(super) fn check_version_3(&self) -> Result<()> {
-        // The sender has applied the raise, and this member is about to.
+        // The sender has applied the cluster version upgrade, and this member is about to.
         if self.io.applied.cluster_version() < FormatVersion::V3 { Err(Error::NoLeader) } else { Ok(()) }
     }
 }

@@ -17,7 +17,7 @@ use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
 use crate::types::{Command, Error, HOME, Result};
 
-/// Ranges of one draining group that move at the same time.
+/// Maximum number of a draining group's ranges that move concurrently.
 const MOVES_MAX: usize = 64;
 
 impl HomeEvaluator {

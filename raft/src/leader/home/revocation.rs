@@ -38,7 +38,7 @@ impl HomeEvaluator {
         let attached = self.attached_keys(lease)?;
         let is_open = self.layout.open_leases.groups(lease).next().is_some();
         let needs_locks = is_open || attached.iter().any(|key| self.layout.ranges.owner(key) != HOME);
-        // Those of the home group too: they must not move meanwhile.
+        // Lock the home group's keys too, so that they do not move meanwhile.
         Ok(needs_locks.then(|| attached.iter().map(|key| KeyRange::single(key)).collect()))
     }
 

@@ -74,7 +74,7 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// Whether these very members are a set already: the request is repeated.
+    /// Whether exactly these members already form a set, which means that the request is a retry.
     fn is_added(&self, members: &[Member]) -> bool {
         let Some(set) = members.first().map(|member| self.layout.sets.of_member(member.id)) else {
             return false;

@@ -15,7 +15,7 @@ use crate::types::{Command, Error, Internal, Reply, Request, Response, Result};
 const BATCH_KEYS_MAX: usize = 8192;
 
 impl HomeEvaluator {
-    /// Takes all of `requests`, and proposes their effects.
+    /// Evaluates all of `requests`, and proposes their effects.
     ///
     /// # Errors
     /// Why this leader must stop evaluating.
@@ -39,7 +39,7 @@ impl HomeEvaluator {
         self.propose_with_cut(batch).await
     }
 
-    /// Retries the requests that were set aside.
+    /// Retries the deferred requests.
     pub(super) async fn retry_blocked(&mut self) -> Result<()> {
         let mut blocked = std::mem::take(&mut self.blocked);
         self.turn(&mut blocked).await
@@ -203,7 +203,7 @@ impl HomeEvaluator {
     }
 }
 
-/// For a request that needs no check and changes nothing that the evaluator tracks.
+/// Logs a note for a request that needs no check and changes nothing that the evaluator tracks.
 fn only_note(note: Note, notes: &mut Vec<Note>) -> Response {
     notes.push(note);
     Response::Done

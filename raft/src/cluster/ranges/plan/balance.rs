@@ -130,7 +130,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans moves that leave each receiver within the `limit` for the sender's load. Returns whether there are any, if only after a rest.
+    /// Plans moves that leave each receiver within the `limit` for the sender's load. Returns whether there are any,
+    /// including moves that must wait for a cooldown.
     fn try_moves(
         &mut self,
         group: GroupId,

@@ -10,11 +10,12 @@ use super::Point;
 use crate::types::path_of;
 use crate::types::ranges::RangePolicy;
 
-/// Gives a key above the first and not above the second, if its rule has one.
+/// Returns a key above the first and not above the second, if the boundary rule allows one.
 type Between<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Bytes>;
 
-/// A key within `keys` that leaves points on both sides, and on each at least `percent_min` of both the earlier and the recent weight: the
-/// writes of a queue only pass by a key. It is at the fewest path segments that have one, or else anywhere if the policy allows that.
+/// Chooses a split key within `keys` that leaves points on both sides, each with at least `percent_min` of both the
+/// earlier and the recent weight, because a queue's writes only move past a key. It uses the fewest path segments that
+/// yield such a key, or else any key if the policy allows that.
 pub(in crate::cluster::ranges) fn split_key(
     policy: &RangePolicy,
     keys: &KeyRange,

@@ -13,9 +13,9 @@ use super::{Condition, GroupView, Planner};
 use crate::types::HOME;
 use crate::types::ranges::RangeAction;
 
-/// What leading the home group counts for.
+/// The weight of leading the home group.
 const HOME_WEIGHT: u64 = 3;
-/// What leading another group counts for.
+/// The weight of leading another group.
 const WEIGHT: u64 = 2;
 
 impl Planner<'_> {

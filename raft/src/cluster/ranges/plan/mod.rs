@@ -38,13 +38,13 @@ use crate::types::ranges::{RangeAction, RangePolicy};
 
 /// A load of one write a second.
 pub(super) const LOAD_UNIT: u64 = 1000;
-/// Notes of a plan at most, beside the one that counts the others.
+/// Maximum number of notes in a plan, plus one that counts the omitted ones.
 const NOTES_MAX: usize = 100;
 
 /// The cluster, as measured.
 #[derive(Debug, Clone)]
 pub(super) struct Layout {
-    /// All of them, in the order of keys.
+    /// All ranges, in key order.
     pub(super) ranges: Vec<RangeView>,
     /// Only the groups that may be given ranges.
     pub(super) groups: BTreeMap<GroupId, GroupView>,
@@ -63,17 +63,17 @@ pub(super) struct RangeView {
     pub(super) bytes: u64,
     /// In [`LOAD_UNIT`]s.
     pub(super) load: u64,
-    /// Where its bytes are, in the order of keys. Needed only above `split_bytes`.
+    /// The distribution of its bytes, in key order. Needed only above `split_bytes`.
     pub(super) size_points: Vec<Point>,
-    /// Where its writes are, likewise.
+    /// The distribution of its writes, in key order.
     pub(super) load_points: Vec<Point>,
-    /// It is of another replica set, or on its way to one: the planner leaves it alone.
+    /// It belongs to another replica set, or is moving to one: the planner skips it.
     pub(super) is_fixed: bool,
     /// Whether the reconciler made the boundary at its start.
     pub(super) is_automatic: bool,
-    /// Of that boundary.
+    /// The age of the boundary at its start.
     pub(super) boundary_age: Duration,
-    /// Since any of its keys last moved.
+    /// Time since any of its keys last moved.
     pub(super) owner_age: Duration,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct GroupView {
     /// 0 unless one was set.
     pub(super) preferred: u64,
     pub(super) is_set_by_hand: bool,
-    /// Since its leader or its preferred leader last changed.
+    /// Time since its leader or its preferred leader last changed.
     pub(super) leader_age: Duration,
 }
 
@@ -97,7 +97,7 @@ pub(super) struct Point {
     pub(super) is_recent: bool,
 }
 
-/// What must hold for a while before it is acted on.
+/// A condition that must hold for some time before the planner acts on it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
     /// The range with this start and end has too many writes.
@@ -112,9 +112,9 @@ pub(super) enum Condition {
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) actions: Vec<Planned>,
-    /// Why something is not done.
+    /// The reasons why actions were skipped.
     pub(super) notes: Vec<String>,
-    /// Those that hold now.
+    /// The conditions that hold now.
     pub(super) conditions: BTreeSet<Condition>,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct Planned {
     pub(super) reason: String,
 }
 
-/// Plans. `held` says how long each condition of the last plan has held without a break.
+/// Computes a plan. `held` gives how long each condition of the last plan has held continuously.
 pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condition, Duration>) -> Plan {
     let mut loads: BTreeMap<GroupId, u64> = layout
         .groups
@@ -163,7 +163,7 @@ pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condit
     plan
 }
 
-/// A plan in the making. Ranges are named by their place in the layout.
+/// The state of a plan being built. Ranges are identified by their index in the layout.
 struct Planner<'a> {
     policy: &'a RangePolicy,
     layout: &'a Layout,
@@ -174,9 +174,9 @@ struct Planner<'a> {
     pins: Vec<Option<GroupId>>,
     /// Whether an action changes the range, or one of the next plan must.
     is_taken: Vec<bool>,
-    /// After the splits so far.
+    /// The number of ranges after the splits so far.
     range_count: usize,
-    /// Of the layout's groups, after the moves so far.
+    /// The load of each group after the moves so far.
     loads: BTreeMap<GroupId, u64>,
     plan: Plan,
 }
@@ -197,7 +197,7 @@ impl Planner<'_> {
         seconds_left(held, seconds)
     }
 
-    /// The seconds that something of this age must still rest, if any.
+    /// The remaining cooldown in seconds, if any, for something of this age.
     fn must_rest(&self, age: Duration) -> Option<u64> {
         seconds_left(age, self.policy.rest_seconds)
     }

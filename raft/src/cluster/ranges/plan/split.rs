@@ -13,8 +13,8 @@ use super::{Condition, LOAD_UNIT, Planner};
 use crate::types::ranges::RangePolicy;
 use crate::types::ranges::{Quoted, RangeAction};
 
-/// The share of the writes that each side of a split by load must get, in percent. Otherwise one hot key would have its range shaved
-/// again and again.
+/// The minimum share of the writes on each side of a split by load, in percent. Otherwise the range of one hot key
+/// would be split repeatedly.
 const LOAD_PERCENT_MIN: u64 = 10;
 
 impl RangeView {

@@ -32,12 +32,12 @@ use crate::state::{Cut, Order};
 
 /// This many requests, or bytes of them, are worth a batch behind a busy one: evaluating them takes about as long as a fast sync.
 const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
-/// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
+/// The longest pause per member, since every member pays for each entry. A group needs about one sync and one round trip.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 /// With several sets, a pause may last as long as the last commit took, which grows with the members' load; but no longer than this.
 const LOADED_PAUSE_MAX: Duration = Duration::from_millis(40);
 
-/// Numbers and paces batches. `P` is what its owner awaits a proposal with.
+/// Numbers and paces batches. `P` is the handle with which the owner awaits a proposal.
 pub(crate) struct Batcher<P> {
     /// `seq` is the number of the last batch proposed after the fence.
     order: Order,
@@ -68,7 +68,7 @@ pub(crate) struct InFlight<P> {
     pub(crate) proposed: P,
     /// Whether it assigns revisions to the entries of other groups.
     pub(crate) is_cut: bool,
-    /// Including those in its cut.
+    /// Number of requests, including those in its cut.
     pub(crate) requests: usize,
     pub(crate) revision: i64,
     pub(crate) lease_time_ms: u64,
@@ -130,7 +130,7 @@ impl<P> Batcher<P> {
         (self.in_flight.pop_front().expect("it was awaited"), self.pipeline.applied(now))
     }
 
-    /// Leadership or a proposal is lost.
+    /// Clears the batches in flight, after the loss of leadership or of a proposal.
     pub(crate) fn reset(&mut self) {
         self.in_flight.clear();
         self.pipeline.reset();
@@ -161,7 +161,7 @@ impl<P> Batcher<P> {
         self.is_cut_wanted = is_wanted;
     }
 
-    /// `cuts` have all that is known to be committed.
+    /// Records `cuts`, which cover all entries known to be committed.
     pub(crate) fn note_cuts(&mut self, cuts: &[Cut]) {
         self.is_cut_wanted = false;
         self.active.extend(cuts.iter().filter(|cut| cut.revisions() > 0).map(|cut| cut.group));
@@ -175,7 +175,7 @@ impl<P> Batcher<P> {
             || self.in_flight.iter().map(|batch| batch.requests).sum::<usize>().min(TURN_REQUESTS_MAX);
         let is_worth_it = || {
             (requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1)
-                // Beside other groups, batches grow with the load, as theirs do.
+                // With other groups active, batches grow with the load, as those groups' batches do.
                 && (self.active.is_empty() || requests.len() >= ahead())
         };
         let may_be_early = gathering == Gathering::ForCut || self.in_flight.len() >= DEPTH_MIN;

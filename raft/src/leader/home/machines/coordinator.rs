@@ -58,7 +58,7 @@ pub(crate) struct Coordinator {
     waiting: Vec<Transaction>,
     /// Whether some of `waiting` are new. They start together after the turn, since that visits all transactions.
     has_arrivals: bool,
-    /// Those of all transactions.
+    /// The numbers of all transactions' earlier phases.
     earlier_phases: BTreeSet<u64>,
     /// Leases that are being revoked.
     revoking: BTreeSet<i64>,
@@ -70,25 +70,25 @@ pub(crate) struct Coordinator {
     has_stalls: bool,
 }
 
-/// What is to be done when a transaction has ended.
+/// The follow-up actions for a transaction that has ended.
 #[must_use]
 pub(crate) struct Ended {
-    /// For the log: they end its locks.
+    /// The notes that release its locks.
     pub(crate) notes: Vec<Note>,
-    /// For the lessor.
+    /// The lease that it was to revoke, for the lessor.
     pub(crate) revokes: Option<i64>,
-    /// For the mover.
+    /// Whether it was to move a slice, for the mover.
     pub(crate) is_slice: bool,
 }
 
-/// What to do with a request that is parked no longer.
+/// The action for a request that is unparked.
 pub(crate) enum Release {
     Retry(Command, Reply),
-    /// This group is still silent.
+    /// Reject it, because this group is still unresponsive.
     Reject(GroupId, Reply),
 }
 
-/// A request that has had no effect.
+/// A request that was withdrawn without effect, and waits for an unresponsive group.
 struct Parked {
     command: Command,
     reply: Reply,
@@ -97,7 +97,7 @@ struct Parked {
 }
 
 impl Coordinator {
-    /// A new fence has ended all locks, and outdated what was fetched under them.
+    /// Switches to a new fence, which releases all locks and invalidates the data fetched under them.
     pub(crate) fn fence(&mut self, fence: Order) {
         self.fence = fence;
         self.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
@@ -171,7 +171,7 @@ impl Coordinator {
         }
     }
 
-    /// Has the missing locks requested at once.
+    /// Schedules the requests for missing locks immediately.
     pub(crate) fn retry_locks(&mut self, now: Instant) {
         self.retry_at = Some(now);
     }
@@ -194,7 +194,7 @@ impl Coordinator {
         requests
     }
 
-    /// The transactions that have all their locks, or whose deadline has passed; each with whether it has them.
+    /// The transactions that hold all their locks or are past their deadline, each with whether it holds them.
     pub(crate) fn decidable(
         &self,
         is_held: impl Fn(GroupId, TxnId) -> bool,
@@ -210,7 +210,7 @@ impl Coordinator {
         self.running.iter().filter_map(due).collect()
     }
 
-    /// The transaction may have timed out meanwhile.
+    /// Stores a transaction's fetched data, unless the transaction has timed out meanwhile.
     pub(crate) fn set_supply(&mut self, number: u64, supply: Supply) {
         if let Some(running) = self.running.get_mut(&number) {
             running.supply = supply;
@@ -225,7 +225,7 @@ impl Coordinator {
         self.running.get_mut(&number).expect("it runs").reply.take()
     }
 
-    /// The slice that has started without keys is to end with `error`.
+    /// Makes the slice transaction that started without keys fail with `error`.
     pub(crate) fn fail_slice(&mut self, error: Error) {
         let slice = self.running.values_mut().find(|txn| txn.is_slice());
         slice.expect("nothing conflicts with it").supply = Supply::Failed(error);
@@ -250,7 +250,7 @@ impl Coordinator {
         self.silent = silent;
     }
 
-    /// Time has passed.
+    /// Schedules a check for stalls if any group is unresponsive.
     pub(crate) fn tick(&mut self) {
         self.has_stalls |= !self.silent.is_empty();
     }
@@ -274,7 +274,7 @@ impl Coordinator {
         ended
     }
 
-    /// The parked requests that wait no longer.
+    /// Removes and returns the parked requests that need not wait any longer.
     pub(crate) fn release(&mut self, now: Instant) -> Vec<Release> {
         self.has_stalls = false;
         let is_silent = |parked: &Parked| self.silent.contains(&parked.group);
@@ -300,7 +300,7 @@ impl Coordinator {
         needed.into_iter().find(|group| self.silent.contains(group))
     }
 
-    /// The groups that the running transactions need whose deadline `is_near`, with repetitions.
+    /// The groups needed by running transactions whose deadline `is_near`. May contain duplicates.
     pub(crate) fn suspects(
         &self,
         layout: &Layout,
@@ -345,7 +345,7 @@ impl Coordinator {
         self.running.len() as u64
     }
 
-    /// A transaction that runs.
+    /// A running transaction.
     pub(crate) fn get(&self, number: u64) -> Option<&Transaction> {
         self.running.get(&number)
     }
@@ -362,7 +362,8 @@ impl Coordinator {
         TxnId { term: self.fence.term, generation: self.fence.generation, number }
     }
 
-    /// A slice, an expiry or a retirement has no reply, and starts again by itself.
+    /// Ends a stalled transaction, and parks its request. A slice, an expiry or a retirement has no reply, and restarts
+    /// by itself.
     fn withdraw(&mut self, txn: Transaction, number: Option<u64>, group: GroupId) -> Ended {
         let ended = self.end_phases(&txn, number);
         let command = match txn.command {
@@ -376,7 +377,7 @@ impl Coordinator {
         ended
     }
 
-    /// `number` is that of its current phase, if that has started.
+    /// Ends all phases of a transaction. `number` is that of its current phase, if that has started.
     fn end_phases(&mut self, txn: &Transaction, number: Option<u64>) -> Ended {
         let mut notes = Vec::new();
         for &number in txn.earlier_phases.iter().chain(&number) {

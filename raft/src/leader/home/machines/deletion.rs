@@ -36,7 +36,7 @@ pub(crate) enum Keys {
     Range {
         keys: KeyRange,
         prev_kv: bool,
-        /// The transaction around it.
+        /// The enclosing transaction.
         txn: Option<Around>,
     },
     OfLease(i64),
@@ -50,7 +50,7 @@ pub(crate) struct Around {
     keys: Vec<KeyRange>,
 }
 
-/// What a deletion needs next.
+/// The next step of a deletion.
 pub(crate) enum DeletionStep {
     /// Fetch a page of these keys for [`LargeDeletion::supply`].
     Fetch(KeyRange, Page),
@@ -63,17 +63,17 @@ pub(crate) enum DeletionStep {
 /// A deletion in progress.
 pub(crate) struct LargeDeletion {
     keys: Keys,
-    /// Where the keys, or their attachments, are that no part has yet.
+    /// The range of the keys, or of their attachments, that are not in a part yet.
     rest: KeyRange,
     response: DeleteRangeAnswer,
-    /// For the previous values in the response.
+    /// Limits the size of the previous values in the response.
     allowance: Allowance,
     reply: Option<Reply>,
     /// The first key in its parts and the last.
     bounds: (Bytes, Bytes),
     /// Number of the batch with its last part.
     seq: u64,
-    /// The transaction over several groups that it is, if it is one.
+    /// The number of its cross-group transaction, if it is one.
     across: Option<u64>,
     /// With several replica sets, the keys come from their holders instead of this member's index.
     fetched: Option<FetchedKeys>,
@@ -105,7 +105,7 @@ impl LargeDeletion {
         LargeDeletion { keys, rest, response, allowance, reply, bounds, seq: 0, across, fetched: None }
     }
 
-    /// Takes its keys from where its transaction got them.
+    /// Uses the same source of keys as its transaction.
     pub(crate) fn with(self, supply: &Supply) -> Self {
         let row = |key: &Bytes| SentRow { key: key.clone(), ..SentRow::default() };
         let fetched = match supply {
@@ -120,7 +120,7 @@ impl LargeDeletion {
         LargeDeletion { fetched, ..self }
     }
 
-    /// Takes the next page of its range.
+    /// Supplies the next fetched page of its range.
     pub(crate) fn supply(&mut self, page: Result<Rows>) {
         let fetched = self.fetched.insert(FetchedKeys::default());
         match page {
@@ -158,7 +158,7 @@ impl LargeDeletion {
         self.seq <= applied_seq && !self.fetched.as_ref().is_some_and(|fetched| fetched.is_awaited)
     }
 
-    /// A part has `keys_max` keys at most. They are read from `engine`, unless they are fetched.
+    /// Returns the next step. A part has at most `keys_max` keys, which are read from `engine` unless they are fetched.
     ///
     /// # Errors
     /// The keys cannot be read, or the response is too large.
@@ -166,7 +166,7 @@ impl LargeDeletion {
         if self.fetched.is_some() { self.take_fetched(keys_max) } else { self.take_stored(engine, keys_max) }
     }
 
-    /// The batch with this number has its latest part.
+    /// Records the sequence number of the batch with its latest part.
     pub(crate) fn proposed(&mut self, seq: u64) {
         self.seq = seq;
     }
@@ -185,7 +185,7 @@ impl LargeDeletion {
         self.reply.take()
     }
 
-    /// Ends it at `revision`. Returns the response, and its first and last key.
+    /// Completes the deletion at `revision`. Returns the response, and the first and last deleted key.
     pub(crate) fn end(self, revision: i64) -> (Response, (Bytes, Bytes)) {
         let deleted = TxnOpAnswer::DeleteRange(self.response);
         let response = match self.keys {
@@ -263,7 +263,7 @@ impl LargeDeletion {
     }
 }
 
-/// The deletion of a range that is all that `write` does, and the number of its keys.
+/// If `write` does nothing but delete a range, returns that deletion and its number of keys.
 pub(crate) fn counted_deletion(view: &impl View, write: &Write) -> Option<(Keys, u64)> {
     let (delete, branch) = lone_deletion(view, write).ok()??;
     let keys = key_range(&delete.key, &delete.range_end);

@@ -16,7 +16,7 @@ use crate::types::{Command, Error, HOME, Result, Write};
 /// A copy of replicated state: each change needs its note in the log.
 #[derive(Default)]
 pub(crate) struct Layout {
-    /// Up to where the other groups' entries have revisions.
+    /// For each other group, the position up to which its entries have revisions.
     pub(crate) groups: BTreeMap<GroupId, Place>,
     pub(crate) retirements: Retirements,
     pub(crate) sets: Sets,
@@ -68,7 +68,7 @@ impl Layout {
         if self.retirements.draining.contains(&group) { Err(Error::GroupDraining) } else { Ok(()) }
     }
 
-    /// Whether giving keys to a group copies some of them.
+    /// Whether assigning keys to a group requires copying some of them to another set.
     pub(crate) fn crosses_sets(&self, keys: &KeyRange, to: GroupId) -> bool {
         let set = self.sets.of_group(to);
         self.sets.is_divided()
@@ -89,7 +89,7 @@ impl Layout {
         self.groups.keys().copied().filter(move |group| self.sets.of_group(*group) == set)
     }
 
-    /// Those that are not draining.
+    /// The groups of a set that are not draining.
     pub(crate) fn running_groups(&self, set: SetId) -> impl Iterator<Item = GroupId> {
         self.groups_of(set).filter(|group| !self.retirements.draining.contains(group))
     }
@@ -99,7 +99,7 @@ impl Layout {
         set == FIRST_SET || self.groups_of(set).next().is_some()
     }
 
-    /// How many groups may be created, beside the first one of each new set.
+    /// How many more groups may be created, after reserving one for each new set.
     pub(crate) fn free_groups(&self) -> usize {
         let reserved = self.sets.ids().filter(|set| !self.has_group(*set)).count();
         (Division::GROUPS_MAX as usize).saturating_sub(1 + self.groups.len() + reserved)
@@ -123,13 +123,13 @@ impl Layout {
         owners.chain(self.open_leases.groups(lease)).collect()
     }
 
-    /// Gives keys to a group of the set that has them; returns the note for the log.
+    /// Assigns keys to a group of the set that holds them; returns the note for the log.
     pub(crate) fn assign(&mut self, keys: KeyRange, group: GroupId) -> Note {
         assign(&self.sets, &mut self.ranges, &mut self.open_leases, &keys, group);
         Note::Assign { start: keys.start, end: keys.end, group }
     }
 
-    /// Records who made a choice; returns the note for the log.
+    /// Records whether the reconciler or an operator made a choice; returns the note for the log.
     pub(crate) fn place(&mut self, placed: Placed) -> Note {
         self.ranges.automatic.record(placed.clone());
         Note::Placed(placed)

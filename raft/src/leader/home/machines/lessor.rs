@@ -48,7 +48,7 @@ pub(crate) struct Lessor {
     silent: BTreeSet<GroupId>,
 }
 
-/// What the lessor needs from the evaluator next.
+/// The lessor's next work for the evaluator.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseWork {
     /// When the first lease expires, or lease time must be recorded.
@@ -64,7 +64,7 @@ pub(crate) struct LeaseWork {
 struct Expiry {
     proposed_ms: u64,
     applied_ms: u64,
-    /// With the end of its grace.
+    /// The lease time that is in its grace period, and the end of that period.
     waiting: Option<(u64, Instant)>,
     queued_ms: u64,
     expired_ms: u64,
@@ -92,7 +92,7 @@ impl Lessor {
         self.leases = ExpiringLeases::new(leases);
     }
 
-    /// Leadership or a proposal is lost.
+    /// Clears the expiry state, after the loss of leadership or of a proposal.
     pub(crate) fn reset(&mut self) {
         (self.expiry, self.queues, self.running, self.silent) = Default::default();
     }
@@ -187,7 +187,7 @@ impl Lessor {
         (deadline_ms <= self.expiry.expired_ms).then_some(id)
     }
 
-    /// The revocation of an expired lease runs or is queued.
+    /// Suspends an expired lease while its revocation runs or is queued.
     pub(crate) fn suspend(&mut self, id: i64) {
         self.leases.suspend(id);
     }
@@ -204,13 +204,13 @@ impl Lessor {
         true
     }
 
-    /// A revocation has ended, with or without effect.
+    /// Records that a revocation has ended, with or without effect.
     pub(crate) fn finish(&mut self, lease: i64) {
         if let Some(needed) = self.running.remove(&lease) {
             self.queues.get_mut(&needed).expect("it was admitted").running -= 1;
         }
         self.resume();
-        // If it has expired and is not revoked now, that is tried again.
+        // If the lease has expired and still exists, its revocation is retried.
         self.leases.resume(lease);
     }
 

@@ -25,9 +25,9 @@ pub(crate) struct Mover {
     /// The election timeout: the pause after a failure.
     election: Duration,
     stage: Stage,
-    /// No slice starts before.
+    /// The earliest start of the next slice.
     not_before: Option<Instant>,
-    /// Its move is cancelled in place of the next slice.
+    /// A slice that did not fit. Its move is cancelled instead of starting the next slice.
     misfit: Option<Misfit>,
 }
 
@@ -42,7 +42,7 @@ enum Stage {
     Sent(u64, Box<Slice>),
 }
 
-/// What to do when a slice is due.
+/// The action to take when a slice is due.
 pub(crate) enum MoveStep {
     /// Propose this change of the queue instead.
     Propose(SetNote),
@@ -68,7 +68,7 @@ impl Mover {
         is_due.then(|| self.not_before.unwrap_or(past))
     }
 
-    /// The time of [`Mover::next_slice_at`] has come.
+    /// Chooses the next step, once the time from [`Mover::next_slice_at`] has come.
     pub(crate) fn next_step(
         &mut self,
         layout: &Layout,
@@ -121,12 +121,12 @@ impl Mover {
         if let Stage::Sent(number, slice) = &self.stage { Some((*number, slice)) } else { None }
     }
 
-    /// Its transaction has ended, with or without effect.
+    /// Records that the slice's transaction has ended, with or without effect.
     pub(crate) fn end_slice(&mut self) {
         self.stage = Stage::Idle;
     }
 
-    /// A slice of this size is assigned.
+    /// Records a completed slice of `bytes`, and delays the next one to keep to the rate limit.
     pub(crate) fn moved(&mut self, bytes: u64, sets: &Sets, now: Instant) {
         let pause = Duration::from_secs_f64(bytes as f64 / sets.pace.bytes_per_second as f64);
         self.not_before = Some(now + pause);
@@ -146,7 +146,7 @@ impl Mover {
         self.not_before = None;
     }
 
-    /// A new fence has ended all locks and fetches.
+    /// Resets the stage after a new fence, which ends all locks and fetches.
     pub(crate) fn fence(&mut self) {
         self.stage = match self.stage {
             Stage::Idle | Stage::FindingBounds => Stage::Idle,

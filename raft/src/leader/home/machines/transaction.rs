@@ -18,7 +18,7 @@ use crate::types::{Command, Error, Reply, TxnId};
 /// Rows in key order, and the rest of their interval.
 pub(crate) type Rows = (Vec<SentRow>, Option<KeyRange>);
 
-/// What a transaction has of other sets.
+/// The data that a transaction has fetched from other sets.
 #[derive(Default)]
 pub(crate) enum Supply {
     #[default]
@@ -40,7 +40,7 @@ pub(crate) struct Transaction {
     pub(crate) keys: Vec<KeyRange>,
     /// Leases that it revokes, or attaches keys to.
     pub(super) leases: Vec<i64>,
-    /// What each group has to lock; empty until it runs.
+    /// The keys that each group must lock; empty until the transaction runs.
     pub(super) locks: BTreeMap<GroupId, Vec<KeyRange>>,
     /// The numbers under which it has locked other keys.
     pub(super) earlier_phases: Vec<u64>,
@@ -73,7 +73,7 @@ impl Transaction {
         self.locks.keys().copied().find(|group| !is_held(*group, txn))
     }
 
-    /// The groups without which it cannot finish, with repetitions.
+    /// The groups that it needs in order to finish. May contain duplicates.
     pub(super) fn needed(&self, layout: &Layout) -> impl Iterator<Item = GroupId> {
         let owners = self.keys.iter().flat_map(|keys| layout.ranges.parts(keys)).map(|(_, owner)| owner);
         let open = self.revokes().into_iter().flat_map(|lease| layout.open_leases.groups(lease));

@@ -38,7 +38,7 @@ pub(in crate::cluster::ranges) struct SetView<'a> {
     pub(in crate::cluster::ranges) is_draining: bool,
 }
 
-/// What sets are compared by.
+/// The quantity by which sets are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::cluster::ranges) enum Measure {
     Bytes,
@@ -62,7 +62,7 @@ impl Measure {
     }
 }
 
-/// Plans. With a paused policy, only draining goes on.
+/// Plans the moves between sets. While the policy is paused, only draining continues.
 pub(in crate::cluster::ranges) fn plan_sets(
     policy: &RangePolicy,
     sets: &BTreeMap<SetId, SetView<'_>>,
@@ -84,7 +84,7 @@ struct SetPlanner<'a> {
     policy: &'a RangePolicy,
     sets: &'a BTreeMap<SetId, SetView<'a>>,
     held: &'a BTreeMap<Condition, Duration>,
-    /// Of the sets that may receive ranges, by [`Measure`].
+    /// The shares of the sets that may receive ranges, by [`Measure`].
     shares: [BTreeMap<SetId, Share>; 2],
     /// The moves so far, each from a set to a set.
     moved: Vec<(&'a RangeSummary, SetId, SetId)>,
@@ -200,7 +200,7 @@ impl<'a> SetPlanner<'a> {
                 too_large = too_large.or(measure.split_key(range).map(|key| (range, key)));
                 continue;
             };
-            // A new set need not wait for ranges to rest.
+            // A new set need not wait for the ranges' cooldown.
             if is_urgent
                 || self.sets[&to].summary.ranges.is_empty()
                 || seconds_left(range.owner_age, self.policy.rest_seconds).is_none()
@@ -210,7 +210,7 @@ impl<'a> SetPlanner<'a> {
                 rests = true;
             }
         }
-        // A range that is small beside every margin is not what keeps the gap open.
+        // A range that is smaller than every margin is not the cause of the imbalance.
         let margin = self.shares[measure as usize].values().map(|share| share.aim - share.even).min();
         match too_large.filter(|(range, _)| Some(measure.of(range)) > margin) {
             _ if !self.moved.is_empty() => {}
@@ -237,7 +237,7 @@ impl<'a> SetPlanner<'a> {
         }
     }
 
-    /// To the set's group with the fewest ranges, unless one is given.
+    /// Plans a move to `group` or, by default, to the target set's group with the fewest ranges.
     fn move_range(
         &mut self,
         range: &'a RangeSummary,
@@ -279,7 +279,7 @@ impl<'a> SetPlanner<'a> {
         self.shares[0].keys().copied()
     }
 
-    /// After the moves so far.
+    /// A set's total after the moves so far.
     fn total(&self, set: SetId, measure: Measure) -> u64 {
         let sum = |is_counted: &dyn Fn(SetId, SetId) -> bool| -> u64 {
             self.moved

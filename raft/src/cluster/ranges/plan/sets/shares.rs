@@ -11,7 +11,7 @@ use super::{Measure, SetView};
 use crate::types::ranges::RangePolicy;
 use crate::types::sets::SetId;
 
-/// The least fill, as a part of the capacity.
+/// The minimum fill, as a fraction of the capacity.
 const FILL_MIN: f64 = 0.5;
 /// A set's limit is at most this part of its capacity above the fill.
 const FILL_MARGIN: f64 = 0.1;
