@@ -25,7 +25,7 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 const SAMPLES_PER_TICK: u32 = 200;
 const STRIDE_MAX: u32 = 1 << 20;
 
-/// See the module's text.
+/// Samples this member's requests, and keeps the samples.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     pub(crate) origins: Arc<Origins>,
@@ -40,9 +40,9 @@ pub(crate) struct Recorder {
 /// The small requests of this tick.
 #[derive(Debug, Default)]
 struct Pace {
-    /// Estimated.
+    /// The estimated number of requests.
     requests: u64,
-    /// Since the tick began, or the stride was doubled.
+    /// Samples since the tick began, or the stride was doubled.
     sampled: u32,
 }
 
@@ -97,7 +97,7 @@ impl Recorder {
         Trace::new(Arc::clone(self), weight, subject, self.origins.sender(connection, caller))
     }
 
-    /// Moves the window on, and fits the stride to the load since the last call.
+    /// Advances the window, and adapts the stride to the load since the last call.
     pub(crate) fn tick(&self) {
         self.window.lock().advance();
         let mut pace = self.pace.lock();

@@ -14,7 +14,7 @@ use super::origins::Sender;
 use super::recorder::Recorder;
 use crate::types::activity::{Effect, KEY_BYTES_MAX, Subject, truncated};
 
-/// What a request is waiting for; see [`crate::activity::SlowRequest`].
+/// The phase that a request is in; see [`crate::activity::SlowRequest`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Phase {
     Queue,
@@ -23,19 +23,19 @@ pub(crate) enum Phase {
     Send,
 }
 
-/// What is known of a sampled request.
+/// The data recorded for a sampled request.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) method: &'static str,
     pub(super) effect: Effect,
     pub(super) key: Box<[u8]>,
     pub(super) sender: Sender,
-    /// Of the request if it writes, and otherwise of the response.
+    /// Size of the request for a write, and otherwise of the response.
     pub(super) bytes: u64,
     pub(super) outcome: &'static str,
     /// By [`Phase`].
     pub(super) phases: [Duration; 4],
-    /// Since 1970.
+    /// End time, in Unix milliseconds.
     pub(super) ended_ms: u64,
 }
 
@@ -49,7 +49,7 @@ impl Record {
 #[derive(Debug)]
 pub struct Trace {
     recorder: Arc<Recorder>,
-    /// The requests that it stands for.
+    /// The number of requests that it represents.
     weight: u32,
     /// `None` only while it is dropped.
     running: Mutex<Option<Running>>,

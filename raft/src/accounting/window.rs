@@ -20,14 +20,14 @@ use crate::types::activity::Effect;
 
 /// Complete ticks that rates are averaged over, beside the current one.
 const RATE_TICKS: usize = 10;
-/// The same for the slowest requests.
+/// Complete ticks for which the slowest requests are kept.
 const SLOWEST_TICKS: usize = 60;
 pub(super) const SAMPLES_MAX: usize = 512;
 const SLOWEST_MAX: usize = 10;
 /// Bytes that make a request as important as one more request.
 const BYTES_PER_REQUEST: f64 = 16.0 * 1024.0;
 
-/// See the module's text.
+/// A sliding window of request samples.
 #[derive(Debug)]
 pub(super) struct Window {
     /// The current one first. Never empty.
@@ -48,11 +48,11 @@ struct Tick {
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
     pub(super) record: Arc<Record>,
-    /// The requests that it stands for.
+    /// The number of requests that it represents.
     pub(super) weight: f64,
 }
 
-/// A copy of what a window holds.
+/// A copy of a window's contents.
 pub(super) struct Contents {
     /// The period of `samples`; at least 1.
     pub(super) seconds: f64,

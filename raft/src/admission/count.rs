@@ -18,7 +18,8 @@ const STEP_KEYS: usize = 512;
 /// Interval of the checks of soft limits, and the pause after a failed read.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Counts whatever `usage` lacks, for ever. It must run on the home shard, so that no entry is applied during a step.
+/// Counts the keys of every uncounted prefix in `usage`; never returns. It must run on the home shard, so that no entry
+/// is applied during a step.
 pub(crate) async fn keep_counted(engine: &Engine, usage: &Usage, pacer: &Pacer) {
     let mut exceeded = BTreeSet::new();
     loop {
@@ -56,7 +57,7 @@ pub(crate) async fn measure(engine: &Engine, quota: &Quota, pacer: &Pacer) -> Re
     Ok(total.usage_of(quota.clone(), true))
 }
 
-/// The size of the next keys with `prefix` from `from` on, and where to go on if there may be more.
+/// The size of the next keys with `prefix`, starting at `from`, and the key at which to continue if there may be more.
 fn step(engine: &Engine, prefix: &str, from: Bytes) -> Result<(Size, Option<Bytes>)> {
     let mut found = Vec::with_capacity(STEP_KEYS);
     engine.scan(

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::types::policy::{Class, WEIGHT_MAX};
 
-/// Idle children that a level remembers for their debts, beyond twice its busy ones.
+/// Maximum number of idle children that a level remembers for their debts, beyond twice its busy ones.
 const DEBTORS_MAX: usize = 1024;
 
-/// Whose item it is.
+/// The class, source and connection that an item belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Flow {
     pub(super) class: Class,
@@ -24,14 +24,14 @@ pub(super) struct Flow {
     pub(super) connection: u64,
 }
 
-/// See the module's text.
+/// A weighted fair queue over classes, sources and connections.
 pub(super) struct FairQueue<T>(Node<T>);
 
 /// A key and a weight for each level.
 type Path = [(u64, u32)];
 
 struct Node<T> {
-    /// Of the items below.
+    /// Total cost of the items in this subtree.
     cost: u64,
     len: usize,
     /// The tag of the child that was served last.
@@ -39,7 +39,7 @@ struct Node<T> {
     children: BTreeMap<u64, Child<T>>,
     /// Tag and key of each child that has items.
     busy: BTreeSet<(u64, u64)>,
-    /// Of a leaf: its items with their costs, oldest first.
+    /// In a leaf: its items with their costs, oldest first.
     items: VecDeque<(u64, T)>,
 }
 

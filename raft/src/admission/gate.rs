@@ -17,7 +17,7 @@ use crate::types::auth::{Access, Caller};
 use crate::types::policy::{Class, ClassStats, Client, Keys, Method, Policy};
 use crate::types::{Command, Counters, Error, Result};
 
-/// Marks the sources that are users, so that none is taken for a host.
+/// Marks the source IDs of users, so that they cannot collide with those of hosts.
 const USER_SOURCE: u64 = 1 << 63;
 
 /// The part of a busy shard's time that lagging watchers get. Reading a change costs less than writing it, so this outruns the writes.
@@ -30,7 +30,7 @@ pub(crate) struct Sender<'a> {
     pub(crate) client: Client,
 }
 
-/// See the module's text.
+/// Admission control for one member.
 pub(crate) struct Gate {
     applied: Arc<AppliedState>,
     /// How long a write may wait while no other succeeds.
@@ -179,7 +179,8 @@ impl Gate {
         Ok(flow)
     }
 
-    /// Keys that the caller has no permission for do not count, or any user could empty the bucket of any prefix.
+    /// Takes a token from each matching rate limit. Keys that the caller has no permission for do not count, or any
+    /// user could empty the bucket of any prefix.
     fn take_tokens(&self, policy: &Policy, profile: &Profile<'_>, caller: &Caller) -> bool {
         let auth = self.applied.auth().read();
         let is_permitted = |(key, range_end): &Keys<'_>| {
@@ -191,7 +192,8 @@ impl Gate {
         self.buckets.take(&policy.rate_limits, &keys, user_of(caller))
     }
 
-    /// The member's own health checks do not; nor do requests that authentication will reject, or anyone could empty a bucket.
+    /// Whether the caller is subject to rate limits. The member's own health checks are not. Nor are requests that
+    /// authentication will reject, or any client could empty a bucket.
     fn spends_tokens(&self, caller: &Caller) -> bool {
         match caller {
             Caller::User { .. } => true,

@@ -19,7 +19,7 @@ use super::stats::Stats;
 use crate::types::policy::Class;
 use crate::types::{Error, Result};
 
-/// The most that a connection holds and still counts as light.
+/// The most bytes that a connection may hold and still count as light.
 const LIGHT_CONNECTION_BYTES: usize = 256 * 1024;
 /// The largest request that is received as `system`: one HTTP/2 frame, which is decoded at once, and a request's overhead.
 const SMALL_REQUEST_BYTES: usize = 24 * 1024;

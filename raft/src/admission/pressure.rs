@@ -23,12 +23,12 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const TIMER_SLACK: Duration = Duration::from_millis(2);
 /// The average delay, beyond the slack, from which a shard is short of CPU.
 const DELAY_MAX: Duration = Duration::from_micros(500);
-/// The lateness up to which long reads keep their whole share. Beyond it, the share falls with the square of the lateness.
+/// The lateness up to which long reads keep their full share. Beyond it, the share falls with the square of the lateness.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(25);
-/// The least part of their share that long reads keep, so that they finish.
+/// The minimum fraction of their share that long reads keep, so that they finish.
 const SHARE_FACTOR_MIN: f64 = 0.0625;
 
-/// The last signs of late work and of a busy shard. One for the whole member.
+/// The latest signs of late work and of a busy shard. One per member.
 #[derive(Default)]
 pub(crate) struct Pressure {
     late_at: Mutex<Option<Instant>>,

@@ -10,7 +10,7 @@ use crate::types::{Command, Response, Write};
 /// The cost of an operation, or of a key that it deletes or returns, beside its bytes. As in etcd's quota.
 const OPERATION_COST: u64 = 256;
 
-/// See the module's text.
+/// The method, keys and cost of a request.
 pub(crate) struct Profile<'a> {
     pub(super) method: Method,
     /// Bytes of keys and values, with [`OPERATION_COST`] for each operation.
@@ -18,7 +18,7 @@ pub(crate) struct Profile<'a> {
     keys: KeyList<'a>,
 }
 
-/// Without an allocation for the most common requests.
+/// A list of keys that needs no allocation for the most common requests.
 enum KeyList<'a> {
     One(Keys<'a>),
     Many(Vec<Keys<'a>>),

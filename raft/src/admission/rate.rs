@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::types::policy::{Keys, RateLimit};
 
-/// See the module's text.
+/// The token buckets of the policy's rate limits.
 #[derive(Default)]
 pub(super) struct Buckets(Mutex<Vec<Bucket>>);
 

@@ -39,11 +39,11 @@ const LONG_READS: Terms =
     Terms { share_factor: Pressure::share_factor, credit_us_max: 4_000, is_always_shared: false };
 /// A watcher must outrun the writes even if it is polled only every 40 ms.
 const WATCHES: Terms = Terms { share_factor: |_| 1.0, credit_us_max: 20_000, is_always_shared: true };
-/// The most excess time that steps make up for, microseconds.
+/// The maximum debt of excess time that steps must repay, in microseconds.
 const DEBT_US_MAX: i64 = 4_000;
 /// Pause between rounds while the steps have used up their share.
 const REST: Duration = Duration::from_millis(1);
-/// The least that a step is charged, and the estimate for a reader's first, microseconds.
+/// The minimum charge for a step, and the estimate for a reader's first step, in microseconds.
 const STEP_US_MIN: u64 = 50;
 /// Steps of one class that may wait on a shard before new lists are shed.
 const WAITING_MAX: usize = 16_384;
@@ -75,7 +75,7 @@ pub enum Urgency {
 struct Terms {
     /// The part of their share that its steps keep.
     share_factor: fn(&Pressure) -> f64,
-    /// The most unused time that they keep, microseconds.
+    /// The maximum credit of unused time that its steps keep, in microseconds.
     credit_us_max: i64,
     /// Whether they get their share of a long round without pressure too.
     is_always_shared: bool,
@@ -103,7 +103,7 @@ struct State {
     is_closed: bool,
 }
 
-/// Takes the turns of one long read. Cheap to clone.
+/// Schedules the steps of one long read. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Pacer(Arc<Reader>);
 
@@ -120,9 +120,9 @@ struct Reader {
 pub(crate) struct Turn {
     pacer: Pacer,
     started: Instant,
-    /// The least that it is charged, microseconds.
+    /// The minimum charge, in microseconds.
     least_us: u64,
-    /// What it was charged in advance, if it had to wait.
+    /// The time charged in advance, if it had to wait.
     prepaid_us: Option<u64>,
 }
 
@@ -257,7 +257,7 @@ impl Pacer {
         Pacer(Arc::new(Reader { turns, stats, flow, share, estimate_us: AtomicU64::new(STEP_US_MIN) }))
     }
 
-    /// One that never waits.
+    /// A pacer that never waits.
     pub(crate) fn unlimited() -> Pacer {
         let turns =
             Turns { state: Mutex::new(State { is_closed: true, ..State::default() }), ..Turns::default() };
@@ -284,7 +284,7 @@ impl Pacer {
         self.turn_with(None).await
     }
 
-    /// The same for a reader that knows how many revisions it has `left`, and can become the favorite.
+    /// As [`Pacer::turn`], for a reader that knows how many revisions it has `left`, and can become the favorite.
     pub(crate) async fn turn_with(&self, left: Option<i64>) -> Turn {
         let Reader { turns, stats, flow, share, estimate_us } = &*self.0;
         let estimate_us = estimate_us.load(Ordering::Relaxed);

@@ -25,7 +25,7 @@ use crate::types::policy::Class;
 
 /// Writes that may wait in one class, however small they are.
 const WAITING_MAX: usize = 32_768;
-/// The first class's own window is this fraction of the common one.
+/// The separate window of class `system` is `1 / FIRST_CLASS_DIVISOR` of the common one.
 const FIRST_CLASS_DIVISOR: u64 = 2;
 /// Writes below this cost take less CPU time each in larger batches. Larger ones gain nothing, and only delay heartbeats.
 const SMALL_WRITE_BYTES: u64 = 32 << 10;
@@ -42,7 +42,7 @@ pub(super) struct Sizes {
     pub(super) queue: u64,
 }
 
-/// See the module's text.
+/// Bounds the bytes of writes in flight, and queues further writes.
 #[derive(Default)]
 pub(super) struct Window {
     state: Mutex<State>,
@@ -53,7 +53,7 @@ pub(super) struct Window {
 struct State {
     size: WindowSize,
     in_flight: u64,
-    /// In the first class's own window.
+    /// Bytes in flight in the separate window of class `system`.
     first_class_in_flight: u64,
     /// When a write of the common window last succeeded while others waited.
     advanced_at: Option<Instant>,
@@ -70,7 +70,7 @@ pub(crate) struct Permit<'a> {
     admitted_at: Instant,
     /// Its time in the queue.
     waited: Duration,
-    /// Once the write has succeeded, what it cost beyond its estimate.
+    /// Once the write has succeeded, its cost beyond the estimate.
     extra_cost: Option<u64>,
     /// Whether it has succeeded, and needed a commit for that.
     is_committed: bool,

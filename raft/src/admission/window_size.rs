@@ -37,7 +37,7 @@ const COMMITS_PER_QUEUE: u64 = 32;
 /// It never exceeds this multiple of its configured size.
 const GROWTH_MAX: u64 = 16;
 
-/// See the module's text.
+/// Adapts the size of the write window to the latency of writes.
 #[derive(Debug, Default)]
 pub(super) struct WindowSize {
     /// The policy's size, bytes.
@@ -86,7 +86,7 @@ impl WindowSize {
         self.bytes = self.configured.clamp(self.bytes, self.bytes + cost);
     }
 
-    /// Takes note of a committed write. `is_congested`: other writes are waiting for the window.
+    /// Records a committed write. `is_congested`: other writes are waiting for the window.
     pub(super) fn observe(&mut self, cost: u64, latency: Duration, is_congested: bool) {
         let base = self.base.insert(self.base.map_or(latency, |base| base.min(latency)));
         let floor = (self.configured / FLOOR_DIVISOR).max(FLOOR_BYTES).min(self.configured);

@@ -22,7 +22,7 @@ pub(crate) type When = Option<i64>;
 /// The start and end of a [`KeyRange`].
 type Bounds = (Bytes, Option<Bytes>);
 
-/// What a run has lacked.
+/// The data that an evaluation needed and did not have.
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
     /// Keys, with their values.
@@ -30,15 +30,15 @@ pub(crate) struct Needs {
     pub(crate) ranges: Vec<(When, KeyRange, Need)>,
 }
 
-/// What is needed of an interval.
+/// The data needed from a key range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
     Count,
-    /// The first so many rows, without values.
+    /// The first rows up to this limit, without values.
     Rows(usize),
 }
 
-/// See the module's text.
+/// A read view over rows fetched from their holders, which records the data that it lacks.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     revision: i64,
@@ -49,7 +49,7 @@ pub(crate) struct Fetched {
     /// The key of each [`RowValue::Elsewhere`].
     slots: Vec<(When, Bytes)>,
     needs: Mutex<Needs>,
-    /// For the values of ranges. A sort or a compare keeps here also those that are in no response.
+    /// Limits the values of ranges. Values that are needed only for a sort or a compare count too.
     allowance: Mutex<Allowance>,
 }
 
@@ -67,7 +67,7 @@ impl Fetched {
         }
     }
 
-    /// What the reads since the last call have lacked; `None` if their results are valid.
+    /// The data that the reads since the last call lacked; `None` if their results are valid.
     pub(crate) fn take_needs(&self) -> Option<Needs> {
         Some(std::mem::take(&mut *self.needs.lock()))
             .filter(|needs| !needs.keys.is_empty() || !needs.ranges.is_empty())

@@ -13,10 +13,10 @@ use crate::types::auth::{Access, Caller};
 use crate::types::request::{DeleteRange, Put, Txn, TxnOp};
 use crate::types::{Result, Write};
 
-/// Attached keys looked at in one scan.
+/// Number of attached keys in one scan.
 const CHUNK: usize = 1024;
 
-/// A caller, and what is known of users and leases.
+/// A caller, with the state needed to check its permissions.
 #[derive(Clone, Copy)]
 pub(crate) struct Permit<'a> {
     pub(crate) auth: &'a Auth,
@@ -32,7 +32,7 @@ impl Permit<'_> {
             Write::Put(put) => self.put(put),
             Write::DeleteRange(delete) => self.delete_range(delete),
             Write::Txn(txn) => {
-                // Also if there is nothing in it.
+                // Checked even for an empty transaction.
                 self.auth.check_somebody(self.caller)?;
                 self.txn(txn)
             }
@@ -72,8 +72,8 @@ impl Permit<'_> {
         self.auth.check_keys(self.caller, access, key, range_end)
     }
 
-    /// Whether the caller has `access` to every key that a lease holds. What is attached by a batch under way is not
-    /// looked at: it is as if this came first.
+    /// Checks that the caller has `access` to every key attached to a lease. Attachments in batches in flight are
+    /// ignored, as if this request came first.
     ///
     /// # Errors
     /// Those of [`Auth::check_keys`], and of reading the index.
@@ -88,7 +88,7 @@ impl Permit<'_> {
             Ok::<Vec<Bytes>, crate::types::Error>(chunk.drain(..).map(|attached| attached.key).collect())
         };
         let Some(first) = scan(&range, Direction::Forward, 1)?.pop() else { return Ok(()) };
-        // Most users have one interval that covers all: then so many keys cost as little as two.
+        // Most users have one interval that covers all keys, so checking the span from the first to the last key is enough.
         if let Some(last) = scan(&range, Direction::Backward, 1)?.pop()
             && self.keys(access, &first[8..], &after(&last[8..])).is_ok()
         {

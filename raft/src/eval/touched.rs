@@ -8,12 +8,12 @@ use super::range::{RowFilter, key_range};
 use crate::types::Write;
 use crate::types::request::{Txn, TxnOp};
 
-/// What a request is about.
+/// The keys and leases that a request may access.
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
-    /// Of both branches, and of nested transactions.
+    /// The keys of both branches, and of nested transactions.
     pub(crate) keys: Vec<KeyRange>,
-    /// It chooses by itself of which revisions it reads: the home group alone can say how that ends.
+    /// It reads at an explicit revision or with revision filters, so only the home group can determine its outcome.
     pub(crate) needs_home: bool,
     /// Leases that keys are attached to.
     pub(crate) leases: Vec<i64>,

@@ -25,7 +25,8 @@ use crate::types::{Error, Result};
 
 /// Reads of one load that are queued or running at once.
 const READS_MAX: usize = 4;
-/// The CPU time that a list is charged for each, microseconds: the kernel allocates, fills and copies at least 64 KiB of pages.
+/// The CPU time charged to a list for each read, in microseconds: the kernel allocates, fills and copies at least 64
+/// KiB of pages.
 const READ_COST_US: u64 = 150;
 /// Misses after which a load stops trying the page cache, and the hits that allow one more.
 const MISSES_MAX: usize = 2;
@@ -35,7 +36,7 @@ const HITS_PER_MISS: usize = 4;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     pub(super) keys: usize,
-    /// Of memory. The last row may exceed it.
+    /// Memory limit. The last row may exceed it.
     pub(super) bytes: usize,
     pub(super) keys_only: bool,
 }
@@ -45,7 +46,7 @@ pub(super) struct Loaded {
     pub(super) rows: Vec<Row>,
     /// One for each row.
     pub(super) values: Vec<StoredValue>,
-    /// Behind the rows.
+    /// The position after the rows.
     pub(super) cursor: Cursor,
     /// Memory of the rows and values.
     pub(super) bytes: usize,

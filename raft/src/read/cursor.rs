@@ -15,9 +15,9 @@ use crate::types::sets::SentRow;
 #[derive(Clone)]
 pub(super) struct Cursor {
     pub(super) remote: Arc<Remote>,
-    /// As of when the read began.
+    /// The division counter when the read began.
     division: Option<u64>,
-    /// Keys not looked at yet.
+    /// The keys that are not scanned yet.
     left: KeyRange,
     direction: Direction,
     revision: i64,
@@ -40,12 +40,12 @@ impl Cursor {
         }
     }
 
-    /// Whether this member's own index has all rows. Once it has not, it never has again.
+    /// Whether this member's own index has all rows. Once false, it stays false.
     pub(super) fn is_local(&self) -> bool {
         self.division.is_some() && self.remote.applied.division() == self.division
     }
 
-    /// As [`Cursor::step`], from the holder of the next keys. It may look at fewer.
+    /// As [`Cursor::step`], but fetches from the holder of the next keys. It may scan fewer keys.
     pub(super) async fn fetch(&mut self, page: Page) -> Result<Vec<SentRow>> {
         let page = Page { is_descending: self.direction == Direction::Backward, ..page };
         let (mut rows, rest) = self.remote.page(&self.left, self.revision, page).await?;
@@ -57,19 +57,20 @@ impl Cursor {
         Ok(rows)
     }
 
-    /// Whether rows may be passed over.
+    /// Whether the filter may skip rows.
     pub(super) fn is_filtered(&self) -> bool {
         !self.filter.is_open()
     }
 
-    /// Whether every row was given.
+    /// Whether all rows were returned.
     pub(super) fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// Looks at `keys` more keys; those that pass the filter are appended to `out`. Reads blocks of tables.
+    /// Scans `keys` more keys, and appends those that pass the filter to `out`. Reads table blocks.
     ///
-    /// It does nothing unless [`Cursor::is_local`] holds afterwards. The caller holds a view since before, so that the rows' values stay where they are.
+    /// It has no effect unless [`Cursor::is_local`] still holds afterwards. The caller must already hold a view, so
+    /// that the rows' values are not moved.
     pub(super) fn step(&mut self, view: &EngineView<'_>, keys: usize, out: &mut Vec<Row>) -> Result<()> {
         let mut found = Vec::with_capacity(keys);
         let engine = view.engine();
@@ -86,7 +87,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Goes on behind `key`, which may be before what was looked at.
+    /// Resumes after `key`, which may move the cursor back.
     pub(super) fn go_behind(&mut self, key: &bytes::Bytes) {
         self.ended = false;
         self.move_behind(key);

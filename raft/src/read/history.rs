@@ -19,17 +19,17 @@ use crate::replica::AppliedState;
 use crate::types::request::KeyValue;
 use crate::types::{Error, Result};
 
-/// Versions looked at before other tasks have their turn.
+/// Number of versions scanned between yields.
 pub(crate) const STEP_VERSIONS: usize = 1024;
-/// Values read before other tasks have their turn.
+/// Number of values read between yields.
 pub(super) const STEP_VALUES: usize = 64;
 
-/// A change that compaction has left.
+/// A change of a key that is not compacted yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PastChange {
-    /// When it happened.
+    /// The revision of the change.
     pub revision: Revision,
-    /// The key as the change left it; of a deleted one the key alone.
+    /// The key-value pair after the change; only the key for a deletion.
     pub pair: KeyValue,
     /// Whether it deleted the key.
     pub deleted: bool,
@@ -151,8 +151,8 @@ impl HistoryRead {
         self.live_keys
     }
 
-    /// Calls `each` with revision and sizes of every change that [`HistoryRead::next`] gives afterwards, from the beginning on; a
-    /// deleted key has no revisions. Sorts the index and reads no values; between steps other tasks have their turn.
+    /// Calls `each` with the revision and sizes of every change that [`HistoryRead::next`] will return, from the
+    /// beginning; a deleted key has no revisions. Sorts the index, reads no values, and yields between steps.
     ///
     /// # Errors
     /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. With several replica sets also
@@ -165,8 +165,8 @@ impl HistoryRead {
         }
     }
 
-    /// The next changes, oldest first; `None` at the end. Sorts the index, if that was not done before, and reads values from the
-    /// disk; between steps other tasks have their turn.
+    /// The next changes, oldest first; `None` at the end. Sorts the index if necessary, reads values from disk, and
+    /// yields between steps.
     ///
     /// # Errors
     /// As [`HistoryRead::measure`].
@@ -235,7 +235,7 @@ impl OwnChanges {
     }
 }
 
-/// Gives `each` the changes of a page, for somebody who has the engine for himself.
+/// Calls `each` with the changes of a page, without yielding. For callers with exclusive use of the engine.
 ///
 /// # Errors
 /// [`Error::Storage`].
@@ -252,7 +252,7 @@ pub(crate) fn past_changes(
     Ok(())
 }
 
-/// The changes that versions stand for.
+/// Converts versions to changes, reading their values.
 fn changes(engine: &Engine, versions: Vec<PastVersion>) -> Result<Vec<PastChange>> {
     let change = |(row, PastVersion { meta, newest }): (StoredRow, PastVersion)| {
         Ok(PastChange {
@@ -265,7 +265,7 @@ fn changes(engine: &Engine, versions: Vec<PastVersion>) -> Result<Vec<PastChange
     stored_rows(engine, &versions)?.into_iter().zip(versions).map(change).collect()
 }
 
-/// Reads the values of versions. What was written together lies together, and is read so.
+/// Reads the values of versions. Values that were written together are adjacent on disk, and are read together.
 fn stored_rows(engine: &Engine, versions: &[PastVersion]) -> Result<Vec<StoredRow>> {
     let values = versions.iter().filter_map(|past| past.meta.value.as_ref());
     let mut values = engine.stored_values(values)?.into_iter();

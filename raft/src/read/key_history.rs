@@ -61,7 +61,7 @@ struct Clock<'a> {
     applied: &'a AppliedState,
     /// Where the last step ended.
     at: Option<HistoryPoint>,
-    /// Of its batches: the revision after each, and its time.
+    /// For each batch of the last step: the revision after it, and its time.
     times: Vec<(i64, u64)>,
 }
 

@@ -22,23 +22,23 @@ use crate::replica::DiskReads;
 use crate::types::request::{KeyValue, Range, RangeAnswer};
 use crate::types::{Budget, Held, Result};
 
-/// Keys looked at in one step at most: a page of kube-apiserver and the row that tells whether there are more.
+/// Maximum number of keys scanned in one step: a kube-apiserver page, plus the row that shows whether there are more.
 const STEP_KEYS: usize = 512;
-/// What a row that was looked at takes in memory until it is given, bytes, without its key.
+/// Memory of a scanned row that is not returned yet, in bytes, excluding its key.
 const ROW_BYTES: usize = size_of::<Row>();
-/// A load looks at one key for so many bytes that it may hold.
+/// A load scans one key for every this many bytes of its memory limit.
 const LOAD_BYTES_PER_KEY: usize = 4096;
 
 /// A range opened for reading.
 #[derive(Debug)]
 pub enum RangeRead {
-    /// It is one key, a count, or has an order that needs all rows at once: here it is.
+    /// The complete response, for a single key, a count, or a sort order that needs all rows at once.
     Whole(RangeAnswer),
-    /// It comes in pieces.
+    /// A response that is read in chunks.
     Pieces(Box<RangePieces>),
 }
 
-/// What decides about the encoded length of a row.
+/// The fields that determine the encoded length of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RowSize {
     /// Bytes of the key.
@@ -55,46 +55,47 @@ pub struct RowSize {
     pub lease: i64,
 }
 
-/// A range under way. Nothing is read before it is asked for.
+/// A range read in progress. Rows are read only on demand.
 pub struct RangePieces {
-    /// Behind the rows that were given.
+    /// The position after the rows that were returned.
     cursor: Cursor,
-    /// Pays for the rows that are read ahead.
+    /// Is charged for the rows that are read ahead.
     budget: Arc<Budget>,
     pacer: Pacer,
     disk: DiskReads,
-    /// Rows that were looked at and not given yet.
+    /// Rows that were scanned but not returned yet.
     ahead: Option<Ahead>,
     keys_only: bool,
-    /// Rows still wanted before the next cut.
+    /// Rows still to return before the end set by `cut`.
     wanted: usize,
-    /// Rows wanted behind it.
+    /// Rows to return after that end.
     behind: usize,
     count: i64,
 }
 
-/// The next rows: at least one. They keep no file, since their client may stall.
+/// The next rows; at least one. They pin no file, since their client may stall.
 struct Ahead {
     rows: vec::IntoIter<Row>,
-    /// Behind them.
+    /// The position after these rows.
     cursor: Cursor,
     values: Values,
     _held: Held,
 }
 
 enum Values {
-    /// Where the rows point, as of this time. If a file has been released since, the rows are looked up again.
+    /// The values are in files, at locations valid as of this time. If a file has been released since, the rows are
+    /// looked up again.
     InFiles(PinTime),
     /// One for each row.
     Loaded(vec::IntoIter<StoredValue>),
 }
 
-/// Rows in order.
+/// One chunk of a range's rows, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {
     /// The rows.
     pub kvs: Vec<KeyValue>,
-    /// With the last piece: whether there are more rows behind it.
+    /// Set in the last chunk: whether more rows follow it.
     pub last: Option<bool>,
 }
 
@@ -105,7 +106,7 @@ impl std::fmt::Debug for RangePieces {
 }
 
 impl RangePieces {
-    /// Opens `request`, of which `count` keys are in the range at `revision`.
+    /// Opens `request`, whose range has `count` keys at `revision`.
     pub(crate) fn new(
         remote: Arc<Remote>,
         budget: Arc<Budget>,
@@ -127,32 +128,31 @@ impl RangePieces {
         }
     }
 
-    /// How many keys the range has, whatever limit and filters say.
+    /// The number of keys in the range, regardless of the limit and filters.
     #[must_use]
     pub fn count(&self) -> i64 {
         self.count
     }
 
-    /// Lets the last piece be the one with the next `rows`th row. A range that came to such an end goes on if it is cut
-    /// again.
+    /// Ends the read after the next `rows` rows. Calling it again resumes a read that has reached such an end.
     pub fn cut(&mut self, rows: usize) {
         let wanted = self.wanted.saturating_add(self.behind);
         self.wanted = rows.min(wanted);
         self.behind = wanted - self.wanted;
     }
 
-    /// Whether rows may be wanted behind the cut.
+    /// Whether more rows may be wanted after the end set by `cut`.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.behind > 0
     }
 
-    /// Reads rows until they have `bytes_max` bytes of keys and values, or one more than that; with their values.
-    /// Between steps other tasks have their turn.
+    /// Reads rows with their values, until they have `bytes_max` bytes of keys and values; the last row may exceed
+    /// that. Yields between steps.
     ///
     /// # Errors
-    /// [`crate::Error::Compacted`] if the revision was compacted meanwhile, once the rows that were looked at before are
-    /// given; [`crate::Error::Storage`].
+    /// [`crate::Error::Compacted`] if the revision was compacted meanwhile, after the rows already scanned have been
+    /// returned; [`crate::Error::Storage`].
     pub async fn next(&mut self, bytes_max: usize) -> Result<Piece> {
         let (rows, last) = self.next_stored(bytes_max).await?;
         let kvs =
@@ -173,7 +173,7 @@ impl RangePieces {
     pub async fn next_stored(&mut self, bytes_max: usize) -> Result<(StoredRows, Option<bool>)> {
         let mut piece = StoredRows::new(&self.cursor.remote.engine, Vec::new());
         let mut bytes = 0;
-        // What is looked at ahead is to take about as much memory as the piece, not more.
+        // The rows scanned ahead should take no more memory than the chunk.
         let keys = (bytes_max / ROW_BYTES).clamp(1, STEP_KEYS);
         loop {
             let turn = self.pacer.turn().await;
@@ -201,14 +201,14 @@ impl RangePieces {
         }
     }
 
-    /// The sum of `size` over the rows that [`RangePieces::next`] would still give, and whether the limit cuts
-    /// rows off. Reads the index, no values; between steps other tasks have their turn.
+    /// The sum of `size` over the rows that [`RangePieces::next`] has yet to return, and whether the limit truncates
+    /// the range. Reads the index but no values, and yields between steps.
     ///
     /// # Errors
     /// As [`RangePieces::next`].
     pub async fn measure(&self, size: impl Fn(&RowSize) -> usize) -> Result<(u64, bool)> {
         let (mut sum, mut wanted) = (0, self.wanted);
-        // Whether there is one more than wanted.
+        // Returns whether there are more rows than wanted.
         let mut add = |rows: &[Row]| {
             for row in rows {
                 if wanted == 0 {
@@ -251,7 +251,8 @@ impl RangePieces {
         if self.cursor.is_local() { self.next(usize::MAX).now_or_never() } else { None }
     }
 
-    /// Gives wanted rows until they have `bytes_max` bytes; looks at `keys` more keys if none is ahead. Returns the bytes read.
+    /// Appends wanted rows to `out` until they have `bytes_max` bytes; scans `keys` more keys if none is buffered.
+    /// Returns the bytes read.
     fn step(&mut self, keys: usize, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
         let engine = Arc::clone(&self.cursor.remote.engine);
         let view = EngineView::latest(&engine);
@@ -288,7 +289,7 @@ impl RangePieces {
         Ok(bytes)
     }
 
-    /// As [`RangePieces::step`], with several replica sets: gives the wanted rows of one page from their holder.
+    /// As [`RangePieces::step`], with several replica sets: fetches the wanted rows of one page from their holder.
     async fn fetch(&mut self, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
         self.ahead = None;
         if self.wanted == 0 {
@@ -316,7 +317,7 @@ impl RangePieces {
         Ok(bytes)
     }
 
-    /// Looks at `keys` more keys, or fewer if fewer are wanted. If none of them is a row, the cursor goes behind them.
+    /// Scans `keys` more keys, or fewer if fewer are wanted. If none of them passes the filter, the cursor moves past them.
     fn look_ahead(&mut self, view: &EngineView<'_>, keys: usize) -> Result<Option<Ahead>> {
         let mut cursor = self.cursor.clone();
         let mut rows = Vec::new();
@@ -330,7 +331,7 @@ impl RangePieces {
         Ok(Some(Ahead { rows: rows.into_iter(), cursor, values: Values::InFiles(view.time()), _held: held }))
     }
 
-    /// As [`RangePieces::look_ahead`], from the disk and with the values. It looks further if the budget allows.
+    /// As [`RangePieces::look_ahead`], but from disk and with the values. It scans further if the budget allows.
     async fn load(&mut self, keys: usize) -> Result<()> {
         let bytes = self.budget.load_bytes();
         let _reserved = self.budget.hold(bytes);
@@ -350,7 +351,7 @@ impl RangePieces {
 
     /// How many of the next `keys` keys may be needed.
     fn keys_needed(&self, keys: usize) -> usize {
-        // One more tells whether there are more.
+        // One extra key shows whether there are more.
         let wanted = self.wanted.saturating_add(self.behind).saturating_add(1);
         if self.cursor.is_filtered() { keys } else { keys.min(wanted) }
     }

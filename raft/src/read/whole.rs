@@ -12,7 +12,7 @@ use crate::types::auth::Accounts;
 use crate::types::request::{Alarm, Member};
 use crate::types::{Error, Result};
 
-/// A lease as it stands.
+/// A lease and its remaining TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GrantedLease {
     /// Its id.
@@ -26,17 +26,17 @@ pub struct GrantedLease {
 /// A member's state and history, opened for reading.
 #[derive(Debug)]
 pub struct WholeRead {
-    /// All changes of keys up to the moment.
+    /// All key changes up to the state's revision.
     pub history: HistoryRead,
     /// The last entry of the log that had been applied, and its term.
     pub raft_index: u64,
     /// See `raft_index`.
     pub raft_term: u64,
-    /// By id.
+    /// The leases, sorted by ID.
     pub leases: Vec<GrantedLease>,
-    /// Alarms that are on.
+    /// The active alarms.
     pub alarms: Vec<Alarm>,
-    /// By id.
+    /// The members, sorted by ID.
     pub members: Vec<Member>,
     /// Users and roles.
     pub accounts: Accounts,
@@ -55,7 +55,7 @@ impl WholeRead {
             let now_ms = leadership.lease_time_ms(applied);
             let state = applied.snapshot();
             match HistoryRead::open(histories, pacer, state.revision).await {
-                // Its keys come a moment after the state, or were compacted a moment ago: look again.
+                // The index lags the state briefly, or the revision was just compacted: retry.
                 Err(Error::FutureRevision | Error::Compacted) => tokio::task::yield_now().await,
                 Err(error) => return Err(error),
                 Ok(history) => {

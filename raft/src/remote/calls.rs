@@ -26,8 +26,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const LEADER_ATTEMPTS: usize = 3;
 
 impl Remote {
-    /// Sends a request without effects to one member of another set after the other, until one responds with `Some`. `None` means that
-    /// the member cannot serve it now. From cluster version 6, the term of this member's state follows the request.
+    /// Sends a read-only request to the members of another set in turn, until one responds with `Some`. `None` means
+    /// that the member cannot serve it now. From cluster version 6, the term of this member's state follows the
+    /// request.
     ///
     /// # Errors
     /// [`Error::SetUnavailable`].
@@ -81,7 +82,8 @@ impl Remote {
         self.links.for_group(member, Lane::Requests, group)
     }
 
-    /// One attempt at the leader of another set's group. Returns the result, and the raft index of the home log that it rests on.
+    /// One attempt at the leader of another set's group. Returns the result, and the raft index of the home log that it
+    /// depends on.
     ///
     /// # Errors
     /// As [`forwarded_result`].
@@ -152,7 +154,8 @@ impl Remote {
     }
 }
 
-/// A call to a supposed leader. If it is given up after a long wait, the member may be cut off from its group: the next call goes elsewhere.
+/// A call to a presumed leader. If it is abandoned after a long wait, that member may be cut off from its group, so the
+/// next call goes elsewhere.
 struct Attempt<'a> {
     remote: &'a Remote,
     group: GroupId,
@@ -176,7 +179,7 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// The result of a forwarded request, and the raft index of the home log that it rests on.
+/// The result of a forwarded request, and the raft index of the home log that it depends on.
 ///
 /// # Errors
 /// [`Error::NoLeader`] if the request had no effect; [`Error::LeaderChanged`] if the outcome is unknown.

@@ -22,7 +22,8 @@ use crate::types::sets::{SentRow, SetId};
 use crate::types::{Error, Result, codec};
 
 impl Remote {
-    /// Runs `read` on the newest revision until it has had all that it reads. It is also given the compaction revision of that moment.
+    /// Runs `read` at the newest revision, and fetches missing data and repeats it until none is missing. `read` also
+    /// receives the compaction revision of that moment.
     pub(crate) async fn evaluate<T>(
         &self,
         mut read: impl FnMut(&Fetched, i64) -> Result<T>,
@@ -43,8 +44,8 @@ impl Remote {
         }
     }
 
-    /// Adds `needs` to a view of keys that are locked, and so are the same at every revision from now on. After a compaction some may be
-    /// left out: the next run lacks them again, or rejects their revision.
+    /// Fetches `needs` into a view of locked keys, which are the same at every revision from now on. After a compaction
+    /// some may be omitted: the next run then needs them again, or rejects their revision.
     pub(crate) async fn fetch_locked(&self, view: &mut Fetched, needs: &Needs) -> Result<()> {
         // A past revision may be held by a set in which nothing is locked.
         let (placement, mut past) = (self.applied.placement(), BTreeSet::new());
@@ -73,7 +74,7 @@ impl Remote {
         }
     }
 
-    /// One count for each set that holds some of the keys.
+    /// Counts `keys` at `revision`, with one query to each set that holds some of them.
     pub(crate) async fn count(&self, keys: &KeyRange, revision: i64) -> Result<i64> {
         'placement: loop {
             let placement = self.placement_at(revision)?;
@@ -170,9 +171,11 @@ impl Remote {
         tokio::time::timeout(self.patience, applied).await.map_err(|_| Error::Timeout)
     }
 
-    /// Returns `false` if a revision that is needed has been compacted. This member has then applied that compaction.
+    /// Fetches `needs` into `view`. Returns `false` if a needed revision has been compacted; this member has then
+    /// applied that compaction.
     ///
-    /// That is no error yet: the run that found `needs` lacked rows, and may have taken a branch that the request does not take.
+    /// That is not an error yet: the run that found `needs` lacked rows, and may have taken a branch that the request
+    /// does not take.
     async fn fetch(&self, view: &mut Fetched, needs: &Needs, now: i64) -> Result<bool> {
         let mut at = None;
         let fetched = async {
@@ -240,7 +243,8 @@ impl Remote {
         Ok(rows)
     }
 
-    /// `None` if keys have moved since `epoch`, or the set has been removed. This member then knows of it.
+    /// Queries a set. `None` if keys have moved since `epoch`, or the set has been removed; this member has then
+    /// applied that change.
     async fn query(&self, set: SetId, revision: i64, epoch: u32, subject: Subject) -> Result<Option<Found>> {
         let query = Query { revision, epoch, subject };
         let found = if set == self.applied.own_set() {

@@ -19,8 +19,8 @@ use crate::types::{Error, Result};
 const KEYS_BYTES: usize = 1024 * 1024;
 
 impl Remote {
-    /// For a peer. `None` if another member is to be asked: this one is behind, or its copy is corrupt. A member that `lags` does
-    /// not wait to catch up.
+    /// Serves a peer's query. `None` if the peer should try another member: this one is behind, or its copy is corrupt.
+    /// A member that `lags` does not wait to catch up.
     pub(crate) async fn serve(&self, query: Query, lags: bool) -> Option<Found> {
         tokio::time::timeout(
             if lags { Duration::ZERO } else { self.election / 2 },

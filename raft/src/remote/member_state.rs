@@ -11,7 +11,7 @@ use crate::types::{FormatVersion, codec};
 /// How long another member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a member reports of itself.
+/// A member's own report of its revision and disk usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberState {
@@ -31,7 +31,7 @@ pub struct MemberState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberStateError {
-    /// The request may not be sent yet.
+    /// The cluster version is too low for the request.
     #[error("needs cluster version 3")]
     ClusterVersion,
     /// The member is down, cut off or too slow.
@@ -40,7 +40,7 @@ pub enum MemberStateError {
 }
 
 impl MemberState {
-    /// This member's. A negative `quota_bytes` is no quota.
+    /// This member's state. A negative `quota_bytes` means no quota.
     pub(crate) fn local(engine: &Engine, quota_bytes: i64) -> MemberState {
         MemberState {
             revision: engine.revision(),
@@ -51,7 +51,7 @@ impl MemberState {
         }
     }
 
-    /// Asks another member for its own.
+    /// Requests another member's state.
     pub(crate) async fn fetch(links: &Links, member: u64) -> Result<MemberState, MemberStateError> {
         if !links.us.versions.allows(FormatVersion::V3) {
             return Err(MemberStateError::ClusterVersion);

@@ -41,7 +41,7 @@ use crate::replica::{AppliedState, DiskReads, Usage};
 use crate::transport::Links;
 use crate::types::sets::SetId;
 
-/// See the module's text.
+/// The client for requests to other replica sets.
 pub(crate) struct Remote {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
@@ -50,16 +50,17 @@ pub(crate) struct Remote {
     links: Arc<Links>,
     member: u64,
     pub(crate) election: Duration,
-    /// How long a set may fail to respond before the error names it. Shorter than a request may take, and by default than etcdctl waits.
+    /// How long a set may fail to respond before it is reported as unavailable. Shorter than the request timeout and,
+    /// by default, than etcdctl's timeout.
     pub(crate) patience: Duration,
     /// See [`StoreConfig::response_bytes_max`].
     pub(crate) response_bytes_max: usize,
     pub(crate) outages: outages::Outages,
     /// The member of each set that responded last.
     holders: Mutex<BTreeMap<SetId, u64>>,
-    /// The member that is taken to lead each group.
+    /// The presumed leader of each group.
     leaders: Mutex<BTreeMap<GroupId, u64>>,
-    /// This member's; 0 or less for none.
+    /// This member's quota; 0 or less for none.
     quota_bytes: i64,
     capacities: Mutex<BTreeMap<u64, room::Capacity>>,
 }

@@ -41,7 +41,8 @@ impl Remote {
         self.outages.unavailable.lock().contains(&set)
     }
 
-    /// Runs a read from `sets`, but gives up early if one of them is lost. A survivor gets a quarter of an election timeout to serve it.
+    /// Runs a read from `sets`, but fails early if one of them is lost. A surviving member gets a quarter of an
+    /// election timeout to serve it.
     ///
     /// # Errors
     /// Those of `read`; [`Error::SetUnavailable`].

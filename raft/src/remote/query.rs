@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::types::interval;
 use crate::types::sets::SentRow;
 
-/// One read.
+/// A read request to the set that holds the keys.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Query {
     pub(super) revision: i64,
-    /// The moves that the sender knew of when it chose this holder.
+    /// The sender's epoch (its count of moves) when it chose this holder.
     pub(super) epoch: u32,
     pub(super) subject: Subject,
 }
@@ -42,9 +42,9 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// No page has more keys.
+    /// Maximum number of keys in a page.
     pub(crate) const KEYS_MAX: usize = 4096;
-    /// No page goes on after so many bytes of keys and values that are sent.
+    /// A page ends once it has this many bytes of keys and values to send.
     pub(crate) const BYTES_MAX: usize = 4 * 1024 * 1024;
 
     /// The first keys, without values.
@@ -59,11 +59,11 @@ pub(crate) enum Found {
     /// One for each of the first keys.
     Keys(Vec<Option<SentRow>>),
     Count(i64),
-    /// With whether more may follow.
+    /// The rows, and whether more may follow.
     Rows(Vec<SentRow>, bool),
-    /// Likewise.
+    /// A lease's keys, and whether more may follow.
     Attached(Vec<Bytes>, bool),
-    /// Keys have moved since the sender's epoch. This is the holder's.
+    /// Keys have moved since the sender's epoch. The value is the holder's epoch.
     Moved(u32),
     Compacted,
 }

@@ -27,7 +27,7 @@ pub(crate) struct Room {
     member: u64,
 }
 
-/// What the last requests to a member have found.
+/// The result of the last capacity requests to a member.
 #[derive(Default)]
 pub(super) struct Capacity {
     /// `None` if it has never responded.
@@ -38,7 +38,7 @@ pub(super) struct Capacity {
 impl Room {
     /// Percent of its capacity up to which moves to a set start.
     pub(crate) const START_PERCENT: u64 = 80;
-    /// Percent up to which they go on. The difference covers the error of a range's estimated size.
+    /// Percent of its capacity up to which moves continue. The difference covers the error of a range's estimated size.
     pub(crate) const CANCEL_PERCENT: u64 = 90;
 
     /// Why `bytes` more do not fit into `percent` of the capacity; `None` if they do.
@@ -54,7 +54,8 @@ impl Room {
 }
 
 impl Remote {
-    /// `None` if no member of the set responds. One that does not counts with its last known capacity. It takes a second at most.
+    /// The space of a set; `None` if no member responds. A member that does not respond counts with its last known
+    /// capacity. It takes a second at most.
     pub(crate) async fn room(&self, set: SetId) -> Option<Room> {
         let placement = self.applied.placement();
         let members = placement.members(set);

@@ -19,7 +19,7 @@ use crate::types::policy::QuotaUsage;
 use crate::types::sets::{SentRow, SetId};
 use crate::types::{FormatVersion, Result, codec};
 
-/// The least time between two of a leader's requests to one set.
+/// The minimum time between two of a leader's requests to one set.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The order of the fields is their encoding. Since format version 4.
@@ -67,7 +67,7 @@ impl Remote {
         Ok(())
     }
 
-    /// For a peer. `None` if this member is behind.
+    /// Serves a peer's request for shares. `None` if this member is behind.
     pub(crate) async fn serve_shares(&self, request: SharesRequest) -> Option<Vec<Option<Share>>> {
         let SharesRequest { revision, epoch, index, prefixes } = request;
         let read =
@@ -128,7 +128,7 @@ impl Remote {
     }
 
     async fn refresh(&self, set: SetId, prefixes: Vec<String>) {
-        // That is time enough to give up on one member.
+        // This allows for one member to time out.
         if timeout(2 * self.election, self.fetch_shares(set, prefixes.clone())).await != Ok(Ok(())) {
             self.usage.set_shares(set, &prefixes, &[]);
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::events::{Event, Events};
 use crate::replica::Batch;
 
-/// Where the encoding of one change is kept for all watchers that receive it. [`Events::with_encodings`] returns them.
+/// The cached encoding of one change, shared by all watchers that receive it. Returned by [`Events::with_encodings`].
 #[deprecated(note = "use `SharedEvents::encodings`")]
 #[derive(Debug, Clone)]
 pub struct SharedEncoding {

@@ -12,9 +12,9 @@ use crate::replica::Batch;
 use crate::state::{CHANGE_OVERHEAD, KeyChange};
 use crate::types::request::KeyValue;
 
-/// Upper bound of what protobuf adds to a pair's key and value, bytes: three lengths and four numbers, each with its tag.
+/// Upper bound of protobuf's overhead on a pair's key and value, in bytes: three lengths and four numbers, each with its tag.
 const PAIR_OVERHEAD: usize = 3 * 6 + 4 * 11;
-/// Upper bound of what it adds to an event's pairs, bytes: a length and the type, each with its tag.
+/// Upper bound of protobuf's overhead on an event's pairs, in bytes: a length and the type, each with its tag.
 const EVENT_OVERHEAD: usize = 6 + 2;
 
 /// Upper bound of the encoded size of a pair, bytes.
@@ -30,9 +30,9 @@ const _: () = assert!(PAIR_OVERHEAD + EVENT_OVERHEAD <= CHANGE_OVERHEAD);
 pub struct Event {
     /// Whether the key was deleted.
     pub delete: bool,
-    /// The pair; of a deletion the key and its revision alone.
+    /// The key-value pair; for a deletion, only the key and its revision.
     pub kv: KeyValue,
-    /// The pair as it was, if asked for and still known.
+    /// The previous key-value pair, if requested and not compacted.
     pub prev_kv: Option<KeyValue>,
 }
 
@@ -64,9 +64,9 @@ impl Event {
 /// Changes in order.
 #[derive(Debug, Clone)]
 pub enum Events {
-    /// Told to this watcher alone.
+    /// Events for this watcher only.
     Own(Vec<Event>),
-    /// Others are told the very same.
+    /// Events that other watchers receive too.
     Shared(SharedEvents),
 }
 
@@ -77,7 +77,7 @@ impl Default for Events {
 }
 
 impl Events {
-    /// How many there are.
+    /// The number of events.
     pub fn len(&self) -> usize {
         match self {
             Events::Own(events) => events.len(),
@@ -85,12 +85,12 @@ impl Events {
         }
     }
 
-    /// Whether there is none.
+    /// Whether there are no events.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Each of them.
+    /// Iterates over the events.
     pub fn iter(&self) -> impl Iterator<Item = Event> + '_ {
         let (own, shared) = match self {
             Events::Own(events) => (Some(events), None),
@@ -101,7 +101,7 @@ impl Events {
     }
 }
 
-/// Places in a batch of changes.
+/// Events given by their positions in a shared batch of changes.
 #[derive(Debug, Clone)]
 pub struct SharedEvents {
     pub(super) batch: Arc<Batch>,
@@ -115,8 +115,8 @@ impl SharedEvents {
         self.places.iter().map(|place| &self.batch.changes[*place as usize])
     }
 
-    /// The encodings of all, in order: `encode` appends that of an event, and is asked once for all watchers that are told of
-    /// it. Whoever asks must encode alike.
+    /// The encodings of all events, in order. `encode` appends the encoding of one event, and its result is cached for
+    /// all watchers that receive that event. All callers must encode identically.
     pub fn encodings(&self, encode: impl Fn(Event, &mut Vec<u8>)) -> Vec<&Bytes> {
         let encoded = |changes: &[KeyChange]| {
             let mut bytes = Vec::with_capacity(changes.iter().map(KeyChange::event_size).sum());

@@ -18,14 +18,14 @@ use engine::KeyRange;
 
 use super::hub::WatcherId;
 
-/// See the module's text.
+/// An index from keys to their live watchers.
 #[derive(Debug, Default)]
 pub(super) struct Interest {
     /// Watchers of one key.
     keys: BTreeMap<Bytes, BTreeSet<WatcherId>>,
     /// Watchers of intervals.
     intervals: Tree,
-    /// Nodes made so far; their priorities are drawn from it.
+    /// Number of nodes created so far, from which their priorities are derived.
     made: u64,
 }
 
@@ -42,7 +42,7 @@ impl Interest {
         }
     }
 
-    /// Takes out a watcher that is in the index.
+    /// Removes a watcher, which must be in the index.
     pub(super) fn remove(&mut self, range: &KeyRange, id: WatcherId) {
         let was = match single_key(range) {
             Some(key) => {
@@ -58,7 +58,7 @@ impl Interest {
         assert!(was, "watcher {id:?} of {range:?} is not in the index");
     }
 
-    /// Calls `f` with every watcher of `key`: once with all that watch the same keys. None is given twice.
+    /// Calls `f` once for each set of watchers that watch the same range containing `key`. No watcher is passed twice.
     pub(super) fn each<'a>(&'a self, key: &[u8], mut f: impl FnMut(&'a BTreeSet<WatcherId>)) {
         self.keys.get(key).into_iter().for_each(&mut f);
         each(&self.intervals, key, &mut f);
@@ -72,7 +72,7 @@ struct Node {
     range: KeyRange,
     ids: BTreeSet<WatcherId>,
     priority: u64,
-    /// Greatest end of the subtree; `None` is behind all keys.
+    /// The greatest end in the subtree; `None` is unbounded.
     reach: Option<Bytes>,
     left: Tree,
     right: Tree,
@@ -87,7 +87,7 @@ impl Node {
     }
 }
 
-/// Whether end `a` is behind end `b`.
+/// Whether end `a` is greater than end `b`; `None` is unbounded.
 fn after(a: &Option<Bytes>, b: &Option<Bytes>) -> bool {
     match (a, b) {
         (_, None) => false,
@@ -123,7 +123,7 @@ fn insert(tree: &mut Tree, range: &KeyRange, id: WatcherId, priority: u64) {
     settle(tree);
 }
 
-/// Puts the child with the greatest priority on top, and makes `reach` true again.
+/// Rotates a child with a higher priority to the top, and recomputes `reach`.
 fn settle(tree: &mut Tree) {
     let Some(mut node) = tree.take() else { return };
     let higher = |child: &Tree| child.as_ref().is_some_and(|child| child.priority > node.priority);
@@ -163,7 +163,7 @@ fn remove(tree: &mut Tree, range: &KeyRange, id: WatcherId) -> bool {
     was
 }
 
-/// One tree of two, all of `left` before all of `right`.
+/// Joins two trees. All of `left` must be before all of `right`.
 fn join(left: Tree, right: Tree) -> Tree {
     match (left, right) {
         (None, tree) | (tree, None) => tree,
@@ -197,7 +197,7 @@ fn each<'a>(tree: &'a Tree, key: &[u8], f: &mut impl FnMut(&'a BTreeSet<WatcherI
     }
 }
 
-/// The only key that a range can hold, if there is but one.
+/// The key of a range that covers exactly one.
 fn single_key(range: &KeyRange) -> Option<&Bytes> {
     let end = range.end.as_ref()?;
     let single = end.len() == range.start.len() + 1 && end.starts_with(&range.start) && end.ends_with(&[0]);

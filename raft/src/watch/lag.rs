@@ -21,7 +21,7 @@ use crate::types::auth::Caller;
 #[derive(Default)]
 pub(crate) struct Hubs(Mutex<Vec<Weak<Hub>>>);
 
-/// Who opened a stream.
+/// The client that opened a stream.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Owner {
     pub(crate) connection: u64,
@@ -37,12 +37,12 @@ pub(crate) struct Lag {
     pub(crate) reads_history: bool,
 }
 
-/// What [`Hubs::survey`] finds.
+/// The result of [`Hubs::survey`].
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) watchers: u64,
     pub(crate) lagging: u64,
-    /// The one with the most lag first.
+    /// Sorted by lag, highest first.
     pub(crate) furthest_behind: Vec<Lag>,
 }
 

@@ -17,32 +17,32 @@ use super::sources::{Sources, before};
 use crate::state::{KeyChange, LargeChange, Note};
 use crate::types::{Counters, Error, HOME, Result};
 
-/// Log read in one go, bytes.
+/// Bytes of log in one read.
 const READ_BYTES: usize = 256 * 1024;
 
-/// A revision that is not in memory as a whole.
+/// A revision whose events are not all in memory.
 #[derive(Debug, Clone)]
 pub(super) enum Large {
     /// A deletion in this member's log, of keys that were all its own.
     Logged(LargeChange),
-    /// A revision that its sources give in pages, and which changes the watcher filters out.
+    /// A revision that is fetched from its sources in pages, with the watcher's filters.
     Paged { revision: i64, no_put: bool, no_delete: bool },
     /// A revision whose changes are in memory, but not their previous values.
     Previous { revision: i64 },
 }
 
-/// The events of one large revision for one watcher, in order; read as they are asked for.
+/// The events of one large revision for one watcher, in order. They are read on demand.
 #[derive(Clone)]
 pub struct EventPieces {
     sources: Arc<Sources>,
     change: Large,
     range: KeyRange,
     prev_kv: bool,
-    /// Of a logged change, once reading has begun: the next entry.
+    /// For a logged change, once reading has begun: the next entry.
     next: Option<u64>,
-    /// Of a paged one, likewise.
+    /// For a paged change, once reading has begun: its pages.
     pages: Option<Box<Pages>>,
-    /// Read and not given yet.
+    /// Changes that were read but not returned yet.
     read: VecDeque<KeyChange>,
 }
 
@@ -65,8 +65,7 @@ impl EventPieces {
         }
     }
 
-    /// The next events, of about `bytes_max` bytes of keys and values; `None` after the last. Between steps other tasks have
-    /// their turn.
+    /// The next events, with about `bytes_max` bytes of keys and values; `None` after the last. Yields between steps.
     ///
     /// # Errors
     /// [`Error::Compacted`] if the log no longer has them, [`Error::SetUnavailable`], [`Error::Storage`].
@@ -102,7 +101,7 @@ impl EventPieces {
         Ok(sum)
     }
 
-    /// One step towards the next events: there may be none yet. `None` after the last. Safe to drop and call again.
+    /// Takes one step, which may return no events yet. `None` after the last event. Cancel safe.
     pub(super) async fn step(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
         if self.read.is_empty() && !self.read_on().await? {
             return Ok(None);
@@ -121,7 +120,7 @@ impl EventPieces {
         Ok(Some(events))
     }
 
-    /// Returns `false` if all was read before.
+    /// Reads more changes. Returns `false` if none are left.
     async fn read_on(&mut self) -> Result<bool> {
         match self.change {
             Large::Previous { .. } => return Ok(false),
@@ -171,7 +170,7 @@ impl Large {
 /// A part of a large deletion: its raft index and its changes.
 type Part = (u64, Vec<Op>);
 
-/// Reads some parts of a large deletion, from raft index `next` on. Returns them, and where to read on.
+/// Reads some parts of a large deletion, from raft index `next` on. Returns them, and the index at which to continue.
 ///
 /// # Errors
 /// [`Error::Compacted`], [`Error::Storage`].
@@ -186,7 +185,7 @@ pub(super) fn read_parts(sources: &Sources, change: &LargeChange, mut next: u64)
         next = entry.index + 1;
         let Ok(mut decoder) = Decoder::new(entry.body) else { continue };
         let header = decoder.header();
-        // Of the fence of a batch that counts, every batch before it counts too.
+        // If a batch is valid, so are all earlier batches with the same fence.
         if entry.term != fence.0 || (header.fence_term, header.fence_gen) != *fence {
             continue;
         }

@@ -5,32 +5,32 @@ use bytes::Bytes;
 use super::events::Events;
 use super::large::EventPieces;
 
-/// Begins a watch.
+/// A request to create a watch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WatchCreate {
-    /// First key; empty is the first of all.
+    /// The first key; empty means the lowest key.
     pub key: Bytes,
     /// As in [`crate::request::Range::range_end`].
     pub range_end: Bytes,
     /// First revision wanted, 0: the next one.
     pub start_revision: i64,
-    /// Tell the watcher at intervals how far it is when there is nothing else to tell.
+    /// Send periodic progress notifications while there are no events.
     pub progress_notify: bool,
-    /// Changes come with the pair as it was.
+    /// Include the previous key-value pair in events.
     pub prev_kv: bool,
-    /// No puts.
+    /// Filter out puts.
     pub no_put: bool,
-    /// No deletions.
+    /// Filter out deletions.
     pub no_delete: bool,
-    /// Wanted id, 0: the stream picks one.
+    /// The requested watch ID; 0 lets the stream choose one.
     pub watch_id: i64,
-    /// Large answers may come in pieces.
+    /// Allow large responses to be split into fragments.
     pub fragment: bool,
-    /// Why the client may not have it, if it may not; it is told in turn.
+    /// If set, the watch is rejected with this reason, in order with the stream's other responses.
     pub refusal: Option<&'static str>,
 }
 
-/// What a stream tells its client.
+/// A response on a watch stream.
 #[derive(Debug, Clone, Default)]
 pub struct WatchAnswer {
     /// The watcher, −1 for the stream as a whole.
@@ -39,22 +39,22 @@ pub struct WatchAnswer {
     pub revision: i64,
     /// The watcher was created.
     pub created: bool,
-    /// The watcher ended.
+    /// The watcher was cancelled.
     pub canceled: bool,
-    /// Set if it ended because what it wants was compacted: the oldest revision that can be watched.
+    /// Set if it was cancelled because its next revision was compacted: the oldest revision that can be watched.
     pub compact_revision: i64,
-    /// Why it ended.
+    /// Why it was cancelled.
     pub cancel_reason: &'static str,
-    /// More pieces of this answer follow.
+    /// More fragments of this response follow.
     pub fragment: bool,
     /// Changes, in order.
     pub events: Events,
-    /// More changes of this very answer, too many to be in memory at once.
+    /// Further events of this response, too many to hold in memory at once.
     pub rest: Option<EventPieces>,
 }
 
 impl WatchAnswer {
-    /// Whether it tells how far the stream or a watcher is, and nothing else.
+    /// Whether this is a progress notification.
     pub(super) fn is_progress(&self) -> bool {
         !self.created && !self.canceled && self.events.is_empty()
     }

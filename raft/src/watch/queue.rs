@@ -30,19 +30,19 @@ use crate::types::{Budget, Held};
 /// Changes queued for a stream at most, bytes; a watcher that would exceed it lags instead.
 const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The same for a merged stream, which gets its changes a round at a time.
+/// The limit for a merged stream, which receives its changes a round at a time.
 pub(super) const MERGED_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// When a shared batch was queued, by the two measures that bound shared memory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp {
     pub(super) revision: i64,
-    /// Of all rounds of the shard's cohorts.
+    /// Total bytes offered by the rounds of the shard's cohorts.
     pub(super) offered_bytes: u64,
 }
 
 impl Stamp {
-    /// For the tail, whose batches age by revision alone.
+    /// A stamp for a batch of the tail, whose batches age by revision alone.
     pub(super) fn at(revision: i64) -> Stamp {
         Stamp { revision, offered_bytes: 0 }
     }
@@ -57,12 +57,12 @@ enum Memory {
     },
 }
 
-/// How a watcher wants to be told of changes.
+/// A watcher's delivery options.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Manner {
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
-    /// The compaction revision when it began.
+    /// The compaction revision when the watcher was created.
     pub(super) compacted: i64,
 }
 
@@ -71,12 +71,12 @@ pub(super) struct Watcher {
     pub(super) range: KeyRange,
     /// First revision it must still see.
     pub(super) next: i64,
-    /// The revision that it was asked to begin at, 0 for none: it is told of no progress before that.
+    /// The requested start revision, or 0 for none. No progress notification is sent before it.
     pub(super) start: i64,
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
     pub(super) manner: Manner,
-    /// `Some` if it wants progress at intervals: whether it was told anything since the last time.
+    /// `Some` if it wants periodic progress notifications: whether it was sent a response since the last check.
     pub(super) told: Option<bool>,
     /// Its share of the connection's quota.
     pub(super) _permit: OwnedSemaphorePermit,
@@ -89,7 +89,7 @@ impl Watcher {
     }
 }
 
-/// What waits for the stream's reader.
+/// An item in a stream's queue.
 pub(super) enum Queued {
     Answer(WatchAnswer),
     Changes(Changes),
@@ -97,7 +97,7 @@ pub(super) enum Queued {
 }
 
 impl Queued {
-    /// The watcher, if this tells its end.
+    /// The watch ID, if this is a cancellation.
     fn end(&self) -> Option<i64> {
         match self {
             Queued::Answer(answer) if answer.canceled => Some(answer.watch_id),
@@ -106,16 +106,16 @@ impl Queued {
     }
 }
 
-/// Changes on their way to one watcher. Answers are made of them one by one, as they are asked for.
+/// Changes queued for one watcher. Responses are built from them one by one, on demand.
 pub(super) struct Changes {
     pub(super) watch_id: i64,
     pub(super) manner: Manner,
     /// Its last revision is the header of the last response.
     pub(super) batch: Arc<Batch>,
-    /// Places in the batch; the first of them were told.
+    /// Positions in the batch; the first `told` of them were sent.
     pub(super) picks: Vec<u32>,
     pub(super) told: usize,
-    /// Bytes of those still to be told; counted if the batch is a copy for this stream alone.
+    /// Bytes of the unsent changes; charged to the budget if the batch is a copy for this stream alone.
     pub(super) bytes: usize,
     memory: Memory,
 }
@@ -130,8 +130,8 @@ impl Changes {
         Some(&self.batch.changes[*place as usize])
     }
 
-    /// A copy of the next revisions that has up to `bytes` bytes, and the first revision that is not in it. What was begun to be
-    /// told is told to its end.
+    /// Copies the next revisions, up to `bytes` bytes. Returns the copy, and the first revision that is not in it. A
+    /// partly sent revision is always included in full.
     fn begin(&self, bytes: usize, budget: &Arc<Budget>) -> (Option<Changes>, Option<i64>) {
         let (mut begun, mut size) = (Vec::<&KeyChange>::new(), 0);
         let mut later = None;
@@ -171,7 +171,7 @@ pub(super) struct StreamState {
     queue: VecDeque<Queued>,
     pub(super) queued_bytes: usize,
     pub(super) next_id: i64,
-    /// A progress answer is due once everything up to this revision was queued.
+    /// A progress notification is due once all events up to this revision are queued.
     pub(super) progress_at: Option<i64>,
     /// The highest revision in the header of a response that was queued, cancellations aside.
     pub(super) highest: i64,
@@ -208,7 +208,7 @@ impl StreamState {
         }
     }
 
-    /// Whether `bytes` more of the history may be queued: not while about as much waits already.
+    /// Whether `bytes` more of the history may be queued, which is not the case while about as much is queued already.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.queued_bytes < bytes.max(self.merged.as_ref().map_or(0, |merged| merged.window_bytes)) / 2
     }
@@ -247,7 +247,7 @@ impl StreamState {
         }
     }
 
-    /// The same for a revision that is read from its sources in pages, with its lowest and its highest key.
+    /// Queues a revision that is read from its sources in pages. `keys` are its lowest and its highest key.
     pub(super) fn queue_pages(&mut self, watch_id: i64, revision: i64, keys: &(Bytes, Bytes)) {
         let Watcher { ref range, next, no_put, no_delete, .. } = self.watchers[&watch_id];
         if revision >= next && range.start <= keys.1 && range.end.as_ref().is_none_or(|end| keys.0 < *end) {
@@ -293,12 +293,12 @@ impl StreamState {
         })
     }
 
-    /// Releases all shared batches. The next `bytes` or so stay, as copies; the rest is read again in its turn. Returns the watchers
-    /// that lag from now on.
+    /// Releases all shared batches. About the next `bytes` bytes stay, as copies; the rest is read from the log later.
+    /// Returns the watchers that lag from now on.
     pub(super) fn let_go(&mut self, bytes: usize, budget: &Arc<Budget>) -> Vec<i64> {
-        // Watchers that have ended are told all that came before.
+        // Cancelled watchers still receive all events before their cancellation.
         let ended: BTreeSet<i64> = self.queue.iter().filter_map(Queued::end).collect();
-        // The first revision that a watcher is not told from the queue.
+        // For each watcher, the first revision that is dropped from the queue.
         let mut missed: BTreeMap<i64, i64> = BTreeMap::new();
         self.queued_bytes = 0;
         for queued in std::mem::take(&mut self.queue) {
@@ -345,7 +345,7 @@ impl StreamState {
         lag
     }
 
-    /// Queues an answer before all others.
+    /// Queues a response ahead of all others.
     pub(super) fn answer_first(&mut self, answer: WatchAnswer) {
         self.queue.push_front(Queued::Answer(answer));
         self.changed.notify_one();
@@ -359,16 +359,17 @@ impl StreamState {
         Some(queued)
     }
 
-    /// Puts back what is left of changes: it is next.
+    /// Returns unsent changes to the front of the queue.
     pub(super) fn put_back(&mut self, changes: Changes) {
         self.queued_bytes += changes.bytes;
         self.queue.push_front(Queued::Changes(changes));
     }
 
-    /// Drops the changes that are queued for a watcher that cannot be told all of them; whether its end is not queued yet.
+    /// Drops the queued changes of a watcher that cannot receive all of them. Returns `true` if its cancellation is not
+    /// queued yet.
     pub(super) fn forget(&mut self, watch_id: i64) -> bool {
         let ends = |queued: &Queued| matches!(queued, Queued::Answer(answer) if answer.watch_id == watch_id && answer.canceled);
-        // Behind its end there may be another of the same id.
+        // After its cancellation, the queue may have items of a new watcher with the same ID.
         let end = self.queue.iter().position(ends);
         let mut place = 0;
         self.queue.retain(|queued| {
@@ -403,12 +404,12 @@ impl StreamState {
         })
     }
 
-    /// Whether a progress answer is due once its revision is reached.
+    /// Whether a progress request is pending.
     pub(super) fn wants_progress(&self) -> bool {
         self.progress_at.is_some()
     }
 
-    /// Queues the progress answer if it is due at `position`; whether none is wanted any more.
+    /// Queues the progress notification if it is due at `position`. Returns `true` if no request remains pending.
     pub(super) fn give_progress(&mut self, position: i64) -> bool {
         let Some(at) = self.progress_at else { return true };
         // A client resumes after this revision, and would get any event above it twice.

@@ -17,7 +17,7 @@ use crate::state::{KeyChange, Previous};
 use crate::types::request::KeyValue;
 use crate::types::{Counters, Error, Result};
 
-/// See the module's text.
+/// The data sources that all watches of a member share.
 pub(crate) struct Sources {
     /// Previous values, and the log with older changes.
     pub(crate) engine: Arc<Engine>,
@@ -37,7 +37,7 @@ pub(crate) struct Sources {
     pub(crate) hubs: Hubs,
 }
 
-/// The pair as it was before a change.
+/// The key-value pair before a change.
 ///
 /// # Errors
 /// [`crate::Error::Compacted`], [`crate::Error::Storage`].
@@ -60,7 +60,7 @@ pub(super) fn before(sources: &Sources, change: &KeyChange) -> Result<Option<Key
         matches!(&meta.value, Some(Value::Pointer(pointer)) if pointer.compression().is_some());
     let mut pair = view.pair(&meta.into())?;
     if !is_compressed {
-        // It may be a part of a frame or a block.
+        // Copied, since the value may be a slice of a frame or a block.
         pair.value = Bytes::copy_from_slice(&pair.value);
     }
     sources.previous.insert(change.revision, pair.clone());

@@ -25,7 +25,7 @@ use crate::types::{Error, Result};
 /// Pause before a holder that had no free session is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
-/// See the module's text.
+/// The merged history of all replica sets.
 pub(in crate::read) struct Merged {
     /// The revision that it ends with.
     pub(in crate::read) revision: i64,
@@ -35,7 +35,7 @@ pub(in crate::read) struct Merged {
     pub(in crate::read) compacted: i64,
     pub(in crate::read) has_keys: bool,
     streams: Vec<Stream>,
-    /// Of the last change that was merged.
+    /// The position of the last merged change.
     position: Option<Position>,
 }
 
@@ -46,7 +46,7 @@ struct Stream {
     /// The keys that have moved to it within the history: ascending, without overlap.
     gained: Vec<KeyRange>,
     page: VecDeque<SentChange>,
-    /// Of the last change that was fetched.
+    /// The position of the last fetched change.
     after: Option<Position>,
     is_last: bool,
 }

@@ -24,7 +24,7 @@ pub(crate) use sessions::HistorySessions;
 
 use crate::remote::Remote;
 
-/// What a gateway opens histories with.
+/// A gateway's state for opening histories.
 pub(crate) struct Histories {
     pub(super) remote: Arc<Remote>,
     /// The number of its next session at another member.

@@ -22,17 +22,17 @@ use crate::types::{Error, Result};
 const PAGE_CHANGES: usize = 4096;
 /// Bytes of keys and values after which a page ends.
 const PAGE_BYTES: usize = 1024 * 1024;
-/// Time after which a page ends, however little it has: the gateway must not take a long sort for a failure.
+/// A page ends after this time even if it is empty, so that the gateway does not mistake a long sort for a failure.
 const PAGE_TIME: Duration = Duration::from_millis(100);
 
-/// See the module's text.
+/// A reader of this replica set's part of the history.
 pub(super) struct Part {
     engine: Arc<Engine>,
     pacer: Pacer,
     revision: i64,
     image: Image,
     pages: HistoryPages,
-    /// The last change that `pages` gave.
+    /// The last change that `pages` returned.
     position: Option<Position>,
 }
 
@@ -74,10 +74,10 @@ impl Part {
         Ok((Opening::Open { has_keys }, Some(part)))
     }
 
-    /// Reads the disk; between steps other tasks have their turn.
+    /// Executes one step. Reads the disk, and yields periodically.
     ///
     /// # Errors
-    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. The part is of no use afterwards.
+    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. The part is unusable afterwards.
     pub(super) async fn step(&mut self, step: &Step) -> Result<Stepped> {
         match step {
             Step::Page { after, has_values } => self.page(*after, *has_values).await,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::sets::SentRow;
 
-/// A session without a request for so long ends.
+/// A session expires after this long without a request.
 pub(super) const SESSION_IDLE_MAX: Duration = Duration::from_secs(30);
 /// Keys of one [`Step::LastChanges`].
 pub(super) const LOOKUP_KEYS_MAX: usize = 256;
@@ -16,7 +16,7 @@ pub(super) const LOOKUP_KEYS_MAX: usize = 256;
 /// Main revision and sub-revision.
 pub(super) type Position = (i64, u32);
 
-/// What all parts of one history agree on.
+/// The revision bounds that all parts of one history share.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Span {
     /// The revision that it ends with.
@@ -28,11 +28,11 @@ pub(crate) struct Span {
 /// The response to a request to open a session.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Opening {
-    /// With whether the set has a key at the revision.
+    /// The session is open. `has_keys` is whether the set has a live key at the revision.
     Open { has_keys: bool },
     /// The holder has applied this later compaction.
     Compacted(i64),
-    /// The holder has as many sessions as it may.
+    /// The holder has reached its session limit.
     Full,
 }
 

@@ -23,7 +23,7 @@ const SESSIONS_MAX: usize = 16;
 /// By the gateway's member id, and the number that it has chosen.
 type Open = Mutex<BTreeMap<(u64, u64), Session>>;
 
-/// See the module's text.
+/// The history sessions that other sets have open on this member.
 pub(crate) struct HistorySessions {
     remote: Arc<Remote>,
     new_pacer: Box<dyn Fn() -> Pacer + Send + Sync>,
@@ -42,8 +42,8 @@ impl HistorySessions {
         HistorySessions { remote, new_pacer: Box::new(new_pacer), open: Arc::default() }
     }
 
-    /// Opens a session, in place of any with the same number. `None` if another member is to be asked: this one is behind, or its copy is
-    /// corrupt.
+    /// Opens a session, replacing any with the same number. `None` if the gateway should try another member: this one
+    /// is behind, or its copy is corrupt.
     pub(crate) async fn open(&self, gateway: u64, (number, span): (u64, Span)) -> Option<Opening> {
         let opening = Part::open(&self.remote, (self.new_pacer)(), span);
         let (opening, part) = timeout(self.remote.election / 2, opening).await.ok()?.ok()?;
@@ -64,7 +64,7 @@ impl HistorySessions {
     pub(crate) async fn step(&self, gateway: u64, (number, step): (u64, Step)) -> Result<Stepped> {
         let id = (gateway, number);
         let part = self.open.lock().get(&id).map(|session| {
-            // If the channel is full, the task is about to hear of a use anyway.
+            // If the channel is full, a notification is already pending.
             let _ = session.used.try_send(());
             Arc::clone(&session.part)
         });

@@ -19,10 +19,10 @@ use crate::transport::{Link, kinds};
 use crate::types::sets::SetId;
 use crate::types::{Error, Result, codec};
 
-/// How often one step may find its session lost.
+/// Maximum number of times that one step reopens a lost session.
 const REOPENINGS_MAX: usize = 3;
 
-/// See the module's text.
+/// A reader of one replica set's history, local or remote.
 pub(super) enum Source {
     Own(Box<Part>),
     Other(Session),
@@ -111,7 +111,8 @@ async fn call(link: &Link, number: u64, step: &Step) -> Option<Result<Stepped>> 
     codec::decode(&link.call(kinds::READ_HISTORY, vec![codec::encode(&(number, step))]).await.ok()?)
 }
 
-/// A failure is no harm: the reader's next step notices a lost session, and one that is not closed expires.
+/// Keeps a session alive, and closes it at the end. Failures are harmless: the reader's next step detects a lost
+/// session, and an unclosed one expires.
 async fn keep_alive(link: Link, number: u64, mut closed: oneshot::Receiver<()>) {
     let pause = SESSION_IDLE_MAX / 6;
     while timeout(pause, &mut closed).await.is_err() {

@@ -82,7 +82,7 @@ pub(crate) async fn usage(
     Ok(usage)
 }
 
-/// Runs `work` in the reader's turn, and then lets other tasks run.
+/// Runs `work` in the reader's turn, and then yields.
 pub(super) async fn step<T>(pacer: &Pacer, work: impl FnOnce() -> T) -> T {
     let turn = pacer.turn().await;
     let result = work();

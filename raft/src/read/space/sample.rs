@@ -20,11 +20,11 @@ use engine::{BlockId, BlockSummary, KeyRange};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-/// Strata beside the pool.
+/// Maximum number of strata, excluding the pool.
 const STRATA_MAX: usize = 64;
-/// Draws from a stratum, however small the budget.
+/// Minimum number of draws from a stratum, however small the budget.
 const DRAWS_MIN: usize = 8;
-/// One part in so many of the budget is added for outliers.
+/// `1 / OUTLIER_SHARE` of the budget is added for outliers.
 const OUTLIER_SHARE: usize = 8;
 
 /// The blocks that have keys of a query.
@@ -32,7 +32,7 @@ const OUTLIER_SHARE: usize = 8;
 pub(super) struct Population {
     /// By the prefix that all their keys have. The pool has the empty one.
     strata: BTreeMap<Bytes, Vec<Block>>,
-    /// Their totals may include keys that are not wanted.
+    /// The blocks at the ends of a range. Their totals may include keys outside it.
     at_ends: Vec<Block>,
 }
 
@@ -47,19 +47,19 @@ pub(super) struct Block {
     bytes: u64,
 }
 
-/// What a block that is read stands for.
+/// The sampling weight and position of a block that is read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Draw {
     /// How many times it counts.
     pub(super) scale: f64,
     /// Consecutive for neighbours in a stratum, and only for them. `None` if it was certain to be read.
     pub(super) number: Option<usize>,
-    /// In its stratum: 0 to 2.
+    /// Its number of neighbours in its stratum: 0 to 2.
     pub(super) neighbours: u8,
 }
 
-/// The variance for what may lie between the draws, unlike any of them: the square of a step. Three standard errors are then three steps,
-/// and more than that is missed with a probability below 5 %.
+/// The variance for unsampled data between the draws that resembles none of them: the square of a step. Three standard
+/// errors are then three steps, and more than that is missed with a probability below 5 %.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Unseen {
     pub(super) keys: f64,
@@ -69,9 +69,9 @@ pub(super) struct Unseen {
 #[derive(Default)]
 pub(super) struct Sample {
     pub(super) blocks: Vec<(Block, Draw)>,
-    /// Of the blocks that are not read.
+    /// The upper bound on value sizes in the blocks that are not read.
     pub(super) unread_value_bytes_max: Option<u64>,
-    /// For the strata that are not read completely.
+    /// The variance for unsampled data, for each stratum that is not read completely.
     unseen: Vec<(Bytes, Unseen)>,
 }
 
@@ -99,7 +99,7 @@ impl Population {
         self.strata.entry(first_key.slice(..shared)).or_default().push(block);
     }
 
-    /// Chooses blocks with about so many `versions`, or all if they have no more.
+    /// Chooses blocks with about `versions` versions in total, or all blocks if they have no more.
     pub(super) fn sample(self, versions: u64) -> Sample {
         let mut sample = Sample::default();
         sample.take_all(self.at_ends);
@@ -115,7 +115,7 @@ impl Population {
         // Fixed, so that an unchanged store gives the same result again.
         let mut random = SmallRng::seed_from_u64(0);
         let mut bytes_left: u64 = strata.iter().map(|(_, blocks)| bytes_of(blocks)).sum();
-        // What a small stratum does not need goes to the larger ones.
+        // Budget that a small stratum does not need goes to the larger ones.
         strata.sort_by_key(|(_, blocks)| blocks.len());
         for (strata_left, (prefix, blocks)) in (1..=strata.len()).rev().zip(strata) {
             let bytes = bytes_of(&blocks);
@@ -129,7 +129,7 @@ impl Population {
 }
 
 impl Sample {
-    /// For the keys with `prefix`.
+    /// The variance for unsampled data among the keys with `prefix`.
     pub(super) fn unseen(&self, prefix: &[u8]) -> Unseen {
         let strata =
             self.unseen.iter().filter(|(other, _)| other.starts_with(prefix) || prefix.starts_with(other));

@@ -22,16 +22,16 @@ use crate::types::sets::SetId;
 use crate::types::space::{KeyHistory, Usage, UsageQuery};
 use crate::types::{Error, Result, codec};
 
-/// Measurements that run at once; others wait. Each holds some MiB, and the tables of its moment.
+/// Maximum number of concurrent measurements; others wait. Each holds a few MiB, and pins the tables that existed at its start.
 const MEASUREMENTS_MAX: usize = 4;
 
 /// A key, the newest revision wanted or 0, and the number of versions.
 pub(crate) type HistoryQuery = (Bytes, i64, usize);
 
-/// See the module's text.
+/// Reads space usage and key histories from all replica sets.
 pub(crate) struct SpaceReader {
     remote: Arc<Remote>,
-    /// For the requests of peers.
+    /// Creates the pacer for a peer's request.
     new_pacer: Box<dyn Fn() -> Pacer + Send + Sync>,
     measurements: Semaphore,
 }
@@ -62,12 +62,12 @@ impl SpaceReader {
         Ok(history)
     }
 
-    /// For a peer; `None` if it is to ask another member.
+    /// Serves a peer's usage query; `None` if the peer should try another member.
     pub(crate) async fn serve_usage(&self, query: UsageQuery) -> Option<Usage> {
         self.own_usage(&query, &(self.new_pacer)()).await.ok()
     }
 
-    /// Likewise.
+    /// Serves a peer's key history query; `None` if the peer should try another member.
     pub(crate) async fn serve_history(&self, query: HistoryQuery) -> Option<KeyHistory> {
         self.remote.catch_up(query.1, 0).await.ok()?;
         self.own_history(&query, &(self.new_pacer)()).await.ok()

@@ -21,11 +21,11 @@ const STANDARD_ERRORS: f64 = 3.0;
 /// Keys, live bytes, history bytes.
 pub(super) type Amount = [f64; 3];
 
-/// See the module's text.
+/// Sums sampled blocks into named rows, with error estimates.
 #[derive(Default)]
 pub(super) struct Tally {
     rows: BTreeMap<Vec<u8>, Row>,
-    /// Of the draw that is being read. Keys come in order, so a name mostly repeats the last one.
+    /// The amounts of the current draw. Keys come in order, so a name usually repeats the previous one.
     runs: Vec<(Vec<u8>, Amount)>,
     /// The most that one name has lost by evictions, as an error. `None` before the first.
     evicted: Option<Size>,
@@ -35,7 +35,7 @@ pub(super) struct Tally {
 struct Row {
     sum: Amount,
     variance: Amount,
-    /// The last draw that had it: its number, and what it added.
+    /// The number and the contribution of the last draw that had this row.
     last: Option<(usize, Amount)>,
     /// [`Tally::evicted`] when it appeared.
     evicted: Size,
@@ -73,7 +73,8 @@ impl Tally {
         }
     }
 
-    /// The `limit` largest rows. `unseen_of` gives what the sample may have missed of a row, and `unseen` of any other.
+    /// The `limit` largest rows. `unseen_of` gives the variance for data that the sample may have missed in a row, and
+    /// `unseen` that for unlisted names.
     pub(super) fn finish(self, limit: usize, unseen: Unseen, unseen_of: impl Fn(&[u8]) -> Unseen) -> Table {
         let missed = (unseen != Unseen::default()).then(|| Row::default().size(unseen));
         let unlisted = [missed, self.evicted].into_iter().flatten().reduce(|a, b| a + b);

@@ -24,9 +24,9 @@ use crate::watch::sources::Sources;
 /// Bytes of changes in one round of a live cohort, and of all lagging cohorts of a shard together. A round takes a round trip between busy
 /// members, and must carry more than all sets write meanwhile. A stream sends one round while it waits for the next.
 const ROUND_BYTES_MAX: usize = MERGED_QUEUE_BYTES_MAX / 2;
-/// A stream gives back its share of a round after so many bytes of later ones, or up to twice as many.
+/// A stream releases its share of a round after this many bytes of later rounds, or up to twice as many.
 const SHARED_BYTES: usize = MERGED_QUEUE_BYTES_MAX;
-/// Pause after a round has failed for want of a source.
+/// Pause after a round has failed because a source is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Hub {
@@ -58,7 +58,7 @@ impl Hub {
                 biased;
                 Some((id, feeds, waited)) = rounds.next() => {
                     if let Some(rest) = rest_after(self.end_round(&id, feeds)) {
-                        // The wait for the sources is a rest too.
+                        // Time spent waiting for the sources counts toward the pause.
                         rested = Instant::now() + rest.saturating_sub(waited);
                     }
                     // A round of this member's own set need not wait for anything.
@@ -70,7 +70,7 @@ impl Hub {
         }
     }
 
-    /// Returns how many events watchers were given.
+    /// Handles the result of a round. Returns the number of events queued for watchers.
     fn end_round(&self, id: &CohortId, feeds: Result<Feeds>) -> usize {
         let (sources, mut inner) = (&*self.sources, self.lock());
         let (mut events, mut compacted) = (0, Vec::new());
@@ -78,7 +78,7 @@ impl Hub {
         match (feeds, id.stream, *position) {
             (Ok(feeds), ..) => events = inner.advance(sources, id, feeds),
             (Err(Error::SetUnavailable(_) | Error::Stopped), ..) => {}
-            // Each finds out for itself, and tells its client.
+            // Each watcher retries on its own, and reports any error to its client.
             (Err(_), None, position) => {
                 for watcher in watchers.clone() {
                     inner.pass(watcher, position);
@@ -126,7 +126,7 @@ impl Inner {
         self.waiting_cohorts(stream).next().is_some()
     }
 
-    /// Has the lagging watchers of a merged stream read on.
+    /// Schedules a round for the lagging watchers of a merged stream.
     pub(in crate::watch) fn catch_up(&mut self, stream: u64) {
         let waiting: Vec<CohortId> = self.waiting_cohorts(stream).cloned().collect();
         self.cohorts.due.extend(waiting);
@@ -218,7 +218,7 @@ impl Inner {
         }
     }
 
-    /// Queues what a round has read. Returns how many events that is.
+    /// Queues the changes that a round has read. Returns the number of events.
     fn advance(&mut self, sources: &Sources, id: &CohortId, mut feeds: Feeds) -> usize {
         // This member has applied the feeds' position, so these are all moves below it.
         let holders = sources.applied.event_holders();
@@ -239,7 +239,7 @@ impl Inner {
         if merged.last <= after && id.stream.is_none() {
             return 0;
         }
-        // Lagging watchers come and go, and are set back, while a round runs.
+        // Lagging watchers can be added, removed or rewound while a round runs.
         let is_unserved = |watcher: &&WatcherId| {
             let watcher = &self.streams[&watcher.0].watchers[&watcher.1];
             watcher.next <= after
@@ -307,7 +307,7 @@ impl Inner {
         events
     }
 
-    /// The same for a revision that is read in pages.
+    /// Offers a revision that is read in pages to the watchers that are not `behind`, and adds those that cannot take it.
     fn offer_large(
         &mut self,
         id: &CohortId,

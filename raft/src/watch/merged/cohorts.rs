@@ -31,7 +31,7 @@ use crate::watch::sources::Sources;
 #[derive(Default)]
 pub(in crate::watch) struct Cohorts {
     pub(super) all: BTreeMap<CohortId, Cohort>,
-    /// Those that are to start a round.
+    /// The cohorts that are due to start a round.
     pub(super) due: BTreeSet<CohortId>,
     /// Wakes the task that runs the rounds.
     pub(super) changed: Arc<Notify>,
@@ -65,7 +65,7 @@ pub(super) struct Cohort {
     pub(super) target: i64,
     /// Watchers that are due a periodic progress notification, each once `position` has reached a revision.
     pub(super) idle: BTreeMap<WatcherId, i64>,
-    /// As the last round left them. A lagging cohort's wait for its client, so they count as response memory.
+    /// The feeds left by the last round. Those of a lagging cohort wait for its client, so they count as response memory.
     pub(super) feeds: Option<(Feeds, Option<Held>)>,
     pub(super) running: Option<Running>,
 }
@@ -82,7 +82,7 @@ pub(super) struct Running {
     pub(super) hurry: Arc<Notify>,
 }
 
-/// What a stream has in addition, once the cluster is or was divided.
+/// A stream's additional state once the cluster has had several replica sets.
 #[derive(Default)]
 pub(in crate::watch) struct MergedStream {
     pub(super) cohort_of: BTreeMap<i64, CohortId>,
@@ -110,7 +110,7 @@ impl Cohorts {
 }
 
 impl Cohort {
-    /// Has the cohort reach `revision` without waiting for a change.
+    /// Makes the cohort advance to `revision` without waiting for a change.
     pub(super) fn hurry(&mut self, revision: i64) {
         self.target = self.target.max(revision);
         if let Some(running) = &self.running {
@@ -126,8 +126,8 @@ impl Cohort {
 }
 
 impl Inner {
-    /// Takes all streams off this member's own changes, if the cluster was divided meanwhile. To be called after reading changes or the
-    /// tail's revision, and before using them: a second set is published before it can hold anything.
+    /// Switches all streams to merged watches if the cluster was divided meanwhile. Call it after reading changes or
+    /// the tail's revision, and before using them: a second set is published before it can hold any key.
     pub(in crate::watch) fn check_division(&mut self, sources: &Sources) {
         let division = sources.applied.division();
         if division == self.division {
@@ -153,8 +153,9 @@ impl Inner {
         self.give_progress(sources);
     }
 
-    /// Puts a watcher into the live cohort for its cursor if it can join that, and else lets it lag. If there is none, it founds one only if
-    /// it `keeps_up`, or needs no history: watchers that join later must not wait for a catch-up.
+    /// Puts a watcher into the live cohort for its cursor if it can join, and otherwise makes it lag. If there is no
+    /// such cohort, the watcher creates one only if it `keeps_up` or needs no history: watchers that join later must
+    /// not wait for a catch-up.
     pub(in crate::watch) fn place(&mut self, sources: &Sources, id: WatcherId, keeps_up: bool) {
         let watcher = self.watcher(id);
         let live = CohortId { stream: None, sets: sources_of(&sources.applied.event_holders(), watcher) };
@@ -165,7 +166,7 @@ impl Inner {
         self.join(sources, id, CohortId { stream: (!is_live).then_some(id.0), ..live });
     }
 
-    /// Lets a watcher read from its cursor, at the pace of its client.
+    /// Makes a watcher lag: it reads from its cursor, at the pace of its client.
     pub(in crate::watch) fn lag(&mut self, sources: &Sources, id: WatcherId) {
         let sets = sources_of(&sources.applied.event_holders(), self.watcher(id));
         self.join(sources, id, CohortId { stream: Some(id.0), sets });

@@ -16,7 +16,7 @@ use crate::watch::sources::Sources;
 /// Bytes of changes in a page.
 const PAGE_BYTES: usize = 128 * 1024;
 
-/// See the module's text.
+/// A reader of one large revision from all its sources.
 #[derive(Clone)]
 pub(in crate::watch) struct Pages {
     revision: i64,
@@ -24,7 +24,7 @@ pub(in crate::watch) struct Pages {
     shares: Vec<Share>,
 }
 
-/// What one source has of the revision.
+/// One source's part of the revision.
 #[derive(Clone)]
 struct Share {
     set: SetId,
@@ -55,7 +55,7 @@ impl Pages {
         Ok(Pages { revision, wants, shares: holders.sets(keys, revision).into_iter().map(share).collect() })
     }
 
-    /// The next changes, which may include other keys than those wanted; `None` after the last. Safe to drop and call again.
+    /// The next changes, which may include unwanted keys; `None` after the last. Cancel safe.
     ///
     /// # Errors
     /// As [`Sources::ask`].
@@ -69,7 +69,7 @@ impl Pages {
             let End::Page(next) = page.end else { unreachable!("{:?} does not end a page", page.end) };
             (share.read, share.next) = (page.changes.into(), next);
         }
-        // Every source has given all its changes below this sub revision.
+        // Every source has returned all its changes below this sub revision.
         let end = self.shares.iter().filter_map(|share| share.next).map(|next| next.sub).min();
         let mut changes = Vec::new();
         for share in &mut self.shares {

@@ -16,7 +16,7 @@ use crate::replica::{Batch, Recent, Tail};
 use crate::watch::hub::WatcherId;
 use crate::watch::interest::Interest;
 
-/// See the module's text.
+/// The long polls that wait for changes.
 #[derive(Default)]
 pub(super) struct ParkedPolls {
     inner: Mutex<Inner>,
@@ -29,7 +29,7 @@ struct Inner {
     /// By member and cohort.
     polls: BTreeMap<WatcherId, Poll>,
     interest: Interest,
-    /// Polls that were ever parked.
+    /// Number of polls ever parked.
     count: u64,
 }
 

@@ -24,7 +24,7 @@ impl StreamState {
         self.merged.as_ref()?.barrier.map(|(revision, _)| revision)
     }
 
-    /// Asks for a progress notification at or above `revision`. On a merged stream it does not postpone one that is pending.
+    /// Requests a progress notification at or above `revision`. On a merged stream it does not postpone a pending one.
     pub(in crate::watch) fn request_progress(&mut self, revision: i64) {
         match &mut self.merged {
             Some(merged) if self.progress_at.is_some() => merged.next_progress_at = Some(revision),
@@ -40,7 +40,8 @@ impl StreamState {
 }
 
 impl Inner {
-    /// Queues the requested notification if it is due, and else works towards it. Returns whether none is wanted any more.
+    /// Queues the requested progress notification if it is due, and otherwise advances the stream toward it. Returns
+    /// `true` if no request remains pending.
     pub(in crate::watch) fn give_merged_progress(&mut self, sources: &Sources, stream: u64) -> bool {
         while let Some(at) = self.streams[&stream].progress_at {
             let position = self.reach(sources, stream, at);
@@ -69,14 +70,14 @@ impl Inner {
         true
     }
 
-    /// When the first barrier is given up.
+    /// When the earliest barrier expires.
     pub(super) fn first_barrier_end(&self) -> Option<Instant> {
         let barriers =
             self.want_progress.iter().filter_map(|stream| self.streams[stream].merged.as_ref()?.barrier);
         barriers.map(|(_, end)| end).min()
     }
 
-    /// Has these live watchers sent a periodic notification, as soon as their cohorts have reached `revision`.
+    /// Schedules a periodic progress notification for these live watchers, once their cohorts have reached `revision`.
     pub(in crate::watch) fn notify_at(&mut self, stream: u64, watch_ids: Vec<i64>, revision: i64) {
         for watch_id in watch_ids {
             let id = self.merged_mut(stream).cohort_of[&watch_id].clone();

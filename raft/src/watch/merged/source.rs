@@ -34,13 +34,13 @@ const STEP_BYTES: usize = 256 * 1024;
 /// Steps after which a response ends, even without a change.
 const STEPS_MAX: usize = 8;
 
-/// What a member keeps for merged watches, as a source and as a gateway.
+/// A member's state for merged watches, as a source and as a gateway.
 pub(crate) struct SourceState {
     /// Weak, since the hubs outlive the store, and its connections must not.
     remote: Weak<Remote>,
     parked: ParkedPolls,
     cache: Mutex<PieceCache>,
-    /// Cohorts that were ever formed.
+    /// Number of cohorts ever created.
     pub(super) cohorts: AtomicU64,
     /// The highest compaction revision that a source has reported. It can be ahead of this member's.
     compacted: AtomicI64,
@@ -64,8 +64,8 @@ impl Sources {
         self.merged.parked.run(&self.tail).await;
     }
 
-    /// For a peer. `None` if another member is to be asked: this one is behind, or cannot read its log. A member that `lags` does
-    /// not wait to catch up.
+    /// Serves a peer's request. `None` if the peer should try another member: this one is behind, or cannot read its
+    /// log. A member that `lags` does not wait to catch up.
     pub(crate) async fn serve(
         self: &Arc<Self>,
         from: u64,

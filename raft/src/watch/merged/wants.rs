@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::types::interval;
 use crate::watch::queue::Watcher;
 
-/// Intervals of a cover. Beyond that, the closest two become one.
+/// Maximum number of intervals in a cover. Beyond that, the closest two are merged.
 const INTERVALS_MAX: usize = 128;
 /// Bytes of an interval's start or end. Longer ones are rounded outward.
 const BOUND_BYTES_MAX: usize = 256;
 
-/// See the module's text.
+/// The key filter of a watch request to a replica set.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Wants {
     pub(super) keys: Cover,
@@ -58,7 +58,7 @@ impl Cover {
         }
     }
 
-    /// Whether one that a peer has sent keeps the limit and the order.
+    /// Whether a cover from a peer respects the size limit and the order.
     pub(super) fn is_valid(&self) -> bool {
         let has_gap = |pair: &[KeyRange]| pair[0].end.as_ref().is_some_and(|end| *end < pair[1].start);
         self.0.len() <= INTERVALS_MAX
@@ -79,7 +79,7 @@ impl Cover {
             .is_some_and(|found| keys.end.as_ref().is_none_or(|end| found.start < *end))
     }
 
-    /// Whether it has a key from the first to the last of these.
+    /// Whether it covers any key from `first` to `last`, inclusive.
     pub(super) fn touches(&self, (first, last): &(Bytes, Bytes)) -> bool {
         self.first_past(first).is_some_and(|found| found.start <= *last)
     }

@@ -36,7 +36,7 @@ pub(super) enum Subject {
     Page(PageStart),
 }
 
-/// A place within one revision. It is the same on every member. The default is the beginning.
+/// A position within one revision, the same on every member. The default is the beginning.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct PageStart {
     pub(super) sub: u32,
@@ -70,10 +70,10 @@ pub(super) enum End {
 /// The fields of a [`KeyChange`], borrowed from a message.
 type BorrowedChange<'a> =
     (i64, u32, &'a [u8], Option<(i64, i64, i64, &'a [u8])>, Option<BorrowedPrevious<'a>>);
-/// The same of a [`KeyValue`].
+/// The fields of a [`KeyValue`], borrowed from a message.
 type BorrowedPair<'a> = (&'a [u8], i64, i64, i64, &'a [u8], i64);
 
-/// The same of a [`Previous`].
+/// A [`Previous`], borrowed from a message.
 #[derive(Deserialize)]
 enum BorrowedPrevious<'a> {
     Pair(#[serde(borrow)] Option<BorrowedPair<'a>>),

@@ -17,13 +17,13 @@ use crate::types::{Counters, Error, Result};
 use crate::watch::hub::{Inner, PIECE_BYTES};
 use crate::watch::{STEP_WATCHERS, history};
 
-/// Watchers for which one step scans a piece of history.
+/// Number of watchers for which one step scans a chunk of history.
 const STEP_SCANS: usize = 64;
 /// History that is queued while previous values miss the page cache, so that one prefetch covers many of them.
 const COLD_HISTORY_BYTES: usize = 1 << 20;
 
 impl WatchStream {
-    /// Whether watchers lag, and have room to read on.
+    /// Whether any watchers lag, and the queue has room for more history.
     pub(super) fn may_catch_up(&mut self) -> bool {
         let inner = self.hub.lock();
         let state = &inner.streams[&self.id];
@@ -34,10 +34,10 @@ impl WatchStream {
         state.has_room(self.history_bytes()) && (state.merged.is_none() || inner.can_catch_up(self.id))
     }
 
-    /// Whether lagging watchers wait for this stream to read on.
+    /// Whether lagging watchers are waiting for this stream to read more history.
     ///
     /// # Errors
-    /// What a round of theirs has failed with.
+    /// The error of a failed round of those watchers.
     pub(super) fn must_catch_up(&self) -> Result<bool> {
         let mut inner = self.hub.lock();
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
@@ -59,7 +59,8 @@ impl WatchStream {
         let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
         let has_stepped = self.catch_up()?;
         drop(turn);
-        // A few watchers go on until their slice ends: with one step per round, they would never catch up on a busy shard.
+        // A few watchers continue until their time slice ends: with one step per round, they would never catch up on a
+        // busy shard.
         if has_stepped && are_many {
             tokio::task::yield_now().await;
         }
@@ -76,7 +77,7 @@ impl WatchStream {
         }
     }
 
-    /// One step of the lagging watchers; whether there was anything to do.
+    /// Takes one catch-up step for the lagging watchers. Returns whether there was any work.
     fn catch_up(&mut self) -> Result<bool> {
         let (from, position, are_many) = {
             let hub = Arc::clone(&self.hub);
@@ -110,7 +111,7 @@ impl WatchStream {
         Ok(true)
     }
 
-    /// Queues the next of what lagging watchers want of a piece of history, and moves their cursors on.
+    /// Queues the lagging watchers' next events from a chunk of history, and advances their cursors.
     fn take_part(&mut self, piece: &history::Piece, from: i64, position: i64, are_many: bool) {
         let budget = &self.hub.sources.config.answers;
         let bytes = self.history_bytes();
@@ -120,11 +121,11 @@ impl WatchStream {
         inner.check_division(&self.hub.sources);
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
         if state.merged.is_some() {
-            // The piece may lack the changes of other sets.
+            // The chunk may lack the changes of other sets.
             return;
         }
         state.read_upto = state.read_upto.max(reached);
-        // Whoever is furthest behind comes first: there may not be room for all.
+        // Serve the watchers that are furthest behind first: there may not be room for all.
         let behind = state.lagging.iter().take_while(|(next, _)| *next <= reached);
         let mut scans = 0;
         for (next, watch_id) in behind.take(STEP_WATCHERS).collect::<Vec<_>>() {
@@ -158,7 +159,7 @@ impl WatchStream {
         }
     }
 
-    /// Makes one step's worth of the watchers live that have caught up.
+    /// Makes caught-up watchers live, up to one step's worth.
     fn promote(&mut self, inner: &mut Inner) {
         let ahead =
             inner.streams[&self.id].lagging.iter().rev().take_while(|(next, _)| *next > inner.position);
@@ -175,7 +176,7 @@ impl WatchStream {
         }
     }
 
-    /// Ends one step's worth of the lagging watchers whose history is gone.
+    /// Cancels lagging watchers whose history is compacted, up to one step's worth.
     fn cancel_compacted(&mut self) {
         let compacted = self.hub.sources.applied.compacted();
         let gone: Vec<i64> = {

@@ -33,7 +33,7 @@ use crate::eval::key_range;
 use crate::state::HistoryPoint;
 use crate::types::{Counters, Result};
 
-/// Queued changes from which a stream counts as late, bytes.
+/// Bytes of queued changes at which a stream counts as late.
 const LATE_BYTES: usize = 1 << 20;
 
 /// The watchers of one gRPC stream. It is used by one task, on the shard whose store opened it.
@@ -43,26 +43,27 @@ pub struct WatchStream {
     lanes: Arc<Lanes>,
     /// Classifies a catch-up by `is_replay` and the policy of the moment.
     new_pacer: Box<dyn Fn(bool) -> Pacer + Send + Sync>,
-    /// While watchers lag.
+    /// Set while any watchers lag.
     pacer: Option<Pacer>,
-    /// A watcher has started in the past since none lagged. Otherwise those that lag were live, and have fallen behind.
+    /// Whether a watcher has started at a past revision during this catch-up. Otherwise the lagging watchers were live,
+    /// and have fallen behind.
     is_replay: bool,
     history_prefetch: Prefetch,
     previous_prefetch: PreviousPrefetch,
-    /// The quorum's word that is waited for before progress is told.
+    /// The leadership confirmation that must arrive before a progress notification is sent.
     confirming: Option<Confirmation>,
     id: u64,
     quota: WatchQuota,
     changed: Arc<Notify>,
-    /// Goes before anything else.
+    /// The large revision being sent, which precedes all other responses.
     giving_large: Option<GivingLarge>,
     /// Lagging watchers are next to be served.
     catch_up_next: bool,
     /// Where the last read of the log ended.
     resume: Option<HistoryPoint>,
-    /// Progress was asked for and leadership not confirmed since.
+    /// Progress was requested, and no leadership confirmation was started since.
     progress_asked: bool,
-    /// When watchers that want it are told their progress.
+    /// When the next periodic progress notifications are due.
     next_note: Instant,
     /// The watch id at which that pass continues, if it has begun.
     note_from: Option<i64>,
@@ -109,7 +110,7 @@ impl WatchStream {
         }
     }
 
-    /// Names its client in reports of lag.
+    /// Sets the client that lag reports show for this stream.
     pub(crate) fn with_owner(self, owner: Owner) -> Self {
         self.hub.lock().streams.get_mut(&self.id).expect("an open stream").owner = Arc::new(owner);
         self
@@ -122,7 +123,7 @@ impl WatchStream {
         self
     }
 
-    /// Begins a watch; the answer comes with [`WatchStream::next`].
+    /// Creates a watch. The response comes from [`WatchStream::next`].
     pub fn create(&mut self, create: WatchCreate) {
         let refused = |reason| WatchAnswer {
             watch_id: -1,
@@ -189,7 +190,7 @@ impl WatchStream {
         }
         state.answer(WatchAnswer { watch_id, revision, created: true, ..WatchAnswer::default() });
         if state.merged.is_some() {
-            // A source may still have what is compacted, but only for watchers that were there before.
+            // A source may still have compacted changes, but only existing watchers may receive them.
             if next < compacted {
                 self.hub.cancel_compacted(&mut inner, (self.id, watch_id));
             } else {
@@ -203,7 +204,7 @@ impl WatchStream {
         }
     }
 
-    /// Ends a watch; nothing happens if there is no such one.
+    /// Cancels a watch. An unknown ID is ignored.
     pub fn cancel(&mut self, watch_id: i64) {
         if !self.hub.remove(self.id, watch_id) {
             return;
@@ -213,9 +214,9 @@ impl WatchStream {
         self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
     }
 
-    /// Asks how far the stream is. It is answered once every watcher of it has been given everything up to a
-    /// revision at least as new as any that was answered before; never if it has no watcher, or one that
-    /// waits for a revision still to come.
+    /// Requests a progress notification. It is sent once every watcher of the stream has received all events up to a
+    /// revision at least as new as that of any earlier response. None is sent if the stream has no watcher, or has one
+    /// that starts at a future revision.
     pub fn progress(&mut self) {
         if self.confirmer.is_needed() {
             self.progress_asked = true;
@@ -225,7 +226,7 @@ impl WatchStream {
         }
     }
 
-    /// Waits for the next answer. Safe to drop and call again.
+    /// Waits for the next response. Cancel safe.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if history cannot be read; [`crate::Error::SetUnavailable`] if a replica set fails in the middle of a

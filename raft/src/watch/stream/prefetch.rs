@@ -17,7 +17,7 @@ use crate::state::KeyChange;
 use crate::types::Result;
 use crate::watch::sources::Sources;
 
-/// Changes from a miss on whose previous values are prefetched, and then up to the end of a revision.
+/// After a miss, the previous values of this many changes are prefetched, extended to the end of a revision.
 const CHANGES_AHEAD: usize = 256;
 /// Steps of history that lagging watchers take while a prefetch runs. They queue the changes for the next one.
 const HISTORY_STEPS: usize = 32;
@@ -57,7 +57,7 @@ pub(super) struct PreviousPrefetch {
     running: Vec<oneshot::Receiver<()>>,
     /// How many of the stream's next changes it covers.
     pub(super) covered: usize,
-    /// Those left of [`HISTORY_STEPS`].
+    /// The remaining steps of [`HISTORY_STEPS`].
     history_steps: usize,
 }
 

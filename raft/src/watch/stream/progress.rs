@@ -13,7 +13,7 @@ use crate::watch::hub::Hub;
 use crate::watch::messages::WatchAnswer;
 
 impl WatchStream {
-    /// Takes up a request for progress; leadership is confirmed.
+    /// Handles a progress request, once leadership is confirmed.
     pub(super) fn note_progress(&self) {
         let revision = self.hub.sources.engine.revision();
         let mut inner = self.hub.lock();
@@ -27,8 +27,8 @@ impl WatchStream {
         inner.give_progress(&self.hub.sources);
     }
 
-    /// Tells watchers that want it how far they are, if they were told nothing since the last time. One step: `next_note` stays due
-    /// until all were visited.
+    /// Sends periodic progress notifications to the watchers that want them and were idle since the last check. Takes
+    /// one step: `next_note` stays due until all watchers were visited.
     pub(super) fn note_idle(&mut self) {
         let mut inner = self.hub.lock();
         let is_merged = inner.streams[&self.id].merged.is_some();
@@ -55,19 +55,19 @@ impl WatchStream {
     }
 }
 
-/// Time to the next progress note, with up to a tenth more, so that streams do not all speak at once.
+/// Time until the next progress notification, with up to 10 % of jitter so that streams do not all send at once.
 pub(super) fn note_interval(hub: &Hub, random: &mut SmallRng) -> Duration {
     let ms = hub.sources.config.progress_interval_ms.max(1);
     Duration::from_millis(ms + random.random_range(0..=ms / 10))
 }
 
-/// Waits for the quorum's word; for ever if none was asked for, or the store has ended.
+/// Waits for the leadership confirmation. Never returns if none was requested, or the store has stopped.
 pub(super) async fn confirmed(confirming: &mut Option<Confirmation>) {
     if let Some(word) = confirming {
         if word.await.is_ok() {
             return;
         }
-        // It will not come, and may not be waited for again.
+        // The confirmation will not arrive, and the receiver must not be polled again.
         *confirming = None;
     }
     std::future::pending().await

@@ -16,23 +16,24 @@ use crate::watch::messages::WatchAnswer;
 use crate::watch::queue::{Changes, Manner};
 use crate::watch::sources::before;
 
-/// Keys and values of an answer, bytes, after which it ends with the revision that it is at.
+/// Bytes of keys and values after which a response ends, at the end of the current revision.
 pub(super) const ANSWER_BYTES: usize = 32 * 1024;
-/// The same if watchers share the encoding of the whole response. With its framing it fits into one TCP segmentation offload.
+/// The limit if watchers share the encoding of the whole response. With its framing it fits into one TCP segmentation offload.
 const SHARED_RESPONSE_BYTES: usize = 63 * 1024;
 /// Bytes of a response after which its further previous values are read as it is sent.
 const PREVIOUS_BYTES_MAX: usize = 4 << 20;
-/// What fragments may exceed the request limit by, bytes, as etcd's.
+/// Bytes by which a fragment may exceed the request size limit, as in etcd.
 const FRAGMENT_OVERHEAD: usize = 512 * 1024;
 /// Upper bound of the encoded size of a fragment without its events, bytes: the header, the watch id and the flag.
 const FRAGMENT_FIELDS_BYTES: usize = 64;
 
-/// A large change on its way to one watcher.
+/// A large revision that is being sent to one watcher.
 pub(super) struct GivingLarge {
     watch_id: i64,
     fragment: bool,
     pieces: EventPieces,
-    /// For the next answer, and their bytes: as encoded if the watcher takes fragments, else of keys and values.
+    /// The events for the next response. `bytes` is their encoded size if the watcher accepts fragments, and otherwise
+    /// the size of their keys and values.
     events: Vec<Event>,
     bytes: usize,
 }
@@ -60,19 +61,19 @@ impl GivingLarge {
     }
 }
 
-/// How full an answer is.
+/// The size of a response being built.
 struct Filling {
     count: usize,
     bytes: usize,
-    /// Bytes after which it ends with the revision that it is at.
+    /// Bytes after which it ends, at the end of the current revision.
     bytes_max: usize,
     /// Revision of the last change.
     last: Option<i64>,
-    /// Bytes after which a revision may be told in pieces, if the watcher takes them.
+    /// Bytes after which a revision may be split into fragments, if the watcher accepts them.
     fragment_bytes: Option<usize>,
 }
 
-/// Where an answer ends before all is told.
+/// The point at which a response ends while changes remain.
 #[derive(Clone, Copy)]
 struct End {
     revision: i64,
@@ -85,7 +86,7 @@ impl Filling {
         Filling { count: 0, bytes: 0, bytes_max, last: None, fragment_bytes }
     }
 
-    /// Takes in a change of so many bytes, unless the answer is to end before it.
+    /// Adds a change of `size` bytes, unless the response must end before it.
     fn add(&mut self, revision: i64, size: usize) -> Option<End> {
         let bytes = self.bytes + size;
         if let Some(last) = self.last {
@@ -102,11 +103,12 @@ impl Filling {
 }
 
 impl WatchStream {
-    /// The next answer, with all changes of a revision unless the watcher takes fragments; `None` if it ended the watcher, or
-    /// started a prefetch.
+    /// The next response, with all changes of a revision unless the watcher accepts fragments. `None` if it cancelled
+    /// the watcher, or started a prefetch.
     ///
-    /// A pair as it was before the compaction that there was when the watch began is left out, as in etcd. If a later
-    /// compaction was quicker than the watcher, it ends: clients take a change without that pair for a new key.
+    /// As in etcd, a previous pair is omitted if it was already compacted when the watch was created. If a later
+    /// compaction has overtaken the watcher, the watcher is cancelled, because clients take an event without a previous
+    /// pair for a new key.
     pub(super) fn give(&mut self, mut changes: Changes) -> Result<Option<WatchAnswer>> {
         let _turn = self.pacer.as_ref().map(Pacer::follow_up);
         let (watch_id, manner, first) = (changes.watch_id, changes.manner, changes.told);
@@ -127,7 +129,7 @@ impl WatchStream {
             {
                 deferred.push_back(change.clone());
             } else if !is_shared {
-                // A change that is told with the next answer is read again for it.
+                // If the change is deferred to the next response, its previous pair is read again then.
                 let previous = match self.previous(change, manner, filling.count) {
                     None => {
                         is_cold = true;
@@ -176,8 +178,8 @@ impl WatchStream {
         Ok(Some(WatchAnswer { watch_id, revision, fragment, events, rest, ..WatchAnswer::default() }))
     }
 
-    /// One step towards the next answer with a large change. All of it is one answer, of which what does not fit into a piece is
-    /// read as it is sent, unless the watcher takes fragments.
+    /// Takes one step toward the next response for a large revision. Unless the watcher accepts fragments, the revision
+    /// is a single response, and events beyond the first chunk are read as it is sent.
     pub(super) async fn give_large(&mut self) -> Result<Option<WatchAnswer>> {
         let (piece_bytes, fragment_bytes) =
             (self.hub.sources.config.answers.piece_bytes(), self.fragment_bytes());
@@ -220,16 +222,17 @@ impl WatchStream {
         Ok(Some(WatchAnswer { rest: Some(pieces), ..answer(events) }))
     }
 
-    /// Encoded bytes of a fragment's events at most, unless it has only one.
+    /// Maximum encoded bytes of a fragment's events, unless it has only one.
     fn fragment_bytes(&self) -> usize {
         self.hub.sources.config.max_request_bytes.saturating_add(FRAGMENT_OVERHEAD - FRAGMENT_FIELDS_BYTES)
     }
 
-    /// Ends a watcher that was to be told what was compacted.
+    /// Cancels a watcher whose next events need compacted data.
     fn end_compacted(&self, watch_id: i64) {
         let lives = self.hub.lock().streams.get_mut(&self.id).expect("an open stream").forget(watch_id);
         if lives && self.hub.remove(self.id, watch_id) {
-            // Progress that is queued promises what this watcher is not told any more: its end comes before.
+            // A queued progress notification would cover events that this watcher no longer receives, so the
+            // cancellation goes first.
             let answer = self.hub.compacted(watch_id);
             self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer_first(answer);
         }
