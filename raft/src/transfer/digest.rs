@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::types::{Error, Result};
 
-/// Versions hashed before other tasks get a turn.
+/// Number of versions hashed between yields.
 const DIGEST_STEP_VERSIONS: usize = 1024;
 /// How long a member may take to apply the revision that is compared.
 const BEHIND_MAX: Duration = Duration::from_secs(10);

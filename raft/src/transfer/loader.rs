@@ -124,7 +124,7 @@ pub(super) fn apply_effects(engine: &Engine, mut effects: Effects, revision: i64
     }
 }
 
-/// Where the body of an entry lies.
+/// The log location of an entry's body.
 pub(super) fn body_at(entry: &Entry) -> BodyAt {
     BodyAt { segment: entry.segment, offset: entry.body_offset }
 }

@@ -21,7 +21,7 @@ use crate::types::{Counters, Error, Result};
 
 /// Pauses between two attempts at a repair.
 const PAUSES: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(8);
-/// Versions that one step looks at.
+/// Number of versions scanned in one step.
 const STEP_VERSIONS: usize = 256;
 /// Bytes of values that are requested together; one at least.
 const BYTES_MAX: usize = 1024 * 1024;
@@ -135,8 +135,8 @@ impl Repairer {
         self.on_disk(|engine| engine.retry_tables()).await.map(|()| Outcome::Intact)
     }
 
-    /// Rewrites the corrupt parts of a file that it can get. Returns whether a value that clients can request stays corrupt. The outer
-    /// error is that the store has stopped.
+    /// Rewrites those corrupt parts of a file for which it can get intact data. Returns whether a value that clients
+    /// can request stays corrupt. The outer error means that the store has stopped.
     async fn rewrite(&self, sources: &Sources<'_>, name: &str) -> Result<engine::Result<bool>> {
         let (engine, [dictionary, metadata]) = (&self.own.engine, [name, name].map(str::to_owned));
         if self.on_disk(move |engine| engine.rewrite_dictionary_in(&dictionary)).await? {

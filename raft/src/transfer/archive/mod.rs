@@ -38,17 +38,17 @@ pub use times::{Clocks, RevisionAt};
 
 /// Bytes of the log read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
-/// For a lease that ended before the archive was made, if the log does not go back to where it began.
+/// The TTL of a lease that ended before the archive was made, if the log does not go back to its grant.
 const TTL_SECONDS: i64 = 3600;
 
-/// See the module's text.
+/// A backup or another inactive store, opened as the source of a restore.
 pub struct Archive {
     /// The store of the first set, whose log is the one that is read.
     engine: Engine,
     /// The stores of the other sets, at the same compaction revision.
     others: Vec<Engine>,
     stored: StoredState,
-    /// For a restore.
+    /// The compression options for a restore.
     compression: CompressionOptions,
     set_quota_bytes: i64,
 }
@@ -59,7 +59,7 @@ impl std::fmt::Debug for Archive {
     }
 }
 
-/// What a batch of the log has done.
+/// The effects of one batch of the log.
 struct Step {
     /// Its raft term.
     term: u64,
@@ -70,15 +70,16 @@ struct Step {
     lease_time_ms: u64,
     /// The newest revision after it.
     revision: i64,
-    /// Leases that it began, and their seconds.
+    /// The leases that it granted, each with its TTL in seconds.
     granted: Vec<(i64, i64)>,
 }
 
 impl Archive {
-    /// Opens what is in `disk`, to which a little is written: it should not be the only copy.
+    /// Opens the store in `disk`. This writes a little to it, so it should not be the only copy.
     ///
     /// # Errors
-    /// [`Error::Storage`] if it is no store, or damaged; [`Error::SetChange`] if it has the keys of only one of several replica sets.
+    /// [`Error::Storage`] if it is not a store, or is corrupt; [`Error::SetChange`] if it has the keys of only one of
+    /// several replica sets.
     pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<Archive> {
         let archive = Archive::open_part(disk, options)?;
         if archive.stored.home.sets.is_divided() {
@@ -93,7 +94,8 @@ impl Archive {
         let mut stored = StoredState::open(state.as_deref())?;
         let home = &mut stored.home;
         engine.compact(home.compacted);
-        // The tables may lack what a compaction after the last flush has hidden, be it all but the newest revision.
+        // A compaction after the last flush may have removed versions from the tables, possibly all but those of the
+        // newest revision.
         if engine.compacted() > 0 {
             home.compacted = engine.compacted().min(home.revision);
         }
@@ -119,7 +121,7 @@ impl Archive {
         Archive { set_quota_bytes, ..self }
     }
 
-    /// Where the engine has `revision`: the newest one may be below a compaction, with nothing in between.
+    /// The engine revision at which to read `revision`: the newest revision may be below a compaction, with no change in between.
     fn at(&self, revision: i64) -> i64 {
         revision.max(self.engine.compacted())
     }
@@ -136,14 +138,14 @@ impl Archive {
         self.stored.home.compacted.max(1)
     }
 
-    /// The latest time at which a change was proposed, by the leader's calendar: milliseconds since 1970.
+    /// The latest time at which a change was proposed, by the leader's wall clock, in Unix milliseconds.
     #[must_use]
     pub fn wall_time_ms(&self) -> u64 {
         self.stored.home.wall_time_ms
     }
 
-    /// The members that have ever started, each with the number of its store: a member that begins anew is another one, and a restored
-    /// cluster has none of them.
+    /// The members that have ever started, each with its store ID. A member that starts with a new store is a different
+    /// member, and a restored cluster has none of them.
     #[must_use]
     pub fn stores(&self) -> BTreeMap<u64, u64> {
         self.stored.home.member_stores()
@@ -245,12 +247,12 @@ impl Archive {
         })
     }
 
-    /// Makes a new store in the empty `disk` that is this one at `revision`. `told` hears of each change. The same archive and revision
-    /// give the same log, so several members that restore them are a cluster. A founder of several replica sets gets only the keys of its
-    /// set, and no history: see [`Import`].
+    /// Creates a store in the empty `disk` with this archive's data at `revision`. `told` is called for each change.
+    /// The same archive and revision give the same log, so several members that restore them form a cluster. A founder
+    /// of several replica sets gets only the keys of its set, and no history: see [`Import`].
     ///
     /// # Errors
-    /// [`Error::Compacted`], [`Error::FutureRevision`], and [`Error::Storage`], after which `disk` has something unfinished.
+    /// [`Error::Compacted`], [`Error::FutureRevision`], and [`Error::Storage`], after which `disk` has an incomplete store.
     pub fn restore(
         &self,
         revision: i64,
@@ -263,7 +265,7 @@ impl Archive {
     /// As [`Archive::restore`], with the revision raised as by [`Import::finish_bumped`].
     ///
     /// # Errors
-    /// Those of both.
+    /// Those of [`Archive::restore`] and [`Import::finish_bumped`].
     pub fn restore_bumped(
         &self,
         revision: i64,
@@ -289,7 +291,7 @@ impl Archive {
         import.finish_bumped(bump)
     }
 
-    /// The first keys of `range`, `limit` at most, as they were at `revision`.
+    /// Up to `limit` keys from the start of `range`, as of `revision`.
     ///
     /// # Errors
     /// [`Error::Compacted`], [`Error::Storage`].
@@ -309,9 +311,9 @@ impl Archive {
         found.into_iter().take(limit).map(pair).collect()
     }
 
-    /// The leases of `revision`, each with all its time.
+    /// The leases at `revision`, each with its full TTL.
     fn leases(&self, revision: i64) -> Result<Vec<GrantedLease>> {
-        // Leases that had not begun by then, and what is known of others.
+        // The leases granted after `revision`, and the TTL of each lease whose grant is in the log.
         let (mut later, mut seconds) = (BTreeSet::new(), BTreeMap::new());
         self.walk(|step| {
             for (id, ttl_seconds) in step.granted {
@@ -353,7 +355,7 @@ impl Archive {
         }
     }
 
-    /// Tells `each` of the batches of the log that count, from the oldest on.
+    /// Calls `each` for every valid batch of the log, oldest first.
     fn walk(&self, mut each: impl FnMut(Step)) -> Result<()> {
         let home = &self.stored.home;
         let Some(mut at) = home.history.front().map(|start| start.point) else { return Ok(()) };

@@ -83,7 +83,7 @@ impl Archive {
         std::iter::once(&self.engine).chain(&self.others)
     }
 
-    /// Gives `each` the changes up to `revision`, oldest first; of those that the compaction has hidden some may be missing.
+    /// Calls `each` with the changes up to `revision`, oldest first. Compacted changes may be missing.
     pub(super) fn history(
         &self,
         revision: i64,
@@ -114,7 +114,7 @@ pub(super) fn holding_sets(home: &HomeState) -> impl Iterator<Item = SetId> {
     owners.chain(home.sets.moved.iter().flat_map(|moved| [moved.from, moved.to]))
 }
 
-/// Gives `each` the changes of all `engines` up to `revision`, oldest first, with the position of their engine.
+/// Calls `each` with the changes of all `engines` up to `revision`, oldest first, and the index of each change's engine.
 pub(super) fn merge_histories<'a>(
     engines: impl Iterator<Item = &'a Engine>,
     revision: i64,

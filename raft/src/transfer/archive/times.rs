@@ -35,7 +35,7 @@ pub struct Clocks {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RevisionAt {
-    /// This one.
+    /// Exactly this revision.
     Exactly(i64),
     /// The history with times begins later.
     TooEarly,
@@ -50,9 +50,9 @@ pub enum RevisionAt {
         /// The revisions at which the clock passed that time, ascending, each with its last time before, in milliseconds since 1970.
         likely: Vec<(i64, u64)>,
     },
-    /// This one on the survivor, which was later forced to form a new cluster. The lost members may have had later ones.
+    /// This revision on the survivor, which was later forced to form a new cluster. The lost members may have had later ones.
     BeforeFork(i64),
-    /// The last one, provided that nothing was written between the end of the log and the copy.
+    /// The last revision, provided that nothing was written between the end of the log and the copy.
     AfterLog(i64),
 }
 
@@ -60,9 +60,9 @@ pub enum RevisionAt {
 #[derive(Debug, Clone, Copy)]
 struct Point {
     wall_ms: i64,
-    /// Of the first batch.
+    /// The lease time of the first batch.
     lease_ms: i64,
-    /// After the last batch.
+    /// The revision after the last batch.
     revision: i64,
 }
 

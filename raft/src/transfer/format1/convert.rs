@@ -64,7 +64,7 @@ pub fn convert(
     Ok(Outcome::Current)
 }
 
-/// The old store, and what the new one must have besides its keys.
+/// The old store, and the data other than keys that the new one must have.
 pub(super) struct Conversion<'a> {
     old: &'a Reader,
     new: Arc<dyn Disk>,

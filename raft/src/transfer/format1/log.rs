@@ -19,7 +19,7 @@ const KIND_ENTRY: u8 = 1;
 const KIND_VOTE: u8 = 3;
 const KIND_TRUNCATE: u8 = 4;
 
-/// See the module's text.
+/// The log of a format 1 store.
 #[derive(Debug)]
 pub(super) struct Log {
     /// By uid.
@@ -171,7 +171,7 @@ fn file_name(slot: u32) -> String {
     format!("{slot:08}.seg")
 }
 
-/// What the manifest records of the log.
+/// The manifest's record of the log.
 #[derive(Debug, Default)]
 struct Checkpoint {
     /// Segments from this uid on were begun later.

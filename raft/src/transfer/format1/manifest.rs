@@ -14,10 +14,10 @@ const EDIT_HEADER_LEN: usize = 24;
 const SEAL_LEN: usize = 16;
 const HAS_LOG: u8 = 1;
 const HAS_STATE: u8 = 2;
-/// More than `CURRENT` ever has, bytes.
+/// An upper bound on the size of `CURRENT`, in bytes.
 const CURRENT_BYTES_MAX: u64 = 4096;
 
-/// All edits, applied.
+/// The result of applying all edits of a manifest.
 #[derive(Debug, Default)]
 pub(super) struct Manifest {
     pub(super) name: String,

@@ -54,7 +54,7 @@ pub fn stage(disk: &dyn Disk) -> Option<Stage> {
     (identity.get("format")? == 1).then_some(stage)
 }
 
-/// What an unconverted directory contains, with the end of its log applied.
+/// The contents of an unconverted directory, with the end of its log applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Summary {

@@ -29,7 +29,7 @@ pub(super) struct Ids {
     pub(super) member_id: u64,
 }
 
-/// See the module's text.
+/// A reader of a format 1 store.
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) ids: Ids,

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::local::{STAGED_SUFFIX, identity, sealed_json};
 use crate::types::{Error, Result};
 
-/// Stands for a file's name in errors of the directory itself.
+/// Used in place of a file name in errors of the directory itself.
 const DIRECTORY: &str = "data directory";
 
 /// The staged files of a directory, as a directory of their own.
@@ -92,7 +92,7 @@ pub(super) fn discard(new: &Staged) -> Result<()> {
     Ok(())
 }
 
-/// Decides for the staged store, durably.
+/// Durably commits to the switch to the staged store.
 pub(super) fn commit(new: &Staged) -> Result<()> {
     let mut switch = Switch { format: 1, staged: BTreeMap::new() };
     for name in new.list().map_err(failed(DIRECTORY))? {

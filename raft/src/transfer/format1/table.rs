@@ -25,7 +25,7 @@ pub(super) struct Version {
     pub(super) create: i64,
     pub(super) version: i64,
     pub(super) lease: i64,
-    /// What it adds to the number of keys, with the older versions that merges dropped.
+    /// Its contribution to the key count, including that of the older versions that merges dropped.
     pub(super) weight: i64,
     pub(super) value: Value,
 }
@@ -46,7 +46,7 @@ pub(super) struct Block {
     pub(super) revisions: (i64, i64),
 }
 
-/// See the module's text.
+/// A table file of format 1.
 #[derive(Debug)]
 pub(super) struct Table {
     pub(super) file: OldFile,

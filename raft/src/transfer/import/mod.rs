@@ -47,17 +47,17 @@ use crate::types::{Error, HOME, Result};
 pub use tail::{Asker, ImportTail, LoggedRequest};
 pub use unstarted::Unstarted;
 
-/// The term of everything imported; the first leader's is higher.
+/// The term of all imported entries; the first leader's is higher.
 const TERM: u64 = 1;
 /// Highest revision that a bump may lead to; it leaves room for any number of writes.
 const BUMPED_REVISION_MAX: i64 = 1 << 62;
 
-/// A change as the other store had it.
+/// A change of a key in the source store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportedChange {
-    /// When it happened.
+    /// The revision of the change.
     pub revision: Revision,
-    /// The key as the change left it; of a deleted one the key alone.
+    /// The key-value pair after the change; only the key for a deletion.
     pub pair: KeyValue,
     /// Whether it deleted the key.
     pub deleted: bool,
@@ -70,25 +70,25 @@ pub struct Import {
     engine: Engine,
     identity: Identity,
     stored: StoredState,
-    /// Over the log, and the changes that are not in it.
+    /// Covers the log, and the changes that are not in it.
     checksum: Hasher,
-    /// The last change taken in.
+    /// The revision of the last change added.
     last: Revision,
-    /// Changes taken in.
+    /// Number of changes added.
     changes: u64,
-    /// Whether a change above the compaction revision was taken in.
+    /// Whether a change above the compaction revision was added.
     has_history: bool,
-    /// Changes below it that wait to be written.
+    /// Buffers the changes at or below the compaction revision.
     loader: Loader,
     compressor: Compressor,
     /// `None` without a quota, and once they are checked.
     set_sizes: Option<sizes::SetSizes>,
-    /// The batch that is being made, the number of the next, and the transaction that is being gathered.
+    /// The batch being built, the next sequence number, and the transaction being collected.
     batch: Encoder,
     seq: u64,
     revision: i64,
     ops: Vec<Op>,
-    /// What changes that the engine does not have yet made of keys: the lease that holds one, `None` if it is gone.
+    /// For each key with changes that the engine does not have yet: its lease, or `None` if it is deleted.
     recent: BTreeMap<Bytes, Option<i64>>,
 }
 
@@ -99,7 +99,7 @@ impl std::fmt::Debug for Import {
 }
 
 impl Import {
-    /// Begins a store in an empty directory. `compacted` is the other store's compaction revision, 0 if there was none.
+    /// Starts a store in an empty directory. `compacted` is the source's compaction revision, 0 if there was none.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -147,10 +147,10 @@ impl Import {
         }
     }
 
-    /// Takes in the next change, in the order of revisions.
+    /// Adds the next change. Changes must be in revision order.
     ///
     /// # Errors
-    /// [`Error::Malformed`] with the reason if it cannot come after what was there; [`Error::Storage`].
+    /// [`Error::Malformed`] with the reason if it cannot follow the earlier changes; [`Error::Storage`].
     pub fn add(&mut self, change: ImportedChange) -> Result<()> {
         let revision = change.revision;
         if revision <= self.last || change.pair.key.is_empty() {
@@ -208,7 +208,7 @@ impl Import {
         Ok(())
     }
 
-    /// Writes all that was taken in to the disk, and gives the newest revision. What comes next is of a later one.
+    /// Writes all added changes to disk, and returns the newest revision. Further changes must have a later revision.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -219,21 +219,23 @@ impl Import {
         Ok(self.stored.home.revision)
     }
 
-    /// Ends the store: everything is durable, and the directory is a member's.
+    /// Completes the store: all data is durable, and a member can start on the directory.
     ///
     /// # Errors
     /// [`Error::Storage`].
     pub fn finish(mut self) -> Result<i64> {
         self.end_changes()?;
         if self.identity.origin.members.iter().any(|member| member.is_learner) {
-            // With its members in the state the store is not `Unstarted`, all of whose members release 26b16b3 makes voters.
+            // With its members in the state, the store is not `Unstarted`. Release 26b16b3 would make all members of
+            // such a store voters.
             for member in &self.identity.origin.members {
                 self.batch.note(&Note::MemberUpdate(member.clone()).encode());
             }
             self.end_batch()?;
         }
         self.end_compression();
-        // Leases, users and roles are there. The mark is left out, so that earlier releases derive the same cluster ID.
+        // The checksum covers leases, users and roles. It omits the `imported` mark, so that earlier releases derive
+        // the same cluster ID.
         self.checksum.update(&self.stored.encode());
         self.stored.home.imported = true;
         self.flush()?;
@@ -244,8 +246,8 @@ impl Import {
         Ok(self.stored.home.revision)
     }
 
-    /// Ends the store of a cluster's only member, which goes on with the same data: the cluster id stays, and with its member in the
-    /// state the store is not [`Unstarted`].
+    /// Completes the store of a cluster's only member, which continues with the same data. The cluster ID stays, and
+    /// with its member in the state the store is not [`Unstarted`].
     pub(crate) fn finish_as_same_member(mut self, alarms: &[Alarm]) -> Result<()> {
         self.end_changes()?;
         let members = self.identity.origin.members.iter().cloned().map(Note::MemberUpdate);
@@ -272,14 +274,14 @@ impl Import {
             home.compacted = bumped.ok_or_else(|| {
                 Error::Malformed(format!("revision {revision} plus {bump} exceeds {BUMPED_REVISION_MAX}"))
             })?;
-            // Revisions are counted along the log, so the history starts again behind the gap.
+            // Revisions are counted along the log, so the history starts again after the gap.
             home.history.clear();
             self.begin_history()?;
         }
         self.finish()
     }
 
-    /// Writes what was gathered: the engine has all changes then.
+    /// Writes the buffered changes, so that the engine has them all.
     fn end_changes(&mut self) -> Result<()> {
         if self.has_history {
             self.end_txn()?;
@@ -289,12 +291,12 @@ impl Import {
         }
     }
 
-    /// The newest revision taken in, also in the batch that is being made.
+    /// The newest revision added, including those in the batch being built.
     fn stored_revision(&self) -> i64 {
         self.revision.max(self.stored.home.revision)
     }
 
-    /// For a change that the log will not have.
+    /// Adds a change that the log will not contain to the checksum.
     fn add_to_checksum(&mut self, ImportedChange { revision, pair, .. }: &ImportedChange) {
         for number in [revision.main, i64::from(revision.sub), pair.create_revision, pair.version, pair.lease]
         {
@@ -304,7 +306,7 @@ impl Import {
         self.checksum.update(&pair.value);
     }
 
-    /// A change at or below the compaction revision: of each key the newest stays.
+    /// Adds a change at or below the compaction revision. Only the newest of each key is kept.
     fn add_below(
         &mut self,
         change: ImportedChange,
@@ -338,7 +340,7 @@ impl Import {
         if self.loader.is_full() { self.write_below() } else { Ok(()) }
     }
 
-    /// Writes the changes that wait.
+    /// Writes the buffered changes.
     fn write_below(&mut self) -> Result<()> {
         let writes = std::mem::take(&mut self.loader).take(|values| self.append(values))?;
         let Some(revision) = writes.last().map(|last| last.revision.main) else { return Ok(()) };
@@ -348,7 +350,7 @@ impl Import {
         self.flush_if_due()
     }
 
-    /// From here on revisions are dense.
+    /// Starts the history, in which revisions are contiguous.
     fn begin_history(&mut self) -> Result<()> {
         self.write_below()?;
         if self.is_divided() && !self.has_history {
@@ -358,7 +360,7 @@ impl Import {
         self.has_history = true;
         let (home, log) = (&mut self.stored.home, self.engine.log());
         if home.index > 0 {
-            // Values lie there, but no entries that anybody could apply.
+            // These entries only store values, and cannot be applied.
             log.purge(HOME, TERM, home.index);
         }
         home.revision = home.revision.max(home.compacted);
@@ -418,7 +420,7 @@ impl Import {
         self.flush_if_due()
     }
 
-    /// Appends the entry after the last applied one, durably; gives its place.
+    /// Durably appends the entry after the last applied one, and returns its location.
     fn append(&mut self, body: Bytes) -> Result<BodyAt> {
         let (log, index) = (self.engine.log(), self.stored.home.index + 1);
         // Values differ between sets. The checksum has them with their changes.
@@ -432,7 +434,7 @@ impl Import {
         Ok(body_at(&written[0]))
     }
 
-    /// Notes what a change makes of a key, and gives the lease that held it before; `None` if it was not there.
+    /// Records a key's new lease (`None` for a deletion). Returns its previous lease; `None` if the key did not exist.
     fn replace(&mut self, key: &Bytes, now: Option<i64>) -> Result<Option<i64>> {
         if let Some(before) = self.recent.insert(key.clone(), now) {
             return Ok(before);
@@ -445,7 +447,7 @@ impl Import {
         if self.engine.wants_flush() { self.flush() } else { Ok(()) }
     }
 
-    /// Writes the memtable, and merges what there is.
+    /// Flushes the memtable, and runs the merges that are due.
     fn flush(&mut self) -> Result<()> {
         let home = &self.stored.home;
         let applied = Applied { revision: home.revision, groups: BTreeMap::from([(HOME, home.index)]) };

@@ -43,7 +43,7 @@ impl Import {
         self.identity.replication_factor().is_some()
     }
 
-    /// Takes in a change of any set; `previous` is the revision of the one before.
+    /// Adds a change of any set; `previous` is the revision of the preceding change.
     pub(super) fn add_to_set(&mut self, change: ImportedChange, previous: i64) -> Result<()> {
         if self.has_history {
             return Err(Error::SetChange(

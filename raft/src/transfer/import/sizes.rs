@@ -10,7 +10,7 @@ use super::Import;
 use crate::types::sets::SetId;
 use crate::types::{Error, Result};
 
-/// What a row takes in the log and the index beside its key and value, about.
+/// Approximate bytes that a row takes in the log and the index, in addition to its key and value.
 const ROW_OVERHEAD_BYTES: usize = 32;
 
 /// The stored bytes of all live keys. Older versions do not count, since the import ends compacted.

@@ -23,19 +23,19 @@ use crate::types::auth::{Access, AuthChange, Caller};
 use crate::types::request::{DeleteRange, LeaseGrant, Put, Txn};
 use crate::types::{Error, Result, Write};
 
-/// A request as it lies in the other store's log.
+/// A request from the source store's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum LoggedRequest {
     Put(Put),
     DeleteRange(DeleteRange),
-    /// Without an operation of a kind that there is not.
+    /// Must not contain an operation of unknown kind.
     Txn(Txn),
     Compact(i64),
-    /// With an id.
+    /// Must have a lease ID.
     LeaseGrant(LeaseGrant),
     LeaseRevoke(i64),
-    /// How long a lease has still to live.
+    /// A checkpoint of a lease's remaining TTL.
     LeaseLeft {
         id: i64,
         left_seconds: i64,
@@ -43,16 +43,16 @@ pub enum LoggedRequest {
     Auth(AuthChange),
 }
 
-/// Who asked for it; of no account while authentication is off.
+/// The user that sent a logged request; ignored while authentication is off.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Asker {
     /// The user's name, empty if it has none.
     pub name: String,
-    /// Auth revision at which it proved it, 0 if it did not.
+    /// The auth revision at which the user authenticated; 0 if it did not.
     pub revision: u64,
 }
 
-/// A store whose keys were taken in; see the module's text.
+/// An import whose keys are loaded, and which now replays the requests that the source had committed but not applied.
 ///
 /// INVARIANT: `revision`, `compacted`, `leases` and `auth` are what the home state will hold once the batch that is being made is
 /// applied; `overlay` has the changes of that batch.
@@ -74,7 +74,7 @@ impl std::fmt::Debug for ImportTail {
 }
 
 impl Import {
-    /// Ends the keys. What comes now are requests.
+    /// Ends the import of keys, and starts the replay of logged requests.
     ///
     /// # Errors
     /// [`Error::Storage`]; [`Error::SetChange`] for a founder of several replica sets, which lacks the keys to evaluate them.
@@ -99,7 +99,7 @@ impl Import {
 }
 
 impl ImportTail {
-    /// Does what the other store would have done with its next request. `false`: it would have refused it.
+    /// Applies the next request as the source store would have. Returns `false` if the source would have rejected it.
     ///
     /// # Errors
     /// [`Error::Storage`], [`Error::NoSpace`].
@@ -117,19 +117,19 @@ impl ImportTail {
         match done {
             Ok(()) if self.import.batch.original_len() >= LOAD_BYTES => self.settle().map(|()| true),
             Ok(()) => Ok(true),
-            // Of space only the disk speaks here.
+            // Here `NoSpace` can only come from the disk, not from a quota.
             Err(error @ (Error::Storage(_) | Error::Malformed(_) | Error::NoSpace)) => Err(error),
             Err(_) => Ok(false),
         }
     }
 
-    /// How many leases there are.
+    /// The number of leases.
     #[must_use]
     pub fn leases(&self) -> usize {
         self.leases.len()
     }
 
-    /// Puts these leases in the place of those that there are.
+    /// Replaces all leases with `leases`.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -143,8 +143,8 @@ impl ImportTail {
         Ok(())
     }
 
-    /// Reads the whole history, oldest change first, as [`crate::HistoryRead`] gives it. Before, `each` is made by `begin` from the
-    /// compaction revision, -1 if there was none, and from whether there is a key.
+    /// Reads the whole history, oldest change first, as [`crate::HistoryRead`] returns it. `begin` first creates the
+    /// callback for the changes, from the compaction revision (-1 if there was none) and whether any key exists.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -184,7 +184,7 @@ impl ImportTail {
     /// As [`Import::finish_bumped`].
     ///
     /// # Errors
-    /// As there.
+    /// As [`Import::finish_bumped`].
     pub fn finish_bumped(mut self, bump: u64) -> Result<i64> {
         self.settle()?;
         self.import.finish_bumped(bump)
@@ -272,7 +272,7 @@ impl ImportTail {
     }
 
     fn keep(&mut self, id: i64, left_seconds: i64) -> Result<()> {
-        // It may have begun in this batch.
+        // The lease may have been granted in this batch.
         self.settle()?;
         let leases = &mut self.import.stored.home.leases;
         if let Some(ttl_seconds) = leases.get(id).map(|lease| lease.ttl_seconds)
@@ -291,7 +291,7 @@ impl ImportTail {
         Ok(())
     }
 
-    /// Who asks for something of keys.
+    /// The caller for a request on keys.
     fn caller(&self, asker: &Asker) -> Caller {
         match asker.revision {
             0 => Caller::Nobody,
@@ -300,12 +300,12 @@ impl ImportTail {
         }
     }
 
-    /// The same for what only root may do, for which etcd looks at the name alone.
+    /// The caller for a root-only request, for which etcd checks only the name.
     fn as_root(&self, asker: &Asker) -> Caller {
         if asker.name.is_empty() { Caller::Nobody } else { self.auth.caller(asker.name.clone()) }
     }
 
-    /// What `caller` may do. What leases hold is looked up in the engine, so it must have all of it.
+    /// The permission checker for `caller`. Attached keys are read from the engine, so pending attachments are applied first.
     fn permit<'a>(&'a mut self, caller: &'a Caller) -> Result<Permit<'a>> {
         if self.attaches {
             self.settle()?;

@@ -19,7 +19,7 @@ use crate::consensus::StoredState;
 use crate::local::identity::{Identity, Origin};
 use crate::types::{HOME, Result};
 
-/// See the module's text.
+/// An imported store that has never started, whose member list can still be changed.
 #[derive(Debug)]
 pub struct Unstarted(Import);
 
@@ -53,7 +53,7 @@ impl Unstarted {
         Ok(Unstarted(import))
     }
 
-    /// Makes the store that of a founder of `origin`, durably, and returns its new identity. The raft groups stay as they are.
+    /// Durably makes this the store of a founder of `origin`, and returns its new identity. The raft groups are unchanged.
     ///
     /// # Errors
     /// [`crate::Error::Storage`]; the store then has the old identity or the new one.

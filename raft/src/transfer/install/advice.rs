@@ -11,7 +11,7 @@ use super::sources::Sources;
 use crate::types::Error;
 use crate::types::sets::FIRST_SET;
 
-/// The way out if no member has the data.
+/// The advice if no member has the data.
 pub(super) const RESTORE: &str = "restore a backup, or recover the rest with `keelson salvage`";
 /// How often an unchanged reason is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ impl WaitLog {
     }
 }
 
-/// `None` if the failure ends by itself.
+/// The advice for a failure; `None` if it resolves by itself.
 fn advice(failure: &Failure, sources: &Sources<'_>) -> Option<String> {
     let (me, inventories, silent) = (sources.me(), &sources.inventories, &sources.silent);
     // Releases below format 6 report no inventory.

@@ -33,7 +33,7 @@ pub(super) struct Base {
 pub(super) struct Bases<'a> {
     sources: &'a Sources<'a>,
     identity: &'a Identity,
-    /// Members that were asked, or that a state has shown to be in another set.
+    /// Members that were already queried, or that a state has shown to be in another set.
     skipped: BTreeSet<u64>,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Bases<'a> {
     /// Requests the next state; `None` after the last.
     pub(super) async fn next(&mut self) -> Option<Attempt<Base>> {
         let member = *self.sources.members.iter().find(|member| self.skipped.insert(**member))?;
-        // First, so that the logs go on from that state.
+        // Hold the logs first, so that they continue from that state.
         self.sources.hold(&Indexes::new()).await;
         let (state, dictionaries) = match self.sources.ask(member, Want::State).await {
             Ok(Piece::State(state)) => (state, Vec::new()),
@@ -131,7 +131,7 @@ impl Base {
         }
     }
 
-    /// The same from a base below format version 6, which must have every key intact.
+    /// Copies the keys from a base below format version 6, which must have every key intact.
     async fn copy_keys(&self, sources: &Sources<'_>, target: &mut Target) -> Attempt<()> {
         for deleted in [false, true] {
             let mut after = None;

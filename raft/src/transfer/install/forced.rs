@@ -68,7 +68,7 @@ async fn has_running_cluster(port: &RebuildPort) -> bool {
             return false;
         }
         let sources = Sources::survey(&port.links, Local::Stopped(&old), &peers).await;
-        // Its cluster has removed this member, and goes on without it.
+        // Its cluster has removed this member, and continues without it.
         if port.lifecycle.failure().is_some() && !votes_alone {
             return true;
         }

@@ -18,7 +18,7 @@ pub(super) type EntryId = (u64, u64);
 /// By member.
 pub(super) type Inventories = BTreeMap<u64, Inventory>;
 
-/// See the module's text.
+/// A member's report on its store and logs, for a peer that is rebuilding.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Inventory {
     pub(super) store_id: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Inventory {
     pub(super) applied: Option<EntryId>,
     /// The members that it knows, with those that are removed and still in raft.
     pub(super) members: Vec<Member>,
-    /// Members that have left for good.
+    /// Members that have left the cluster permanently.
     pub(super) departed: BTreeSet<u64>,
     /// The store ID of each member, as far as it knows.
     pub(super) stores: BTreeMap<u64, u64>,
@@ -47,7 +47,7 @@ pub(super) struct GroupInventory {
     pub(super) term: u64,
     pub(super) is_vote_known: bool,
     pub(super) last: EntryId,
-    /// Whether `last` is its reach.
+    /// Whether `last` is known to be the last entry that it may have acknowledged.
     pub(super) is_last_known: bool,
     /// Its last entry while its raft ran during the survey.
     pub(super) running_last: EntryId,
@@ -87,7 +87,7 @@ impl Inventory {
         self.groups.get(&group).map_or(self.has_all_groups, |group| group.is_vote_known)
     }
 
-    /// Adds what the same member reported in the survey's first round, and may have forgotten since.
+    /// Merges in the same member's report from the survey's first round, which it may have forgotten since.
     pub(super) fn add_earlier(&mut self, earlier: &Inventory) {
         for (id, group) in &mut self.groups {
             let Some(earlier) = earlier.groups.get(id) else { continue };

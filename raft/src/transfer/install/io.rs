@@ -12,7 +12,7 @@ use crate::types::Result;
 /// Bytes that one step reads or writes.
 pub(super) const STEP_BYTES: u64 = 4 << 20;
 
-/// See the module's text.
+/// Where a rebuild's blocking I/O runs.
 #[derive(Clone)]
 pub(in crate::transfer) enum Io {
     /// On the calling thread, which serves no client.
@@ -22,7 +22,7 @@ pub(in crate::transfer) enum Io {
 }
 
 impl Io {
-    /// Runs one bounded step, and lets other tasks run.
+    /// Runs one bounded step, and yields to other tasks.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the member has stopped.

@@ -85,7 +85,8 @@ pub async fn join_with_urls(
     Rebuild::open(disk, options, identity, dialer, election_ms, listed).await?.run().await
 }
 
-/// Marks the store in `disk`, which cannot be opened for `reason`, as [`unfinished`]. Returns `false` if `reason` is no corruption.
+/// Marks the store in `disk`, which cannot be opened for `reason`, as [`unfinished`]. Returns `false` if `reason` is
+/// not corruption.
 ///
 /// # Errors
 /// [`crate::Error::Storage`] if the mark cannot be written.
@@ -100,7 +101,7 @@ pub fn mark_corrupt(disk: &dyn Disk, reason: &engine::Error) -> Result<bool> {
 /// The former name of [`mark_corrupt`], which needs no peer.
 ///
 /// # Errors
-/// As there.
+/// As [`mark_corrupt`].
 pub async fn renew_damaged(
     disk: &Arc<dyn Disk>,
     _options: &Options,

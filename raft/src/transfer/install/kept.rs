@@ -28,7 +28,7 @@ const HEAD_BYTES: usize = 8;
 
 type Chunk = (GroupId, u64, Vec<(u64, Bytes)>);
 
-/// What `JOINING` says of the file.
+/// The description of the file in `JOINING`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Kept {
     /// By group, the committed entry that the saved ones follow; zeros for a group that is created after the base.
@@ -40,8 +40,8 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// Appends to `log`, which ends at `image`, the saved entries that follow the image, except those of a group that `has_ended`.
-    /// Returns how many they are.
+    /// Appends to `log`, which ends at `image`, the saved entries that follow the image, except those of a group that
+    /// `has_ended`. Returns their number.
     pub(super) fn restore(
         &self,
         disk: &dyn Disk,

@@ -88,11 +88,11 @@ pub(super) enum Failure {
     There(Error),
     /// An error of this member.
     Here(Error),
-    /// A source stopped responding. That says nothing about its data.
+    /// A source stopped responding, which implies nothing about its data.
     Interrupted,
     /// No source has this part intact.
     Missing(String),
-    /// What this member has promised cannot be bounded, for this reason.
+    /// This member's earlier votes and acknowledgements cannot be bounded, for this reason.
     Uncertain(String),
     /// There are further members or URLs to survey.
     NewPeers,
@@ -114,7 +114,7 @@ impl Failure {
 }
 
 impl From<engine::Error> for Failure {
-    /// For an error of the new store.
+    /// Converts an error of the new store.
     fn from(error: engine::Error) -> Self {
         if error.is_corruption() {
             Failure::Missing(format!("the new store is corrupt too: {error}"))
@@ -146,7 +146,7 @@ fn failed(error: std::io::Error) -> Error {
     engine::Error::io("data directory", &error).into()
 }
 
-/// Up to where a state has applied each group's log. Of another set's log its member needs nothing.
+/// The raft index up to which a state has applied each group's log. Its member needs nothing of another set's logs.
 fn ends(home: &HomeState) -> Indexes {
     let end = |group: GroupId| if home.is_local(group) { home.last_cut(group) } else { u64::MAX };
     let others = home.groups.keys().map(|group| (*group, end(*group)));
@@ -156,21 +156,21 @@ fn ends(home: &HomeState) -> Indexes {
 /// A request for a part of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Want {
-    /// The state, as it is now.
+    /// The current replicated state.
     State,
-    /// The next keys behind `after`, as of the compaction revision `revision`; with `deleted` those that were deleted at it.
+    /// The next keys after `after`, as of the compaction revision `revision`; with `deleted`, the keys that were deleted at it.
     Keys { revision: i64, after: Option<Bytes>, deleted: bool },
     /// The first entries of a group's log with `from <= raft index < to`.
     Entries { group: GroupId, from: u64, to: u64 },
-    /// That the logs are kept behind these raft indexes, for some seconds; whole, if none is named.
+    /// Retain the logs after these raft indexes for some seconds; the entire logs if none is given.
     Hold { behind: Indexes },
     /// The values of these keys, as written at these revisions (main and sub).
     Values(Vec<(Bytes, (i64, u32))>),
-    /// The sum of its history up to this revision, after a compaction at `compacted`.
+    /// The hash of the history up to this revision, after a compaction at `compacted`.
     Digest { revision: i64, compacted: i64 },
-    /// That it gets another store: what it has is not what the others have.
+    /// Rebuild the receiver's store, because its data differs from the other members'.
     Renew,
-    /// Consent that the asker gives up its store, which reaches so far, for a copy.
+    /// Consent for the requester to discard its store, whose logs end at `reach`, and install a snapshot.
     Renewal { reach: Reach },
     /// Whether this group is retired or dropped. Since format version 3.
     HasEnded(GroupId),
@@ -193,22 +193,22 @@ pub(crate) enum Want {
 pub(crate) enum Piece {
     /// A stored state.
     State(Bytes),
-    /// In the order of keys; none: there are no more.
+    /// Rows in key order; empty if there are no more.
     Keys(Vec<Row>),
-    /// Term and body of each; never none.
+    /// Term and body of each entry; never empty.
     Entries(Vec<(u64, Bytes)>),
-    /// It is kept, unless it is gone already; of a renewal: agreed, and the log is kept.
+    /// The log is retained, unless it is already purged. For a renewal: consent is given, and the log is retained.
     Held,
-    /// The sum.
+    /// The history hash.
     Digest(u32),
-    /// In their order; none for one that is not there, or not any more.
+    /// The values in request order; `None` for one that is missing.
     Values(Vec<Option<Bytes>>),
     /// See [`Want::HasEnded`].
     HasEnded(bool),
-    /// In the place of [`Piece::State`], if the store has dictionaries: the state, and each of them encoded. Since format version 3.
+    /// Replaces [`Piece::State`] if the store has dictionaries: the state, and each encoded dictionary. Since format version 3.
     StateWithDictionaries(Bytes, Vec<Bytes>),
-    /// In the place of [`Piece::Keys`], if a value is compressed: each row with its original length and its dictionary then. Since format
-    /// version 3.
+    /// Replaces [`Piece::Keys`] if a value is compressed: each row with its original length and its dictionary, if
+    /// compressed. Since format version 3.
     CompressedKeys(Vec<(Row, Option<(u32, u32)>)>),
     /// See [`Want::Inventory`].
     Inventory(Box<Inventory>),
@@ -274,7 +274,7 @@ pub(crate) struct Row {
     value: Option<Bytes>,
 }
 
-/// Requests something from another member; `None` if it does not have it, or does not respond within `timeout`.
+/// Sends a request to another member; `None` if it lacks the data, or does not respond within `timeout`.
 pub(crate) async fn fetch(links: &Links, member: u64, want: &Want, timeout: Duration) -> Option<Piece> {
     let link = links.to(member, Lane::Data);
     let response = tokio::time::timeout(timeout, link.call(kinds::IMAGE, vec![codec::encode(want)])).await;

@@ -23,7 +23,7 @@ use crate::state::{HomeState, Note, is_fork_id};
 use crate::types::request::Member;
 use crate::types::{Error, HOME, Result};
 
-/// See the module's text.
+/// The intact parts of the store that is being replaced, served to peers while raft is stopped.
 pub(in crate::transfer) struct OldStore {
     /// `None` for a new member, and after a discard.
     files: Option<Scavenged>,
@@ -140,7 +140,7 @@ impl OldStore {
     /// Responds to a request.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if only a running member can; [`Error::Storage`].
+    /// [`Error::NoLeader`] if only a running member can serve it; [`Error::Storage`].
     pub(super) async fn give(&self, want: Want) -> Result<Piece> {
         match (want, &self.files) {
             (Want::Inventory, _) => Ok(Piece::Inventory(Box::new(self.inventory.clone()))),
@@ -180,7 +180,7 @@ impl OldStore {
     }
 }
 
-/// Applies a batch's changes of members and its forks, committed or not: they only say whether to survey peers, and which.
+/// Applies a batch's membership changes and forks, committed or not: they only determine whether to survey peers, and which.
 fn note_members(home: &mut HomeState, body: &[u8]) {
     let Ok(mut batch) = Decoder::new(Bytes::copy_from_slice(body)) else { return };
     let mut ops = Vec::new();

@@ -17,7 +17,7 @@ use crate::transport::{Known, Links, Us, admit_transfer, kinds};
 use crate::types::request::Member;
 use crate::types::{Connection, Dialer, Error, Spawners, codec};
 
-/// The members of the cluster, as far as this one has heard of them.
+/// The members of the cluster, as far as this member knows them.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     members: BTreeMap<u64, Member>,
@@ -75,7 +75,7 @@ pub struct RebuildPort {
     pub(super) links: Arc<Links>,
     pub(super) directory: Arc<Mutex<Directory>>,
     pub(super) old: Arc<Mutex<Arc<OldStore>>>,
-    /// Stops with the rebuild; fails if a peer shuts this member out.
+    /// Stops with the rebuild; fails if a peer rejects this member as removed or wiped.
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
@@ -108,7 +108,7 @@ impl RebuildPort {
             reached_at: Arc::new(move |id, peer_urls| {
                 announced.lock().learn([Member { id, peer_urls, ..Member::default() }], []);
             }),
-            // It has only just got its ID, or has kept its store's.
+            // This member's ID is new, or it has kept its store ID, so the rejection must be for a removal.
             shut_out: Arc::new(move |_| ending.fail(Error::Removed)),
         };
         let links = Links {

@@ -33,17 +33,17 @@ use crate::types::{Error, HOME, Result};
 pub(super) const JOINING: &str = "JOINING";
 pub(super) const REBUILD: &str = "REBUILD";
 
-/// Term and raft index of an entry of each group, up to which a store reaches.
+/// For each group, the term and raft index of the last entry that a store has.
 pub(crate) type Reach = BTreeMap<GroupId, (u64, u64)>;
 
-/// Up to where logs reach: everything that their member may have acknowledged.
+/// The last entry of each log, which bounds all that its member may have acknowledged.
 pub(crate) fn reach_of(log: &Log) -> Reach {
     let last = |group| log.bounds(group).map(|bounds| (group, bounds.last));
     log.groups().into_iter().filter_map(last).collect()
 }
 
-/// Whether a state has everything that is committed up to there. An entry of a later term may be before the place by its index: who led then
-/// had all that was committed.
+/// Whether a state includes all committed entries up to `reach`. An entry of a later term counts even at a lower index,
+/// because that term's leader had all committed entries.
 pub(super) fn has_reached(state: &HomeState, reach: &Reach) -> bool {
     let place = |group: &GroupId| match group {
         &HOME => (state.term, state.index),
@@ -92,9 +92,9 @@ pub(super) enum Swap {
 pub(super) struct Plan {
     /// The members of the cluster, as last known.
     pub(super) members: Vec<Member>,
-    /// The newest vote in each group, as it stood in the log.
+    /// The newest vote in each group, as encoded in the log.
     pub(super) votes: BTreeMap<GroupId, Bytes>,
-    /// Up to where the new logs must reach.
+    /// The positions that the new logs must reach.
     pub(super) reach: Reach,
     /// The entries that an earlier release saved from the old store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -119,7 +119,7 @@ impl Plan {
         sealed_json::read_optional(disk, JOINING).map_err(sealed_json::irreplaceable)
     }
 
-    /// The promises of a member that has this log.
+    /// A plan that preserves the votes and acknowledgements of a member with this log.
     pub(super) fn keeping_to(log: &Log, members: Vec<Member>) -> Plan {
         let votes = log.groups().into_iter().filter_map(|group| Some((group, log.vote(group)?)));
         Plan { members, votes: votes.collect(), reach: reach_of(log), ..Plan::default() }

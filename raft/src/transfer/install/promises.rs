@@ -12,11 +12,11 @@ use engine::log::GroupId;
 use super::inventory::{EntryId, GroupInventory, Inventories};
 use crate::consensus::Voters;
 
-/// See the module's text.
+/// The constraints that a member's earlier votes and acknowledgements put on its new log, in one group.
 pub(super) struct Promises<'a> {
     pub(super) me: u64,
     pub(super) group: GroupId,
-    /// This member's own is among them.
+    /// Includes this member's own inventory.
     pub(super) inventories: &'a Inventories,
 }
 

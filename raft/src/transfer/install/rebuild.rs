@@ -30,20 +30,20 @@ use crate::types::{Dialer, Error, HOME, Result};
 
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The same if an attempt has built a part of a store.
+/// Pause after an attempt that has built part of a store.
 const PAUSE_WITHOUT_DATA: Duration = Duration::from_millis(500);
-/// The same if it has filled the disk.
+/// Pause after an attempt that has filled the disk.
 const PAUSE_WITHOUT_SPACE: Duration = Duration::from_secs(5);
 /// Election timeouts within which a running voter leads or campaigns, and so dials every other.
 const DIAL_ELECTIONS: u32 = 2;
-/// More than the longest pause between its attempts.
+/// Longer than a peer's longest pause between connection attempts.
 const DIAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the directory has beside the new store.
+/// The directory's contents other than the new store.
 enum Stage {
     /// The old store.
     Beside(Replacement),
-    /// Only this member's promises.
+    /// No old store, only the plan with this member's votes and acknowledged positions.
     Empty(Plan),
 }
 
@@ -295,7 +295,7 @@ impl Rebuild {
         if files::exists(&*self.disk, RESERVE).map_err(failed)? {
             return files::remove(&*self.disk, RESERVE).map(|()| true).map_err(failed);
         }
-        // No peer has what a diverged store has acknowledged.
+        // No peer has the writes that a diverged store has acknowledged.
         if !matches!(&self.stage, Stage::Beside(replacement) if !replacement.has_diverged) {
             return Ok(false);
         }
@@ -324,7 +324,7 @@ impl Rebuild {
         }
     }
 
-    /// From here on, `plan` stands for the old store.
+    /// Durably stores `plan`, which replaces the old store from here on.
     fn commit(&mut self, plan: Plan) -> Result<()> {
         plan.store(&*self.disk)?;
         self.forget_old_store(&plan);
@@ -354,7 +354,7 @@ impl Rebuild {
             return Ok(());
         }
         if let Err(error) = self.save() {
-            // The next start would hear of them again.
+            // The next start would learn of them again.
             tracing::warn!(%error, "failed to persist cluster membership");
         }
         // A link that pauses after a failure would not dial the new URL in time for the next survey.
@@ -388,7 +388,7 @@ impl Rebuild {
         ))
     }
 
-    /// Up to where an image must have applied the logs.
+    /// The minimum log positions that an image must have applied.
     fn floor(&self) -> Reach {
         match &self.stage {
             Stage::Beside(replacement) => replacement.floor.clone(),

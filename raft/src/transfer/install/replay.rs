@@ -19,21 +19,21 @@ use crate::types::HOME;
 
 type Result<T> = std::result::Result<T, Failure>;
 
-/// See the module's text.
+/// Replays the fetched logs into a new store.
 pub(super) struct Replay<'a> {
     sources: &'a Sources<'a>,
     /// The member that has supplied `home`.
     base: u64,
     target: &'a mut Target,
-    /// Where it ends.
+    /// The state at which the replay ends.
     home: &'a HomeState,
     state: HomeState,
-    /// What was fetched of other groups' logs, and written here, and no cut has named yet.
+    /// Entries of other groups that were fetched and written here, and that no cut has covered yet.
     ahead: BTreeMap<GroupId, VecDeque<Entry>>,
 }
 
 impl<'a> Replay<'a> {
-    /// Begins at `start`, and is to lead to `home`.
+    /// A replay from `start` that must lead to `home`.
     pub(super) fn new(
         (sources, base): (&'a Sources<'a>, u64),
         target: &'a mut Target,
@@ -50,7 +50,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Gives the target all that happened.
+    /// Fetches and applies all entries to the target.
     pub(super) async fn run(mut self) -> Result<()> {
         while self.state.index < self.home.index {
             for entry in self
@@ -67,7 +67,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Copies the next entries from `from` up to `to` at most, of the log of `group` that has `last`. Returns them as they lie here.
+    /// Copies the next entries from `from` up to at most `to`, from the log of `group` that contains `last`. Returns
+    /// them with their local positions.
     async fn fetch(&mut self, (group, last): (GroupId, EntryId), from: u64, to: u64) -> Result<Vec<Entry>> {
         let entries = self.sources.applied_entries(self.base, (group, last), from..to + 1).await?;
         self.target.continue_log(group, from, entries).await
@@ -88,7 +89,7 @@ impl<'a> Replay<'a> {
         self.target.apply(self.state.revision, effects).await
     }
 
-    /// Takes in what cuts give revisions to.
+    /// Applies the entries that the cuts assign revisions to.
     async fn number(&mut self, numbering: Numbering, effects: &mut Effects) -> Result<()> {
         let mut revision = numbering.after;
         for cut in numbering.cuts {

@@ -10,7 +10,7 @@ use super::{Clue, Row, Rows, StoredRow};
 pub(super) const KEYS_MAX: usize = 4096;
 /// Bytes of keys and values after which a page ends.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Values read before other tasks have their turn.
+/// Number of values read between yields.
 pub(super) const STEP_VALUES: usize = 64;
 
 pub(super) fn range_after(after: Option<&Bytes>) -> KeyRange {

@@ -19,7 +19,7 @@ use crate::types::Result;
 /// Values that one scan looks for.
 pub(super) const CLUES_MAX: usize = 64;
 
-/// What is known of a corrupt value.
+/// The length, checksum and remains of a corrupt value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Clue {
     pub(super) len: u32,

@@ -146,7 +146,7 @@ impl ImageSource {
         }
     }
 
-    /// Lets `member`, and no other, discard its store, once this one has applied `reach` and has then passed a scrub.
+    /// Lets `member`, and no other, discard its store, once this member has applied `reach` and then passed a scrub.
     async fn consent(&self, member: u64, reach: &Reach) -> Result<()> {
         let _verifying = self.verifying.try_lock().map_err(|_| Error::Unhealthy)?;
         let applying = async {

@@ -39,7 +39,7 @@ pub(in crate::transfer) enum Local<'a> {
     Stopped(&'a OldStore),
 }
 
-/// See the module's text.
+/// The members that a rebuild or repair fetches data from.
 pub(in crate::transfer) struct Sources<'a> {
     links: &'a Links,
     local: Local<'a>,
@@ -127,7 +127,7 @@ impl<'a> Sources<'a> {
         self.was_interrupted.load(Ordering::Relaxed)
     }
 
-    /// The cause of a failed attempt: data counts as missing only if every source was there to be asked.
+    /// The cause of a failed attempt: data counts as missing only if every source was reachable.
     pub(in crate::transfer) async fn explain(&self, failure: Failure) -> Failure {
         match failure {
             Failure::Missing(_) if self.has_lost_contact().await => Failure::Interrupted,
@@ -166,7 +166,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Has all members keep the logs after these indexes; all of them, if none is named.
+    /// Makes all members retain the logs after these indexes; the entire logs if none is given.
     pub(super) async fn hold(&self, behind: &Indexes) {
         let asked =
             self.members.iter().map(|member| self.ask(*member, Want::Hold { behind: behind.clone() }));

@@ -23,7 +23,7 @@ use crate::transfer::loader::{append_entries, append_records};
 use crate::types::HOME;
 use crate::types::sets::SetId;
 
-/// See the module's text.
+/// A new store whose raft snapshot is copied, and which still needs its later entries and votes.
 pub(super) struct NewStore {
     pub(super) engine: Arc<Engine>,
     /// The state of the image.
@@ -66,7 +66,7 @@ impl NewStore {
         kept.restore(disk, self.engine.log(), &position_of(&self.home), |group| self.home.has_ended(group))
     }
 
-    /// Gives every group the entries and the vote that this member owes it, and reads the whole store back.
+    /// Writes the entries and the vote that raft's safety requires in each group, and reads the whole store back.
     pub(super) async fn complete(&self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
         let (image, log) = (position_of(&self.home), self.engine.log());
         let mut groups = groups_of(sources, old);

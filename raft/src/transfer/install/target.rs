@@ -31,7 +31,7 @@ pub(super) fn options_beside(options: &Options) -> Options {
     options
 }
 
-/// See the module's text.
+/// The new store, while a raft snapshot is written into it.
 pub(super) struct Target {
     engine: Arc<Engine>,
     io: Io,
@@ -123,12 +123,12 @@ impl Target {
         self.flush_if_due().await
     }
 
-    /// Makes it the store of a member that has applied the logs up to `stored`.
+    /// Completes the store as that of a member that has applied the logs up to `stored`.
     pub(super) async fn finish(self, stored: &StoredState) -> Result<()> {
         let (home, log) = (&stored.home, self.engine.log());
         let image = position_of(home);
         for (&group, &last) in &image {
-            // Raft's log starts behind this entry.
+            // Raft's log starts after this entry.
             let (term, index) = self.first.get(&group).copied().unwrap_or(last);
             if index > 0 {
                 log.purge(group, term, index);

@@ -52,7 +52,7 @@ impl Salvage {
     /// Reads the tables and the log of `store`, which is `directory` or its diverged store.
     ///
     /// # Errors
-    /// [`Error::Version`] for a later format; [`Error::Storage`] if nothing is intact, or for a failure that is no corruption.
+    /// [`Error::Version`] for a later format; [`Error::Storage`] if nothing is intact, or for a failure other than corruption.
     pub fn read(directory: &dyn Disk, store: &Arc<dyn Disk>) -> Result<Salvage> {
         Salvage::read_continued(directory, store, None)
     }

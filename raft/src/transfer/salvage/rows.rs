@@ -27,7 +27,7 @@ pub(super) struct Row {
     pub(super) value: Option<Value>,
     /// Group and raft index of the entry into whose body `value` points; `None` for a version from a table.
     entry: Option<(GroupId, u64)>,
-    /// Of its table; 0 for a version from the log.
+    /// The depth of its table; 0 for a version from the log.
     depth: usize,
 }
 

@@ -26,7 +26,7 @@ use crate::types::sets::SetId;
 use crate::types::{Error, Result};
 use survivor::Survivor;
 
-/// The replayed stores of stopped members: what an offline backup is made from.
+/// The replayed stores of stopped members, from which an offline backup is made.
 pub struct Survivors {
     /// Not empty. The one that got furthest is first.
     all: Vec<Survivor>,
@@ -34,7 +34,7 @@ pub struct Survivors {
     end: HomeState,
 }
 
-/// What a store that was made from [`Survivors`] has, and what it lacks.
+/// Describes the contents and the losses of a store that was made from [`Survivors`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Recovered {
@@ -153,7 +153,7 @@ impl Survivors {
         });
         let leases: Vec<_> = leases.collect();
         let mut import = Import::begin(disk, options, identity, end.revision, &leases, end.auth.accounts())?;
-        // Compacted past all transfers, a history has just the live keys, adopted ones included.
+        // After a compaction past all transfers, a history has just the live keys, including adopted ones.
         let engines = || self.all.iter().map(|it| &it.engine);
         let past = engines().map(|it| it.compacted().max(it.revision())).fold(end.revision, i64::max) + 1;
         for engine in engines() {
@@ -193,7 +193,7 @@ impl Survivors {
         lost
     }
 
-    /// For a store that has only the highest revision.
+    /// The report for a store that has only the highest revision.
     fn report(&self) -> Result<Recovered> {
         let end = &self.end;
         let mut sets: BTreeMap<_, _> = end.sets.ids().map(|set| (set, None)).collect();
