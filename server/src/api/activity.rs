@@ -10,7 +10,6 @@ use crate::metrics::grpc::Method;
 use crate::protocol::error::status;
 use crate::protocol::pb::keelsonpb as pb;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct ActivityApi(pub(super) Arc<Context>);
 

@@ -13,7 +13,7 @@ use super::unary::encoded;
 use crate::protocol::error::status;
 
 impl Context {
-    /// Has an answer made elsewhere; gives what [`encoded`] makes of it.
+    /// Runs `making` on the thread for long reads, and returns its response as [`encoded`] encodes it.
     ///
     /// # Errors
     /// Those of `making`; [`crate::protocol::error::Refusal::AnswerTooLarge`].

@@ -29,12 +29,11 @@ use crate::protocol::pb::etcdserverpb::{
     AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse,
 };
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthApi(pub(super) Arc<Context>);
 
 impl AuthApi {
-    /// The hash of a new user's password; `None` if it is to have none.
+    /// The hash of a new user's password; `None` for a user without a password.
     async fn first_password(&self, request: &mut AuthUserAddRequest) -> Result<Option<Bytes>, Status> {
         if request.options.is_some_and(|options| options.no_password) {
             return Ok(None);
@@ -42,7 +41,7 @@ impl AuthApi {
         self.hash(std::mem::take(&mut request.password)).await.map(Some)
     }
 
-    /// The hash of another password for a user. Without a password it may come hashed already.
+    /// The hash of a user's new password. If the request has no plaintext password, its `hashed_password` is used.
     async fn next_password(&self, request: &mut AuthUserChangePasswordRequest) -> Result<Bytes, Status> {
         if !request.password.is_empty() {
             return self.hash(std::mem::take(&mut request.password)).await;
@@ -75,12 +74,12 @@ impl From<LoginError> for Status {
     }
 }
 
-/// Makes a change; gives the revision for the answer's header.
+/// Applies a change, and returns the revision for the response header.
 async fn change(store: &Store, change: AuthChange) -> Result<i64, Status> {
     store.auth_change(change).await.map(|at| at.revision).map_err(|error| status(&error))
 }
 
-/// A permission as typed; `None` if it is of a kind that there is not. (etcd takes such, and they permit nothing.)
+/// Converts a protobuf permission; `None` if its type is unknown. (etcd accepts unknown types, which permit nothing.)
 pub(crate) fn permission_of(permission: authpb::Permission) -> Option<Permission> {
     let authpb::Permission { perm_type, key, range_end } = permission;
     let access = match Type::try_from(perm_type).ok()? {
@@ -101,11 +100,11 @@ pub(super) fn permission(permission: Permission) -> authpb::Permission {
     authpb::Permission { perm_type: kind as i32, key, range_end }
 }
 
-/// A method that makes one change and answers with a header alone.
+/// Defines methods that apply one change and respond with only a header.
 macro_rules! changes {
     ($($name:ident = $method:ident: $request:ident -> $response:ident, |$asked:pat_param| $change:expr;)*) => {
         $(
-            /// Makes the change that is asked for.
+            /// Applies the requested change.
             async fn $name(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
                 let call = self.0.begin(Method::$method, request.metadata())?;
                 let store = self.0.asked_by(request.extensions());

@@ -9,7 +9,6 @@ use super::Context;
 use crate::metrics::grpc::Method;
 use crate::protocol::pb::keelsonpb as pb;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct BackupReportsApi(pub(super) Arc<Context>);
 

@@ -13,7 +13,6 @@ use crate::api::checkpoints::{SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::metrics::grpc::Method;
 use crate::protocol::pb::keelsonpb as pb;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct BackupsApi(pub(super) Arc<Context>);
 
@@ -49,7 +48,7 @@ impl BackupsApi {
     }
 }
 
-/// A checkpoint on its way to a client.
+/// The response stream of a checkpoint.
 struct Sending {
     call: Call,
     endings: Endings,
@@ -57,7 +56,7 @@ struct Sending {
 }
 
 impl Sending {
-    /// The next answer, and what is left; nothing after the last file or an error.
+    /// Returns the next response and the remaining stream state. The stream ends after the last file or an error.
     async fn send(
         sending: Option<Sending>,
     ) -> Option<(Result<pb::CheckpointResponse, Status>, Option<Sending>)> {

@@ -40,9 +40,9 @@ pub(super) fn client(extensions: &Extensions) -> Client {
 #[derive(Debug)]
 pub(super) struct Call {
     handling: Handling,
-    /// The client wants the call ended if the member loses its leader.
+    /// The client wants the call to end if the member loses its leader.
     pub(super) needs_leader: bool,
-    /// If it is sampled.
+    /// Set if the call is sampled.
     trace: Option<Arc<Trace>>,
 }
 
@@ -59,7 +59,7 @@ impl Call {
         }
     }
 
-    /// Counts how a unary call ends, and makes its answer or its refusal.
+    /// Records a unary call's status code, and wraps `result` in a response.
     pub(super) fn answer<T>(self, result: Result<T, Status>) -> Result<Response<T>, Status> {
         self.respond(result.map(Response::new))
     }
@@ -75,13 +75,13 @@ impl Call {
         self.answer(result)
     }
 
-    /// Counts how a unary call ends that has its answer already.
+    /// Records the status code of a unary call whose response is already built.
     pub(super) fn respond<T>(self, result: Result<Response<T>, Status>) -> Result<Response<T>, Status> {
         self.end(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
         result
     }
 
-    /// Counts how the call ends.
+    /// Records the call's status code.
     pub(super) fn end(self, code: Code) {
         if let Some(trace) = &self.trace {
             trace.set_outcome(CODES[code as usize]);
@@ -118,7 +118,7 @@ impl Context {
         Ok((call, store))
     }
 
-    /// The same for a request that waits for other clients. It counts at once, so that waiting does not make it one of the slowest.
+    /// Begins a request that waits for other clients. It is accounted for at once, so that its wait does not rank it among the slowest.
     pub(super) fn begin_waiting(
         &self,
         method: Method,
@@ -131,7 +131,7 @@ impl Context {
         Ok((call, self.asked_by(request.extensions())))
     }
 
-    /// Whether the call needs a leader.
+    /// Checks the call's metadata. Returns whether the client requires a leader.
     fn admit(&self, method: Method, metadata: &MetadataMap) -> Result<bool, Refusal> {
         let version = match metadata.get("client-api-version") {
             Some(version) => {
@@ -140,7 +140,7 @@ impl Context {
             None => "unknown",
         };
         self.metrics.clients.count(method.is_unary(), version);
-        // Of ranges, a learner answers those that may be old.
+        // A learner serves only serializable ranges, which the range handler checks.
         let for_learners = [Method::MaintenanceStatus, Method::MaintenanceSnapshot, Method::KvRange];
         if self.store.is_learner() && !for_learners.contains(&method) {
             return Err(Refusal::NotForLearner);
@@ -167,7 +167,7 @@ impl Context {
         self.public.clone().for_client(client)
     }
 
-    /// The store as it is now for whoever began a stream with these `credentials`.
+    /// The store handle for a stream that was opened with `credentials`, which are resolved again on each call.
     pub(super) fn asked_with(&self, credentials: &Credentials, client: Client) -> Store {
         if self.public.has_auth() {
             let caller = self.logins.caller_now(credentials, &self.store);
@@ -176,12 +176,12 @@ impl Context {
         self.public.clone().for_client(client)
     }
 
-    /// The header of an answer that holds at `revision`.
+    /// The response header for `revision`.
     pub(super) fn header(&self, revision: i64) -> Option<ResponseHeader> {
         Some(header(&self.store, revision))
     }
 
-    /// What ends a stream from within.
+    /// The conditions on which the server ends a stream.
     pub(super) fn endings(&self, needs_leader: bool) -> Endings {
         Endings {
             stopping: self.stopping.clone(),
@@ -200,13 +200,13 @@ fn header(store: &Store, revision: i64) -> ResponseHeader {
     }
 }
 
-/// What ends a stream from within.
+/// The conditions on which the server ends a stream: shutdown, shedding of clients, and loss of the leader.
 #[derive(Debug)]
 pub(super) struct Endings {
     stopping: Flag,
-    /// `None` for a copy.
+    /// `None` for a snapshot or backup.
     shedding: Option<Flag>,
-    /// `None` if the client does not mind.
+    /// `None` if the client does not require a leader.
     leaderless: Option<(Flag, Store)>,
 }
 
@@ -216,7 +216,7 @@ impl Endings {
         Endings { shedding: None, ..self }
     }
 
-    /// Waits until the stream must end; gives the reason. Safe to drop and call again.
+    /// Waits until the stream must end, and returns the reason. Cancel-safe.
     pub(super) async fn reached(&mut self) -> Refusal {
         async fn raised(flag: Option<&mut Flag>) {
             match flag {

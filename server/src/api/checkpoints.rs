@@ -32,7 +32,7 @@ use crate::protocol::pb::keelsonpb as pb;
 
 /// Metadata of a request: the number of the replica set whose checkpoint is wanted.
 pub(crate) const WANTED_SET: &str = "keelson-replica-set";
-/// Metadata of a refusal: [`NeededSets`] as JSON.
+/// Metadata of a rejection: [`NeededSets`] as JSON.
 pub(crate) const SETS: &str = "keelson-replica-sets";
 /// Metadata of a response: the member also serves a part of a file, requested as `NAME/OFFSET/LENGTH`.
 pub(crate) const SERVES_RANGES: &str = "keelson-checkpoint-ranges";
@@ -44,17 +44,17 @@ pub(crate) const IS_CONFIRMED: &str = "/confirmed";
 pub(crate) const IS_INTACT: &str = "/intact";
 /// How long a request waits for the previous checkpoint, which is removed at low priority after its client has left.
 const TURN_WAIT: Duration = Duration::from_secs(30);
-/// Bytes of a part.
+/// Bytes of a file that one response carries at most.
 const PART_BYTES: u64 = 256 * 1024;
-/// Parts that wait for the client.
+/// Responses queued for the client at most.
 const WAITING_MAX: usize = 4;
 
-/// The ids of the members of each replica set that has keys or their history, and of the first.
+/// The member IDs of the first replica set, and of each other set that has keys or their history.
 pub(crate) type NeededSets = BTreeMap<SetId, Vec<u64>>;
 
 type Answer = Result<pb::CheckpointResponse, Status>;
 
-/// A client that wants a checkpoint.
+/// A client's checkpoint request.
 struct Job {
     store: Store,
     /// `None`: all keys.
@@ -67,7 +67,7 @@ struct Job {
 }
 
 impl Job {
-    /// What is asked for next; `None` if the client has all, or has given up.
+    /// The client's next request; `None` if it has finished, disconnected or been idle for too long.
     async fn asked(&mut self) -> Result<Option<pb::CheckpointRequest>, Status> {
         tokio::select! {
             request = self.requests.message() => request,
@@ -92,7 +92,7 @@ impl std::fmt::Debug for Checkpoints {
 }
 
 impl Checkpoints {
-    /// The handle, and what does the work until all handles are gone.
+    /// Returns the handle and the worker future, which runs until all handles are dropped.
     pub(crate) fn new(data_dir: PathBuf) -> (Checkpoints, impl Future<Output = ()> + Send + 'static) {
         let (jobs, mut waiting) = mpsc::channel::<Job>(1);
         let folder = data_dir.join(CHECKPOINT);
@@ -101,7 +101,7 @@ impl Checkpoints {
                 let served = serve(&mut job, &folder).await;
                 remove_checkpoint(&folder);
                 if let Err(status) = served {
-                    // Who is gone does not want to know, and who takes nothing more keeps nobody else waiting for ever.
+                    // A client that has disconnected or stopped reading must not block the next one forever.
                     send_unless_stalled(&job.answers, Err(status)).await;
                 }
             }
@@ -154,7 +154,7 @@ fn check_set(store: &Store, wanted: Option<SetId>) -> Result<(), Status> {
     Err(refusal)
 }
 
-/// Makes the checkpoint in `folder` and sends what is asked for, until the client has all, or has given up.
+/// Creates the checkpoint in `folder` and sends the requested files, until the client finishes or disconnects.
 async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     if job.asked().await?.is_none() {
         return Ok(());
@@ -166,7 +166,7 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     };
     let checkpoint = job.store.engine().hold_checkpoint(folder).map_err(|error| failed(&error))?;
     let files = checkpoint.files();
-    // The cluster may have been divided meanwhile.
+    // The cluster may have been split into replica sets meanwhile.
     check_set(&job.store, job.wanted_set)?;
     let told = files.iter().map(|CheckpointFile { name, bytes, content }| pb::CheckpointFile {
         name: name.clone(),
@@ -253,7 +253,7 @@ impl<'a> Verification<'a> {
             return Err(failed(&error));
         }
         if store.engine().place_of(&file.name) == Place::Filling {
-            // Ends the segment, which its repair waits for.
+            // Seals the segment, which cannot be repaired before that.
             store.flush().await.map_err(|error| status(&error))?;
         }
         Ok(false)
@@ -277,7 +277,7 @@ fn failed(error: &dyn std::fmt::Display) -> Status {
     Status::internal(format!("keelson: checkpoint: {error}"))
 }
 
-/// The file that a request names, and the bytes of it; see [`SERVES_RANGES`].
+/// The file that a request names, and the requested byte range; see [`SERVES_RANGES`].
 fn find<'a>(files: &'a [CheckpointFile], wanted: &str) -> Option<(&'a CheckpointFile, Range<u64>)> {
     let named = |name: &str| files.iter().find(|file| file.name == name);
     let Some((name, range)) = wanted.split_once('/') else {

@@ -16,7 +16,6 @@ use crate::protocol::pb::etcdserverpb::{
     MemberUpdateRequest, MemberUpdateResponse,
 };
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterApi(pub(super) Arc<Context>);
 
@@ -31,7 +30,7 @@ impl ClusterApi {
         Ok(MemberListResponse { header, members })
     }
 
-    /// Changes the members; gives all of them.
+    /// Applies a membership change, and returns the new member list.
     async fn change(&self, change: MemberChange) -> Result<Vec<Shown>, Status> {
         let members = self.0.store.member_change(change).await.map_err(|error| status(&error))?;
         Ok(members.into_iter().map(translate::member).collect())
@@ -76,7 +75,7 @@ impl ClusterApi {
         request: Request<MemberUpdateRequest>,
     ) -> Result<Response<MemberUpdateResponse>, Status> {
         let call = self.0.begin(Method::ClusterMemberUpdate, request.metadata())?;
-        // As in etcd, the URLs are taken as they are.
+        // As in etcd, the URLs are not validated.
         let MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request.into_inner();
         let members = self.change(MemberChange::Move { id, peer_urls }).await;
         call.answer(members.map(|members| MemberUpdateResponse { header: self.0.header(0), members }))

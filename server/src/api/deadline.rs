@@ -17,11 +17,11 @@ use tonic::body::Body;
 use super::position::Position;
 use crate::protocol::error::Refusal;
 
-/// The header, of at most eight digits and a unit.
+/// The timeout header. Its value is at most eight digits and a unit.
 const TIMEOUT: &str = "grpc-timeout";
 const DIGITS_MAX: usize = 8;
 
-/// When a call must have ended.
+/// The time by which a call must end.
 #[derive(Debug)]
 pub(crate) struct Deadline {
     at: Instant,
@@ -29,27 +29,27 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// The deadline of a call that came just now, if it has one.
+    /// The deadline of a call that has just arrived, if it has one.
     ///
     /// # Errors
-    /// [`Refusal::Timeout`] if the header is none.
+    /// [`Refusal::Timeout`] if the header is malformed.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Deadline>, Refusal> {
         let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
         let timeout = duration(value.as_bytes())
             .ok_or_else(|| Refusal::Timeout(String::from_utf8_lossy(value.as_bytes()).into_owned()))?;
-        // One that is further away than the clock goes never comes.
+        // A deadline that overflows the clock never expires.
         let deadline = Instant::now().checked_add(timeout);
         Ok(deadline.map(|at| Deadline { at, passes: Box::pin(tokio::time::sleep_until(at)) }))
     }
 
-    /// Ready once it has passed.
+    /// Ready once the deadline has passed.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        // The timer is no finer than a millisecond.
+        // The timer's resolution is one millisecond.
         if self.at <= Instant::now() { Poll::Ready(()) } else { self.passes.as_mut().poll(context) }
     }
 }
 
-/// The time that a client gives a call, as the header has it; `None` if it is none.
+/// Parses a `grpc-timeout` value; `None` if it is malformed.
 pub(crate) fn duration(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
     if digits.is_empty() || digits.len() > DIGITS_MAX || !digits.iter().all(u8::is_ascii_digit) {
@@ -67,8 +67,8 @@ pub(crate) fn duration(text: &[u8]) -> Option<Duration> {
     }
 }
 
-/// The body of an answer that ends at a deadline, whatever is still to come. A message that has begun is completed first: grpc-go
-/// reports a status within a message as `Internal: unexpected EOF`.
+/// A response body that is cut off at a deadline. A message that has begun is completed first: grpc-go reports a status within a message as
+/// `Internal: unexpected EOF`.
 pub(crate) struct Limited {
     /// `None` once the deadline has passed.
     body: Option<Body>,

@@ -9,11 +9,11 @@ use crate::protocol::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use crate::protocol::pb::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use crate::protocol::version;
 
-/// The answer, but for its header.
+/// The response, without its header.
 ///
 /// # Errors
-/// [`Refusal::DowngradeVersionFormat`], [`Refusal::DowngradeTarget`], [`Refusal::NotImplemented`], and for an action
-/// that there is not [`Refusal::UnknownAction`].
+/// [`Refusal::DowngradeVersionFormat`], [`Refusal::DowngradeTarget`], [`Refusal::NotImplemented`], and for an unknown action
+/// [`Refusal::UnknownAction`].
 pub(super) fn answer(request: &DowngradeRequest) -> Result<DowngradeResponse, Refusal> {
     match DowngradeAction::try_from(request.action).map_err(|_| Refusal::UnknownAction)? {
         DowngradeAction::Validate => check(&request.version)?,
@@ -26,7 +26,7 @@ pub(super) fn answer(request: &DowngradeRequest) -> Result<DowngradeResponse, Re
     Ok(DowngradeResponse { header: None, version: version::CLUSTER_SHORT.to_owned() })
 }
 
-/// Whether etcd would take a cluster to `target`: one minor version below its own.
+/// Checks that etcd would downgrade to `target`: it must be one minor version below the cluster's.
 fn check(target: &str) -> Result<(), Refusal> {
     let target = minor_version(target).ok_or(Refusal::DowngradeVersionFormat)?;
     let (major, minor) = minor_version(version::CLUSTER).expect("our own version is well-formed");

@@ -13,14 +13,14 @@ use tonic::{Code, Status};
 use crate::protocol::error::Refusal;
 use crate::protocol::traffic::wire_bytes;
 
-/// What comes before a message: whether it is compressed, and its length.
+/// Length of a gRPC message prefix: the compression flag and the message length.
 pub(super) const PREFIX_BYTES: usize = 5;
 /// The longest message that is compressed, bytes.
 const COMPRESSED_BYTES_MAX: usize = 256 * 1024;
 /// The longest message that etcd's gRPC sends, bytes.
 pub(super) const MESSAGE_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// What goes before a message of `len` bytes, with room for the first `room` of them.
+/// A buffer with the prefix of a message of `len` bytes, and capacity for the first `room` of them.
 ///
 /// # Errors
 /// [`Refusal::AnswerTooLarge`].
@@ -35,7 +35,7 @@ pub(super) fn prefixed(len: u64, room: usize) -> Result<BytesMut, Refusal> {
     Ok(message)
 }
 
-/// A message with its prefix, compressed if it is to be and not too long.
+/// Compresses a prefixed message, if compression is requested and the message is not too long.
 pub(super) fn packed(message: Bytes, compression: Option<CompressionEncoding>) -> Bytes {
     if compression.is_none() || message.len() > COMPRESSED_BYTES_MAX {
         return message;
@@ -60,7 +60,7 @@ pub(super) fn response(body: Body, compression: Option<CompressionEncoding>) -> 
     response
 }
 
-/// The last frame of a body.
+/// The trailers that end a response body with `status`.
 pub(super) fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
     let mut trailers = HeaderMap::new();
     if status.code() == Code::Ok {

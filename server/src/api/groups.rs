@@ -11,12 +11,11 @@ use crate::metrics::grpc::Method;
 use crate::protocol::error::status;
 use crate::protocol::pb::keelsonpb as pb;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct GroupsApi(pub(super) Arc<Context>);
 
 impl GroupsApi {
-    /// Changes who owns what; gives all ranges.
+    /// Applies a change of range ownership, and returns all ranges.
     async fn change(&self, change: RangeChange) -> Result<pb::RangeListResponse, Status> {
         let changed = self.0.store.range_change(change).await.map_err(|error| status(&error))?;
         Ok(self.ranges(changed))

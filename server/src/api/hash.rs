@@ -21,10 +21,10 @@ use raft::{HistoryRead, PastChange, Store};
 
 use super::{Readers, translate};
 
-/// Hashes that are remembered, as many as in etcd.
+/// Number of cached hashes, as in etcd.
 const REMEMBERED_MAX: usize = 10;
 
-/// A hash with what it is of.
+/// A hash, and the revisions that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HashOfRevision {
     pub(super) hash: u32,
@@ -33,12 +33,12 @@ pub(super) struct HashOfRevision {
     pub(super) compacted: i64,
 }
 
-/// The newest hashes that were asked for, the newest last.
+/// A cache of the most recently requested hashes, newest last.
 #[derive(Debug, Default)]
 pub struct AskedHashes(Mutex<VecDeque<HashOfRevision>>);
 
 impl AskedHashes {
-    /// Remembers a hash that was computed.
+    /// Caches a hash, and evicts the oldest if the cache is full.
     pub(super) fn remember(&self, hash: HashOfRevision) {
         let mut known = self.0.lock();
         known.push_back(hash);
@@ -58,7 +58,7 @@ impl AskedHashes {
 /// The bucket of etcd's database that has the keys.
 const BUCKET: &[u8] = b"key";
 
-/// The hash of what `history` gives, and the history, which has ended.
+/// Hashes all changes in `history`. Returns the hash and the exhausted reader.
 ///
 /// # Errors
 /// As [`HistoryRead::next`].
@@ -71,8 +71,8 @@ pub(super) async fn hash_kv(mut history: HistoryRead) -> raft::Result<(u32, Hist
     Ok((hasher.crc, history))
 }
 
-/// A sum over all that clients can store, and the newest revision in it: the history, leases, alarms, members. etcd's is
-/// over the bytes of its database, which nobody else has; like that one it tells whether something changed.
+/// A checksum of the history, leases, alarms and members, and the newest revision that it covers. etcd hashes the bytes of its database,
+/// which cannot be reproduced here; like etcd's hash, this one shows whether anything changed.
 ///
 /// # Errors
 /// As [`HistoryRead::next`] and [`Store::leases`].
@@ -95,7 +95,7 @@ pub(super) async fn hash_all(store: &Store, readers: &Readers) -> raft::Result<(
     Ok((crc, history.newest()))
 }
 
-/// Appends what etcd's database calls a change: its revision, and whether it deleted the key.
+/// Appends the key under which etcd stores a change: its revision, and a marker if it is a deletion.
 pub(super) fn put_stored_key(revision: Revision, deleted: bool, buffer: &mut Vec<u8>) {
     buffer.extend_from_slice(&revision.main.to_be_bytes());
     buffer.push(b'_');
@@ -105,13 +105,13 @@ pub(super) fn put_stored_key(revision: Revision, deleted: bool, buffer: &mut Vec
     }
 }
 
-/// The hash of a history, change by change.
+/// Computes HashKV incrementally, one change at a time.
 pub(crate) struct Hasher {
-    /// So far.
+    /// The checksum of the changes added so far.
     pub(crate) crc: u32,
     compacted: i64,
-    /// Whether any key exists at the hashed revision. If none does, etcd leaves out nothing below the compaction
-    /// revision: its set of what to keep is empty, which it takes for not having one.
+    /// Whether any key exists at the hashed revision. If none does, etcd skips nothing below the compaction revision: it treats an empty
+    /// set of revisions to keep as no filter.
     live_keys: bool,
     buffer: Vec<u8>,
 }
@@ -121,7 +121,7 @@ impl Hasher {
         Hasher { crc: crc32c::crc32c(BUCKET), compacted, live_keys, buffer: Vec::new() }
     }
 
-    /// Takes in the next change, oldest first.
+    /// Adds the next change. Changes must come oldest first.
     pub(crate) fn add(&mut self, change: PastChange) {
         let PastChange { revision, pair, deleted, newest } = change;
         let visible = newest && !deleted;

@@ -17,11 +17,11 @@ use crate::protocol::pb::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, TxnResponse,
 };
 
-/// What etcd's log has of a request beside itself and its length, bytes: a number of ten bytes, three tags, a length.
+/// Bytes that etcd's raft entry adds to a request and its length prefix: a ten-byte ID, three tags and a length.
 const LOG_BYTES: usize = 15;
 
 impl Context {
-    /// Refuses a request of `len` bytes that etcd would not log, if nothing else is wrong with it.
+    /// Rejects a request of `len` bytes that is too large for etcd's log. A validation error takes precedence.
     fn refuse_large(&self, len: usize, request: impl FnOnce() -> TxnOp) -> Result<(), Status> {
         if len + encoding::encoded_len_varint(len as u64) + LOG_BYTES <= self.limits.max_request_bytes {
             return Ok(());
@@ -86,8 +86,8 @@ impl Unary for CompactionRequest {
     const METHOD: Method = Method::KvCompact;
 
     async fn answer(self, context: &Arc<Context>, store: &Store) -> Result<Bytes, Status> {
-        // Versions below the revision cannot be read from the moment this answers; what they took on disk
-        // comes back as tables merge, so `physical` has nothing to wait for.
+        // Versions below the revision are unreadable once this returns. Table merges reclaim their disk space later, so `physical` has
+        // nothing to wait for.
         let at = store.compact(self.revision).await.map_err(|error| status(&error))?;
         Ok(encoded(&CompactionResponse { header: context.header(at.revision) })?)
     }

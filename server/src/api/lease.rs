@@ -22,10 +22,9 @@ use crate::protocol::pb::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 
-/// Renewals of a stream that are under way at once.
+/// Renewals in flight per stream at most.
 const UNDER_WAY_MAX: usize = 256;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct LeaseApi(pub(super) Arc<Context>);
 
@@ -126,16 +125,16 @@ impl LeaseApi {
     }
 }
 
-/// A stream of renewals under way.
+/// The state of a keep-alive stream.
 ///
-/// A client has one stream for all its leases, and each renewal waits for the disks of a quorum. One after the other they would come too
-/// late for whoever has hundreds, so they are asked for as they come; the answers keep their order.
+/// A client has one stream for all its leases, and each renewal waits for the disks of a quorum. Sequential renewals would be too slow for
+/// a client with hundreds of leases, so they run concurrently. Responses keep the order of the requests.
 struct Session {
     context: Arc<Context>,
     call: Call,
     credentials: Credentials,
     client: Client,
-    /// `None` once the client has said that no more will come.
+    /// `None` once the client has closed its side of the stream.
     requests: Option<Streaming<LeaseKeepAliveRequest>>,
     renewals: FuturesOrdered<BoxFuture<'static, Renewed>>,
     endings: Endings,
@@ -144,7 +143,7 @@ struct Session {
 type Renewed = Result<LeaseKeepAliveResponse, Status>;
 
 impl Session {
-    /// The next answer, and what is left; nothing after the client's last request or an error.
+    /// Returns the next response and the remaining stream state. The stream ends after the client's last request or an error.
     async fn answer(session: Option<Session>) -> Option<(Renewed, Option<Session>)> {
         let mut session = session?;
         match session.next().await {
@@ -182,7 +181,7 @@ impl Session {
         Ok(None)
     }
 
-    /// Begins to renew a lease.
+    /// Starts a lease renewal.
     fn renew(&mut self, request: LeaseKeepAliveRequest) {
         let context = Arc::clone(&self.context);
         // The header first: a renewal must never claim a revision at which the lease is already revoked.

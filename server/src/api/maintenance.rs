@@ -24,7 +24,6 @@ use crate::protocol::version;
 /// etcd's quota where none is configured, bytes.
 const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct MaintenanceApi(pub(super) Arc<Context>);
 
@@ -38,7 +37,7 @@ impl MaintenanceApi {
         let member = request.member_id;
         let alarms = match (AlarmAction::try_from(request.action), kind) {
             (Ok(AlarmAction::Get), kind) => {
-                // No kind means all; one that there is not has no alarms.
+                // `NONE` matches all alarms; an unknown type matches none.
                 let is_any = request.alarm == AlarmType::None as i32;
                 let wanted = |alarm: &Alarm| is_any || kind == Some(alarm.kind);
                 self.0.store.alarms().into_iter().filter(wanted).collect()
@@ -49,7 +48,7 @@ impl MaintenanceApi {
             (Ok(AlarmAction::Deactivate), Some(kind)) => {
                 self.0.store.alarm_clear(Alarm { member, kind }).await.map_err(|error| status(&error))?
             }
-            // Neither an action without a kind nor an action that there is not does anything in etcd.
+            // etcd ignores an unknown action, and an action without an alarm type.
             (Ok(AlarmAction::Activate | AlarmAction::Deactivate), None) | (Err(_), _) => Vec::new(),
         };
         Ok(AlarmResponse {
@@ -104,7 +103,7 @@ impl MaintenanceApi {
         }
     }
 
-    /// etcd's answer has no header.
+    /// As in etcd, the response has no header.
     async fn execute_move_leader(&self, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, Status> {
         let (store, target) = (&self.0.store, request.target_id);
         if store.status().leader != store.member_id() {
@@ -148,7 +147,7 @@ impl MaintenanceApi {
     ) -> Result<Response<DefragmentResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceDefragment, request.metadata())?;
         let copies = crate::data_dir::other_copies(&self.0.checkpoints.data_dir);
-        // Merges give space back all the time; this one asks for the rest of it. etcd's answer has no header.
+        // Merges reclaim space continuously; this reclaims the rest. As in etcd, the response has no header.
         let done = self.0.store.defragment_beside(copies).await.map_err(|error| status(&error));
         call.answer(done.map(|()| DefragmentResponse { header: None }))
     }
@@ -219,7 +218,7 @@ pub(super) fn alarm_member(alarm: Alarm) -> AlarmMember {
     AlarmMember { member_id: alarm.member, alarm: kind as i32 }
 }
 
-/// An alarm as Go prints the message; a member 0 is not printed.
+/// Formats an alarm as Go prints the protobuf message, which omits a member ID of 0.
 fn alarm_text(alarm: Alarm) -> String {
     let kind = match alarm.kind {
         AlarmKind::NoSpace => "NOSPACE",

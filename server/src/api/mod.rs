@@ -80,39 +80,39 @@ pub(crate) use readers::Readers;
 pub(crate) use snapshot::StoredLease;
 pub(crate) use translate::{delete_range, pair, put, txn};
 
-/// What gRPC adds to etcd's request limit, bytes.
+/// Bytes that a gRPC message may exceed etcd's request limit by.
 const MESSAGE_OVERHEAD: usize = 512 * 1024;
 
-/// What the services of one shard share.
+/// State shared by the services of one shard.
 #[derive(Debug)]
 pub struct Context {
-    /// The shard's handle of the store. It may do everything: for what needs no permission, or was looked at before.
+    /// The shard's unrestricted store handle, for requests that need no permission or are already authorized.
     pub store: Store,
-    /// The same for a client that says nothing of itself.
+    /// The store handle for a client without credentials.
     pub public: Store,
-    /// Who is calling.
+    /// Authenticates callers.
     pub logins: Arc<Logins>,
     /// The member's metrics.
     pub metrics: Arc<Metrics>,
-    /// Makes copies of the member's files.
+    /// Creates checkpoints of the member's files for backups.
     pub(crate) checkpoints: Checkpoints,
-    /// Reads the whole history, apart from everything else.
+    /// Runs long reads on a dedicated thread.
     pub(crate) readers: Readers,
     /// Decompress the next chunks of lists and snapshots.
     pub(crate) workers: Workers,
-    /// Hashes that clients were told.
+    /// Hashes recently returned to clients.
     pub hashes: Arc<AskedHashes>,
-    /// Limits and figures from the configuration.
+    /// Configured size limits.
     pub limits: Limits,
-    /// Set once the server is on its way down.
+    /// Set once the server is shutting down.
     pub stopping: Flag,
-    /// Set while there has been no leader for so long that streams that ask for one must end.
+    /// Set while there has been no leader for so long that streams that require one must end.
     pub leaderless: Flag,
     /// Set while the member sheds its clients.
     pub(crate) shedding: Flag,
 }
 
-/// What the configuration says of requests.
+/// Configured limits on request and database size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Largest request, bytes.
@@ -129,19 +129,19 @@ pub struct Services {
 }
 
 impl Services {
-    /// The services of a shard.
+    /// Creates the services of a shard.
     #[must_use]
     pub fn new(context: Context) -> Self {
         let largest = context.limits.max_request_bytes.saturating_add(MESSAGE_OVERHEAD);
         Services { context: Arc::new(context), largest }
     }
 
-    /// Bytes that a message of a client may have.
+    /// Largest gRPC message accepted from a client, bytes.
     pub(crate) fn message_bytes_max(&self) -> usize {
         self.largest
     }
 
-    /// Who does what takes long.
+    /// The job queue for long reads.
     pub(crate) fn readers(&self) -> Readers {
         self.context.readers.clone()
     }

@@ -54,7 +54,7 @@ impl Message for NestedTxn {
 }
 
 struct Decoder<'a> {
-    /// Transactions around the one that is being decoded.
+    /// Number of transactions that enclose the one being decoded.
     depth: usize,
     is_too_deep: &'a mut bool,
     /// prost's recursion budget, the same at every depth.

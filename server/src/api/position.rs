@@ -1,12 +1,12 @@
 //! Tracks where gRPC's length-prefixed messages end, as the chunks of an HTTP body pass.
 
-/// What comes before a message: whether it is compressed, and its length.
+/// Length of a gRPC message prefix: the compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
 /// How much of the current message has passed.
 #[derive(Debug, Default)]
 pub(crate) struct Position {
-    /// Bytes of the prefix that have come, and the length that they say so far.
+    /// Prefix bytes seen so far, and the part of the length decoded from them.
     prefix: usize,
     len: u64,
     /// Bytes of the message still to come.

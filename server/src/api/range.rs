@@ -27,10 +27,10 @@ use crate::metrics::grpc::Method;
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::pb::etcdserverpb::RangeRequest;
 
-/// Rows of the first chunk of a stream.
+/// Rows in the first message of a stream.
 const FIRST_CHUNK_ROWS: usize = 10;
 
-/// Answers Range; the request may be `largest` bytes long.
+/// Serves Range. The request may be up to `largest` bytes long.
 pub(super) async fn answer<B: Received>(
     context: Arc<Context>,
     request: Request<B>,
@@ -59,7 +59,7 @@ pub(super) async fn answer<B: Received>(
     })
 }
 
-/// As [`answer`], of RangeStream.
+/// Like [`answer`], for RangeStream.
 pub(super) async fn answer_stream<B: Received>(
     context: Arc<Context>,
     request: Request<B>,
@@ -78,7 +78,7 @@ pub(super) async fn answer_stream<B: Received>(
     })
 }
 
-/// As [`Asked::receive`]; a learner refuses what must not be old.
+/// Like [`Asked::receive`], but a learner rejects linearizable reads.
 async fn receive<B: Received>(
     context: &Context,
     method: Method,
@@ -95,7 +95,7 @@ async fn receive<B: Received>(
     Ok(asked)
 }
 
-/// Answers with what was read, in messages of `chunk_rows` rows to begin with.
+/// Responds with the result of `read`. The first message has up to `chunk_rows` rows.
 async fn respond(
     context: Arc<Context>,
     Reply { call, compression }: Reply,
@@ -151,7 +151,7 @@ async fn respond(
 
 type UnderWay = Option<(Box<Rows>, Arc<Context>, Call)>;
 
-/// The next frame of an answer, and what is left of it; the last has the status of the call.
+/// Returns the next response frame and the remaining stream state. The last frame carries the call's status.
 async fn next_frame(under_way: UnderWay) -> Option<(Result<Frame<Bytes>, Status>, UnderWay)> {
     let (mut rows, context, call) = under_way?;
     let ended = match rows.next(&context).await {
@@ -167,21 +167,21 @@ async fn next_frame(under_way: UnderWay) -> Option<(Result<Frame<Bytes>, Status>
     Some((framing::trailers(&ended), None))
 }
 
-/// A range on its way out.
+/// The state of a range response that is sent in chunks.
 struct Rows {
     pieces: Box<RangePieces>,
-    /// The newest revision when it was opened.
+    /// The store's revision when the read was opened.
     revision: i64,
     form: Form,
     /// Rows of the next message.
     chunk_rows: usize,
-    /// What is still to come of the message under way.
+    /// The unread remainder of the current message.
     rest: Option<Rest>,
-    /// The last message was begun.
+    /// Whether the last message has been started.
     ended: bool,
-    /// Pieces that were read and are not yet sent.
+    /// Chunks that were read but not yet sent.
     ahead: ReadAhead<Result<Bytes, Failure>>,
-    /// It follows the pieces in `ahead`.
+    /// An error to report after the chunks in `ahead`.
     failure: Option<Failure>,
 }
 
@@ -207,7 +207,7 @@ impl Rows {
         self.failure.as_mut().map(Failure::fill).transpose()
     }
 
-    /// The next piece; `None` after the last that could be read.
+    /// The next encoded chunk; `None` after the last that could be read.
     async fn next_encoded(&mut self, context: &Context) -> Option<Result<Bytes, Failure>> {
         while self.has_unread() && self.ahead.has_room() {
             match self.read(context).await {
@@ -224,7 +224,7 @@ impl Rows {
         encoded
     }
 
-    /// Reads the next piece, of the current message or of a new one.
+    /// Reads the next chunk, of the current message or of a new one.
     async fn read(&mut self, context: &Context) -> Result<Piece, Failure> {
         let budget = context.store.answers();
         if let Some(rest) = self.rest.take() {
@@ -241,7 +241,7 @@ impl Rows {
     }
 }
 
-/// Rows of the chunk after one of `rows` rows and `len` bytes.
+/// The row count for the next message, given that the last had `rows` rows and `len` bytes. Aims at `target` bytes.
 fn adjusted(rows: usize, len: u64, target: u64) -> usize {
     if len < target / 2 {
         rows.saturating_mul(2)

@@ -34,7 +34,7 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    /// The handle, and a worker for each of `cores`, up to [`WORKERS_MAX`]. They end when all handles are gone.
+    /// The handle, and a worker for each of `cores`, up to [`WORKERS_MAX`]. The workers exit when all handles are dropped.
     pub(crate) fn new(cores: usize) -> (Workers, Vec<impl Future<Output = ()> + Send + 'static>) {
         let (queues, jobs): (Vec<_>, Vec<_>) =
             (0..cores.min(WORKERS_MAX)).map(|_| mpsc::channel(QUEUE_MAX)).unzip();
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// Has as many jobs of 100 bytes as it takes. Each returns its number.
+    /// A queue filled with jobs of 100 bytes until it has no room. Each job returns its number.
     fn filled(workers: &Workers, budget: &Arc<Budget>) -> ReadAhead<usize> {
         let mut ahead = ReadAhead::new(workers, budget);
         while ahead.has_room() {

@@ -15,7 +15,7 @@ const JOBS_MAX: usize = 2048;
 
 type Reading = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// See the module's text. Cheap to clone.
+/// A handle to the job queue for long reads. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Readers {
     jobs: mpsc::UnboundedSender<Reading>,
@@ -34,7 +34,7 @@ impl std::fmt::Debug for Readers {
 }
 
 impl Readers {
-    /// The handle, and what does the work until all handles are gone.
+    /// Returns the handle and the worker future, which runs until all handles are dropped.
     pub(crate) fn new(
         note_shed: impl Fn() + Send + Sync + 'static,
     ) -> (Readers, impl Future<Output = ()> + Send + 'static) {
@@ -72,16 +72,16 @@ impl Readers {
             .map_err(|_| raft::Error::TooManyRequests)
     }
 
-    /// Begins to read, and holds `slot` meanwhile. It ends early if the keeper does.
+    /// Starts a job, which holds `slot` until it ends. The job is cancelled if the worker exits.
     pub(super) fn begin(&self, slot: Option<Slot>, reading: impl Future<Output = ()> + Send + 'static) {
-        // Whoever waits for it is told by the end of its channel.
+        // If the worker has exited, the job is dropped, and the caller sees its channel close.
         let _ = self.jobs.send(Box::pin(reading.map(move |()| drop(slot))));
     }
 
-    /// Reads, and gives what comes of it. Ends when nobody waits for it any more.
+    /// Runs `reading` as a job, and returns its result. Dropping the future cancels the job.
     ///
     /// # Errors
-    /// Those of `reading`; [`raft::Error::TooManyRequests`]; [`raft::Error::Stopped`] if the keeper has ended.
+    /// Those of `reading`; [`raft::Error::TooManyRequests`]; [`raft::Error::Stopped`] if the worker has exited.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         reading: impl Future<Output = raft::Result<T>> + Send + 'static,
@@ -108,7 +108,7 @@ impl Readers {
         let (mut answer, answered) = oneshot::channel();
         self.begin(slot, async move {
             tokio::select! {
-                // First: to begin may take long already.
+                // Check for cancellation first: even the first poll of the job may be slow.
                 biased;
                 () = answer.closed() => {}
                 read = reading => drop(answer.send(read)),

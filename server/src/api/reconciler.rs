@@ -71,10 +71,10 @@ pub(super) async fn set_policy(
     })
 }
 
-/// The policy that `request` makes of `previous`.
+/// Applies `request` to `previous`.
 fn updated(previous: &RangePolicy, request: &pb::RangePolicySetRequest) -> serde_json::Result<RangePolicy> {
     let given: Map<String, Value> = serde_json::from_str(&request.policy)?;
-    // A new policy must not end a pause unasked.
+    // A new policy keeps a pause unless it sets `paused` itself.
     let mut fields = if request.partial { json!(previous) } else { json!({"paused": previous.paused}) };
     fields.as_object_mut().expect("a struct").extend(given);
     serde_json::from_value(fields)

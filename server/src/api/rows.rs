@@ -28,12 +28,12 @@ use crate::protocol::pb::etcdserverpb::{RangeResponse, ResponseHeader};
 const KVS: u32 = 2;
 /// The tag of the field `more` of `RangeResponse`.
 const MORE_TAG: u8 = 3 << 3;
-/// The longest piece of filler.
+/// The largest chunk of padding, bytes.
 const FILLER_BYTES_MAX: u64 = 16 * 1024;
 /// The field `range_response` of `RangeStreamResponse`.
 const RANGE_RESPONSE: u32 = 1;
 
-/// What a message is.
+/// The type and compression of a response message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Form {
     /// A `RangeStreamResponse`, not a `RangeResponse`.
@@ -42,21 +42,21 @@ pub(super) struct Form {
     pub(super) compression: Option<CompressionEncoding>,
 }
 
-/// The beginning of a message, mostly all of it.
+/// The first chunk of a message, which is usually the whole message.
 pub(super) struct Begun {
     pub(super) piece: Piece,
     /// Length of the whole message.
     pub(super) len: u64,
-    /// What is to follow; it is asked for with the same rows.
+    /// The remainder, which must be read from the same rows.
     pub(super) rest: Option<Rest>,
-    /// Whether it has the last rows that are wanted, and with them `header`, the count, and whether there are more.
+    /// Whether this is the last message, which carries `header`, `count` and `more`.
     pub(super) is_last: bool,
 }
 
-/// Begins a message with the rows of `pieces` up to its cut.
+/// Starts a message with the rows of `pieces`, up to its per-message row limit.
 ///
 /// # Errors
-/// Those of [`RangePieces::next`] and [`Refusal::AnswerTooLarge`], as a client hears of them.
+/// Those of [`RangePieces::next`] and [`Refusal::AnswerTooLarge`], as gRPC statuses.
 pub(super) async fn begin(
     pieces: &mut RangePieces,
     header: Option<ResponseHeader>,
@@ -70,7 +70,7 @@ pub(super) async fn begin(
         None => pieces.measure(row_len).await.map_err(failed)?,
     };
     let is_last = !more || !pieces.is_cut();
-    // protobuf's fields may come in any order; etcd's come by number, with the rows between these two.
+    // protobuf allows any field order, but etcd encodes by field number, which puts the rows between these two parts.
     let mut begin = RangeResponse::default();
     let mut end = Bytes::new();
     if is_last {
@@ -90,7 +90,7 @@ pub(super) async fn begin(
     Ok(Begun { piece, len, rest, is_last })
 }
 
-/// A message that is there as a whole.
+/// Encodes a response that is entirely in memory.
 ///
 /// # Errors
 /// [`Refusal::AnswerTooLarge`].
@@ -101,8 +101,8 @@ pub(super) fn whole(response: &RangeResponse, form: Form) -> Result<Bytes, Refus
     Ok(framing::packed(message.freeze(), form.compression))
 }
 
-/// What goes before a `RangeResponse` of `len` bytes, with room for the first `room` of them; and the length of the
-/// message.
+/// Returns a buffer with the bytes that precede a `RangeResponse` of `len` bytes and capacity for the first `room` of them, and the length
+/// of the whole message.
 fn prefixed(len: u64, room: usize, is_chunk: bool) -> Result<(BytesMut, u64), Refusal> {
     let around = if is_chunk { 1 + encoding::encoded_len_varint(len) } else { 0 };
     let all = len + around as u64;
@@ -120,7 +120,7 @@ pub(super) struct Piece {
     rows: StoredRows,
     rows_bytes: usize,
     end: Bytes,
-    /// Only of a whole message.
+    /// Set only if the chunk is a whole message.
     compression: Option<CompressionEncoding>,
     /// Bytes that the client still expects before this is sent; 0 if it begins a message.
     missing: u64,
@@ -155,16 +155,16 @@ impl Piece {
     }
 }
 
-/// What follows the first piece of a message.
+/// The remainder of a message after the chunks read so far.
 pub(super) struct Rest {
-    /// Bytes of the rows to come.
+    /// Encoded bytes of the remaining rows.
     to_come: u64,
-    /// What follows the rows.
+    /// The encoded fields that follow the rows.
     end: Bytes,
 }
 
 impl Rest {
-    /// The next piece, and what follows it.
+    /// Reads the next chunk, and returns it with the new remainder.
     ///
     /// # Errors
     /// Those of [`RangePieces::next`].
@@ -193,20 +193,21 @@ impl Rest {
     }
 }
 
-/// Why a response cannot go on.
+/// An error that ends a response, possibly in the middle of a message.
 pub(super) struct Failure {
-    /// Bytes that its last message lacks.
+    /// Bytes missing from the current message.
     pub(super) missing: u64,
     pub(super) status: Status,
 }
 
 impl Failure {
-    /// The next piece of filler, and after the last the status. No field is shorter than two bytes, so neither is what is missing.
+    /// The next chunk of padding, or the error status once the message is complete. Every field has at least two bytes, so `missing` is
+    /// never 1.
     pub(super) fn fill(&mut self) -> Result<Bytes, Status> {
         let filler = match self.missing {
             0 => return Err(self.status.clone()),
             1 => unreachable!("one byte of a message is missing"),
-            // A varint may be longer than it has to be.
+            // An overlong varint is valid, and makes the field three bytes long.
             odd if odd % 2 == 1 => vec![MORE_TAG, 0x81, 0],
             even => {
                 [MORE_TAG, 1].repeat(usize::try_from(even.min(FILLER_BYTES_MAX) / 2).expect("it is small"))

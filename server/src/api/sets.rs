@@ -13,7 +13,6 @@ use crate::metrics::grpc::Method;
 use crate::protocol::error::status;
 use crate::protocol::pb::keelsonpb as pb;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct SetsApi(pub(super) Arc<Context>);
 

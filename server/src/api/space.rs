@@ -12,7 +12,6 @@ use crate::protocol::limits::{check_rows, check_usage_prefix};
 use crate::protocol::pb::keelsonpb as pb;
 use crate::protocol::space;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct SpaceApi(pub(super) Arc<Context>);
 

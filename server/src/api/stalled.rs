@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
 
-/// How long a client may be busy with something else.
+/// How long a client may stall before its stream is aborted.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// Waits until there is room for `response`; whether the client still wants it.
+/// Queues `response` once there is room. Returns false if the client has disconnected or stalled.
 pub(crate) async fn send_unless_stalled<T>(client: &mpsc::Sender<T>, response: T) -> bool {
     let sent = client.send_timeout(response, PAUSE_MAX).await;
     if let Err(SendTimeoutError::Timeout(_)) = &sent {

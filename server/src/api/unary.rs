@@ -36,15 +36,15 @@ pub(crate) trait Received: HttpBody<Data = Bytes, Error = BoxError> + Unpin + Se
 
 impl<B: HttpBody<Data = Bytes, Error = BoxError> + Unpin + Send + 'static> Received for B {}
 
-/// What a service returns to the connection: a refusal is a response as well.
+/// The result of a service. It cannot fail, since an error status is a response too.
 pub(super) type Answered = Result<Response<Body>, Infallible>;
 
-/// A request that has one answer.
+/// A request with a single response.
 pub(super) trait Unary: Accounted + Message + Default + 'static {
-    /// Whose request it is.
+    /// The request's gRPC method.
     const METHOD: Method;
 
-    /// Asks `store`, which is as it is for the client; gives what [`encoded`] makes of the answer.
+    /// Runs the request on `store`, the caller's handle. Returns the response as [`encoded`] encodes it.
     fn answer(
         self,
         context: &Arc<Context>,
@@ -52,7 +52,7 @@ pub(super) trait Unary: Accounted + Message + Default + 'static {
     ) -> impl Future<Output = Result<Bytes, Status>> + Send;
 }
 
-/// Receives a request, which may be `largest` bytes long, and answers it.
+/// Receives a request of up to `largest` bytes, and responds to it.
 pub(super) async fn answer<M: Unary, B: Received>(
     context: Arc<Context>,
     request: Request<B>,
@@ -69,12 +69,12 @@ pub(super) async fn answer<M: Unary, B: Received>(
     })
 }
 
-/// How long a request is waited for.
+/// How much of a request's stream to wait for before running it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Until {
-    /// Its message is there: enough to read.
+    /// The message, which is enough for a read.
     Message,
-    /// The client has ended it too: what writes is not begun for one that vanishes in between.
+    /// The end of the stream too, so that a write does not start if the client disconnects in between.
     End,
 }
 
@@ -86,10 +86,10 @@ pub(super) struct Asked<M> {
 }
 
 impl<M: Message + Default + 'static> Asked<M> {
-    /// Receives the request of `method`, which may be `largest` bytes long.
+    /// Receives a request for `method`, of up to `largest` bytes.
     ///
     /// # Errors
-    /// [`Refusal::Undecodable`], those of [`Context::begin`], and what tonic says of a body that is none of gRPC's.
+    /// [`Refusal::Undecodable`], those of [`Context::begin`], and tonic's errors for a body that is not valid gRPC.
     pub(super) async fn receive<B: Received>(
         context: &Context,
         method: Method,
@@ -105,7 +105,7 @@ impl<M: Message + Default + 'static> Asked<M> {
     }
 }
 
-/// Where the answer goes.
+/// The state needed to respond to a call.
 pub(super) struct Reply {
     pub(super) call: Call,
     /// How the request was compressed.
@@ -113,7 +113,7 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    /// Ends the call with what [`encoded`] made of its answer, or with why there is none.
+    /// Ends the call with a response from [`encoded`], or with an error status.
     fn with(self, answer: Result<Bytes, Status>) -> Response<Body> {
         match answer {
             Ok(message) => {
@@ -130,7 +130,7 @@ impl Reply {
     }
 }
 
-/// A message with its prefix.
+/// Encodes a message with its gRPC prefix.
 ///
 /// # Errors
 /// [`Refusal::AnswerTooLarge`].
@@ -141,7 +141,7 @@ pub(super) fn encoded(message: &impl Message) -> Result<Bytes, Refusal> {
     Ok(bytes.freeze())
 }
 
-/// The only message of a body.
+/// Decodes the single message of a request body.
 async fn message<M, B>(
     mut body: B,
     compression: Option<CompressionEncoding>,
@@ -160,11 +160,11 @@ where
         return codec::decode(message);
     }
     let all = stream::iter(first).chain(BodyStream::new(body));
-    // Boxed: it is rare, and would take room in each call.
+    // Boxed, since this rare path would enlarge the future of every call.
     Box::pin(streamed(StreamBody::new(all), compression, largest, until)).await
 }
 
-/// The same for any body.
+/// The slow path: decodes the message of a fragmented or compressed body with tonic.
 async fn streamed<M: Message + Default + 'static>(
     body: impl Received,
     compression: Option<CompressionEncoding>,
@@ -180,7 +180,7 @@ async fn streamed<M: Message + Default + 'static>(
     message.ok_or_else(|| Status::internal("Missing request message."))
 }
 
-/// The message that a frame consists of, if that is all of it, it is not compressed, and no longer than `largest`.
+/// The message in `frame`, if the frame is exactly one uncompressed message of at most `largest` bytes.
 fn whole(frame: &Bytes, largest: usize) -> Option<Bytes> {
     let (prefix, message) = frame.split_first_chunk::<PREFIX_BYTES>()?;
     let [0, len @ ..] = prefix else { return None };
@@ -188,7 +188,7 @@ fn whole(frame: &Bytes, largest: usize) -> Option<Bytes> {
     is_whole.then(|| frame.slice(PREFIX_BYTES..))
 }
 
-/// The body of an answer that went well and is one message: what is still to be sent of it.
+/// The body of a successful single-message response. The variant is the next part to send.
 pub(super) enum Whole {
     Message(Bytes),
     Status,
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
     use crate::protocol::pb::etcdserverpb::PutRequest;
 
-    /// What becomes of a body that comes in `frames`.
+    /// Decodes a request body that arrives in `frames`.
     async fn received(frames: &[&[u8]], largest: usize) -> Result<PutRequest, Code> {
         let [read, written] = [Until::Message, Until::End].map(|until| came(frames, largest, until));
         let (read, written) = (read.await, written.await);

@@ -10,7 +10,6 @@ use super::Context;
 use crate::metrics::grpc::Method;
 use crate::protocol::pb::keelsonpb as pb;
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct VersionsApi(pub(super) Arc<Context>);
 

@@ -37,7 +37,7 @@ use crate::protocol::pb::etcdserverpb::{ResponseHeader, WatchCreateRequest, Watc
 use crate::protocol::pb::mvccpb;
 use crate::protocol::traffic::wire_bytes;
 
-/// The field `events` of `WatchResponse`, the last that it has.
+/// The field `events` of `WatchResponse`, which is its last.
 const EVENTS: u32 = 11;
 /// Bytes before an event at most: the field's key and a length.
 const EVENT_HEAD_MAX: usize = 6;
@@ -92,43 +92,43 @@ where
     Ok((session, compression))
 }
 
-/// What goes on the wire.
+/// A unit of output on a watch stream.
 #[derive(Debug)]
 enum Item {
-    /// A message.
+    /// A whole response.
     Answer(Answer),
-    /// A part of a longer one, as it is.
+    /// An encoded chunk of a large response.
     Piece(Bytes),
 }
 
-/// An answer on its way to the wire.
+/// A response that is not yet encoded.
 #[derive(Debug)]
 struct Answer {
-    /// All but the events.
+    /// All fields except the events.
     fields: WatchResponse,
     events: Events,
 }
 
-/// Bytes after which a frame ends, though more could be sent at once.
+/// A frame ends once it has this many bytes, even if more responses are ready.
 const FRAME_BYTES: usize = 32 * 1024;
-/// Bytes taken for a frame in advance at most. What is longer is one large answer, which takes what it needs: a buffer that has to grow
-/// for a few bytes more takes twice as much, for as long as nobody reads.
+/// Most bytes to preallocate for a frame. A longer frame holds one large response, which reserves its exact size: a buffer that grows by a
+/// few bytes doubles, and keeps that memory until the client reads.
 const FRAME_BYTES_AHEAD: usize = FRAME_BYTES + 4 * 1024;
 
-/// Events that other watchers are told too go on the wire from the memory that all share, if they have so many bytes. Fewer are copied:
-/// a frame of their own would cost more. So are more: they would stay as long as the slowest watcher does not read.
+/// Sizes at which events shared with other watchers are sent without a copy. Smaller ones are copied, since a separate frame would cost
+/// more. Larger ones are copied too, since the slowest watcher would keep the shared buffer alive.
 const SHARED_BYTES: Range<usize> = 4 * 1024..4 * FRAME_BYTES;
 
-/// The frames of a stream: each has what is there when the connection asks for it. The last has the status.
+/// The frames of a stream. Each has the responses that are ready when the connection polls; the last has the status.
 fn frames(
     mut items: BoxStream<'static, Result<Item, Status>>,
     compression: Option<CompressionEncoding>,
     budget: Arc<Budget>,
 ) -> impl Stream<Item = Result<Frame<Bytes>, Status>> + Send {
     let mut buffer = BytesMut::new();
-    // Length of the longest frame lately. The next may be as long, and a buffer that grows copies what it has.
+    // Length of the longest recent frame. It is preallocated, since growing a buffer copies it.
     let mut usual = 0;
-    // Ends the message whose beginning is in the buffer.
+    // Shared events that complete the last message in the buffer.
     let mut shared = None;
     let mut ended = None;
     let mut is_over = false;
@@ -158,7 +158,7 @@ fn frames(
             Some(std::mem::take(&mut buffer).freeze())
         };
         if let Some(frame) = frame {
-            // Small ones are many, and gone in no time.
+            // Small frames are frequent and short-lived, so they do not count against the budget.
             let frame = if frame.len() < FRAME_BYTES { frame } else { budget.hold_piece(frame) };
             return Poll::Ready(Some(Ok(Frame::data(frame))));
         }
@@ -169,7 +169,7 @@ fn frames(
     })
 }
 
-/// Appends a message, but for its events if they are to go as they are: those are given back.
+/// Appends a message. If its events can be sent without a copy, returns them instead of appending them.
 fn put(answer: Answer, compression: Option<CompressionEncoding>, buffer: &mut BytesMut) -> Option<Bytes> {
     let start = buffer.len();
     buffer.put_bytes(0, PREFIX_BYTES);
@@ -185,7 +185,7 @@ fn put(answer: Answer, compression: Option<CompressionEncoding>, buffer: &mut By
     shared
 }
 
-/// Appends an answer. If `may_share`, events that are worth a frame of their own are given back instead.
+/// Appends a response. If `may_share`, shared events that are worth a separate frame are returned instead of appended.
 fn put_answer(answer: Answer, may_share: bool, buffer: &mut BytesMut) -> Option<Bytes> {
     match answer.events {
         Events::Shared(shared) => {
@@ -199,7 +199,7 @@ fn put_answer(answer: Answer, may_share: bool, buffer: &mut BytesMut) -> Option<
                 answer.fields.encode_raw(buffer);
                 return Some(all.clone());
             }
-            // Room for all at once: a buffer that grows copies what it has.
+            // Reserve once, since growing a buffer copies it.
             let events: usize = encoded.iter().map(|bytes| bytes.len()).sum();
             buffer.reserve(answer.fields.encoded_len() + events);
             answer.fields.encode_raw(buffer);
@@ -220,29 +220,29 @@ fn put_answer(answer: Answer, may_share: bool, buffer: &mut BytesMut) -> Option<
     None
 }
 
-/// What is still to come of an answer that goes in pieces.
+/// The remainder of a response that is sent in chunks.
 struct Rest {
     events: EventPieces,
     /// Bytes of these events on the wire.
     to_come: u64,
 }
 
-/// A stream under way.
+/// The state of a watch stream.
 struct Session {
     context: Arc<Context>,
     call: Call,
     credentials: Credentials,
     client: Client,
-    /// `None` once the client has said that no more will come; its watches go on.
+    /// `None` once the client has closed its side of the stream; its watches continue.
     requests: Option<Streaming<WatchRequest>>,
     watch: WatchStream,
-    /// Goes before any other answer.
+    /// Must be sent before any other response.
     rest: Option<Rest>,
     endings: Endings,
 }
 
 impl Session {
-    /// The next item, and what is left; nothing after an error.
+    /// Returns the next item and the remaining stream state. The stream ends after an error.
     async fn answer(session: Option<Box<Session>>) -> Option<(Result<Item, Status>, Option<Box<Session>>)> {
         let mut session = session?;
         match session.item().await {
@@ -271,7 +271,7 @@ impl Session {
         Ok(Item::Piece(message.freeze()))
     }
 
-    /// The next piece of the answer under way, if there is one.
+    /// The next chunk of the response in progress, if any.
     async fn piece(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(rest) = &mut self.rest else { return Ok(None) };
         let budget = self.context.store.answers();
@@ -313,7 +313,7 @@ impl Session {
         }
     }
 
-    /// Hands a request to the store. One of a kind that there is not is passed over, as in etcd.
+    /// Passes a request to the store. An unknown request type is ignored, as in etcd.
     fn take(&mut self, request: WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
@@ -326,16 +326,16 @@ impl Session {
         }
     }
 
-    /// Why the client may not watch these keys. Who may when the watch begins, may as long as it lasts.
+    /// The reason why the client may not watch these keys, if any. Permission is checked only when a watch is created.
     fn refusal(&self, request: &WatchCreateRequest) -> Option<&'static str> {
         let store = self.context.asked_with(&self.credentials, self.client);
-        // No key means the first of all.
+        // An empty key means the smallest key.
         let key = if request.key.is_empty() { &[0][..] } else { &request.key };
         store.check_read(key, &request.range_end).err().map(|error| refusal_text(&error))
     }
 }
 
-/// How a stream ends whose requests cannot be read.
+/// The status that ends a stream after an error in reading its requests.
 fn broken(status: Status) -> Status {
     if status.code() == Code::Cancelled {
         return Refusal::WatchCanceled.into();
@@ -343,7 +343,7 @@ fn broken(status: Status) -> Status {
     worded_by_tonic(&status).map_or(status, Status::from)
 }
 
-/// A refusal as Go prints it: etcd puts that in the answer, and clients compare it.
+/// An auth error as Go formats it. etcd puts this text in the response, and clients compare it.
 fn refusal_text(error: &raft::Error) -> &'static str {
     match error {
         raft::Error::InvalidToken => {
@@ -387,7 +387,7 @@ fn response(header: Option<ResponseHeader>, answer: WatchAnswer) -> Answer {
     Answer { fields, events: answer.events }
 }
 
-/// Bytes of an event within its answer.
+/// Encoded bytes of an event in a response.
 fn event_len(event: Event) -> usize {
     encoding::message::encoded_len(EVENTS, &self::event(event))
 }

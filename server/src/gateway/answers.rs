@@ -15,7 +15,7 @@ use super::{PREFIX_BYTES, json};
 use crate::api::Readers;
 use crate::protocol::error::status;
 
-/// The longest message that becomes JSON at once, bytes.
+/// The longest message that is converted to JSON on the shard's thread, bytes.
 const SHORT_BYTES: usize = 128 * 1024;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -23,11 +23,11 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const CALL_KIND: (HeaderName, HeaderValue) =
     (HeaderName::from_static("grpc-metadata-content-type"), HeaderValue::from_static("application/grpc"));
 
-/// The messages of an answer, one after another.
+/// Splits a gRPC response body into messages.
 pub(super) struct Messages {
     body: Body,
     come: BytesMut,
-    /// How the call has ended, once that is known.
+    /// The call's final status, once it is known.
     end: Option<Status>,
 }
 
@@ -37,7 +37,7 @@ impl Messages {
         Messages { body, come: BytesMut::new(), end: Status::from_header_map(&head.headers) }
     }
 
-    /// The next message; `None` after the last, if the call ended well.
+    /// The next message, or the call's error; `None` at the end.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         loop {
             if let Some(prefix) = self.come.get(1..PREFIX_BYTES) {
@@ -47,7 +47,7 @@ impl Messages {
                     return Some(Ok(self.come.split_to(len).freeze()));
                 }
                 self.come.reserve(PREFIX_BYTES + len - self.come.len());
-                // There may be many more pieces, all of them at hand.
+                // Yield, since many more chunks may be ready at once.
                 tokio::task::yield_now().await;
             }
             if let Some(end) = &mut self.end {
@@ -70,7 +70,7 @@ impl Messages {
     }
 }
 
-/// Makes JSON of messages of a kind.
+/// Converts messages of one type to JSON.
 pub(super) struct Writer {
     kind: MessageDescriptor,
     readers: Readers,
@@ -81,7 +81,8 @@ impl Writer {
         Writer { kind, readers }
     }
 
-    /// Appends a message to `text`. For a long one the shard's other clients would wait: it is made elsewhere.
+    /// Appends a message to `text`. A long one is converted on the thread for long reads, so that it does not delay the shard's other
+    /// clients.
     async fn write(&self, message: Bytes, text: &mut Vec<u8>) -> Result<(), Status> {
         if message.len() <= SHORT_BYTES {
             return json::write(&self.kind, message, text);
@@ -113,7 +114,7 @@ impl<'a> From<&'a Status> for Failed<'a> {
     }
 }
 
-/// The answer to a call that was refused, or not even made.
+/// The HTTP response for a call that failed, or was never made.
 pub(super) fn refused(status: &Status) -> Response {
     let text = serde_json::to_vec(&Failed::from(status)).expect("plain data");
     let mut response = Response::new(Text::from(text));
@@ -128,7 +129,7 @@ pub(super) fn refused(status: &Status) -> Response {
     response
 }
 
-/// The answer to a call with one message.
+/// The HTTP response for a unary call.
 pub(super) async fn whole(mut messages: Messages, writer: &Writer) -> Response {
     let mut text = Vec::new();
     while let Some(message) = messages.next().await {
@@ -145,10 +146,10 @@ pub(super) async fn whole(mut messages: Messages, writer: &Writer) -> Response {
     response
 }
 
-/// The answer to a call with many messages, each sent when it comes.
+/// The HTTP response for a streaming call. Each message is sent as it arrives.
 pub(super) async fn streamed(messages: Messages, writer: Writer) -> Response {
     let mut lines = lines(messages, writer).boxed();
-    // If the first is an error, so is the whole answer.
+    // If the first item is an error, it determines the HTTP status.
     let first = lines.next().await;
     let status = first.as_ref().map_or(StatusCode::OK, |(code, _)| http_status(*code));
     let lines = stream::iter(first).chain(lines).map(|(_, line)| Ok::<_, std::convert::Infallible>(line));
@@ -158,7 +159,7 @@ pub(super) async fn streamed(messages: Messages, writer: Writer) -> Response {
     response
 }
 
-/// Each message in a line, and an error in the last; with its code.
+/// One JSON line per message, and a last one for an error, each with its status code.
 pub(super) fn lines(messages: Messages, writer: Writer) -> impl Stream<Item = (Code, Bytes)> + Send {
     stream::unfold((messages, writer), async |(mut messages, writer)| {
         let mut line = br#"{"result":"#.to_vec();
@@ -179,7 +180,7 @@ pub(super) fn lines(messages: Messages, writer: Writer) -> impl Stream<Item = (C
     })
 }
 
-/// What HTTP calls a code, by grpc-gateway's table.
+/// The HTTP status for a gRPC code, as in grpc-gateway.
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

@@ -34,17 +34,17 @@ const DEPTH_MAX: usize = 3 * (TXN_DEPTH_MAX + 1);
 /// Levels after which parsing continues with a new parser; one parser stops at 128.
 const PARSER_DEPTH: usize = 100;
 
-/// The messages of a method.
+/// The protobuf descriptor of a method.
 pub(super) fn method(method: Method) -> prost_reflect::MethodDescriptor {
     let (service, name) = method.path()[1..].rsplit_once('/').expect("a service and a name");
     let service = POOL.get_service_by_name(service).expect("it is served");
     service.methods().find(|method| method.name() == name).expect("it is served")
 }
 
-/// The length of the first JSON value in `text` with the blanks before it; `None` if it has not ended yet.
+/// The length of the first JSON value in `text` including leading whitespace; `None` if it is incomplete.
 ///
 /// # Errors
-/// [`tonic::Code::InvalidArgument`]: this is no JSON.
+/// [`tonic::Code::InvalidArgument`]: the text is not valid JSON.
 pub(super) fn first_value(text: &[u8]) -> Result<Option<usize>, Status> {
     let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
     match values.next() {
@@ -57,7 +57,7 @@ pub(super) fn first_value(text: &[u8]) -> Result<Option<usize>, Status> {
 /// A message of `kind` from a JSON value.
 ///
 /// # Errors
-/// [`tonic::Code::InvalidArgument`]: a field has a value that it cannot have.
+/// [`tonic::Code::InvalidArgument`]: a field has an invalid value.
 pub(super) fn read(kind: &MessageDescriptor, value: &[u8]) -> Result<Vec<u8>, Status> {
     let value = Fitting { kind: &Kind::Message(kind.clone()), depth: 0 }
         .deserialize(&mut serde_json::Deserializer::from_slice(value));
@@ -110,8 +110,8 @@ fn has_messages(field: &FieldDescriptor) -> bool {
     matches!(field.kind(), Kind::Message(_)) && !field.is_map()
 }
 
-/// A JSON value for a field of this kind, or for a list of them. Protobuf's rules that nobody else checks: no field comes twice, under
-/// either of its names, and a number in quotes is any that JSON has.
+/// Deserializes the JSON value of a field of this kind, or of a list of them. Applies the protobuf JSON rules that the libraries omit: no
+/// field may occur twice, under either of its names, and a quoted number may use any JSON number syntax.
 struct Fitting<'a> {
     kind: &'a Kind,
     /// Objects and arrays around the value.
@@ -183,7 +183,7 @@ impl<'de> Visitor<'de> for Fitting<'_> {
 /// Appends a message of `kind` to `text`.
 ///
 /// # Errors
-/// [`tonic::Code::Internal`]: the bytes are none.
+/// [`tonic::Code::Internal`]: the message does not decode.
 pub(super) fn write(kind: &MessageDescriptor, message: Bytes, text: &mut Vec<u8>) -> Result<(), Status> {
     let message = decode(kind, message).map_err(|error| Status::internal(error.to_string()))?;
     let written = message.serialize_with_options(&mut serde_json::Serializer::new(text), &WRITING);

@@ -36,36 +36,36 @@ use crate::api::Readers;
 use crate::api::deadline::duration as timeout_of_header;
 use crate::runtime::executor::Executor;
 
-/// What the metadata of a call is called in the headers of a request.
+/// The prefix of HTTP headers that become gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
-/// Tells that a gateway made the call, so that nobody takes its certificate for the client's.
+/// Marks a call as made by a gateway, so that the connection's certificate is not taken as the caller's identity.
 const ACCEPT: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
-/// How long the call may take.
+/// The call's timeout.
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-/// What comes before a message on the wire: whether it is compressed, and its length.
+/// Length of a gRPC message prefix: the compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
-/// Makes gRPC calls. Whoever serves a connection puts it into the extensions of its requests. The connection counts as open as
-/// long as somebody has it.
+/// Makes in-process gRPC calls. The connection's server puts it into the extensions of each request. The connection counts as open while
+/// any clone exists.
 #[derive(Clone)]
 pub(crate) struct Calls {
-    /// Bytes that a message may have.
+    /// Largest request message, bytes.
     pub(crate) message_bytes_max: usize,
     /// Starts a charge to the memory budget, if there is one.
     pub(crate) charge: Arc<dyn Fn() -> Option<raft::MemoryCharge> + Send + Sync>,
-    /// Who makes JSON of long messages.
+    /// Runs the conversion of long messages to JSON.
     pub(crate) readers: Readers,
-    /// The client's certificate has a name, on which users depend, and which calls made here do not say.
+    /// The client's certificate has a common name that authentication would use, but gateway calls do not carry it.
     pub(crate) loses_name: bool,
-    /// Runs the tasks that may make them.
+    /// Runs the tasks that make calls.
     pub(crate) executor: Executor,
-    /// Makes one.
+    /// Makes one call.
     pub(crate) make: Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>,
 }
 
-/// Answers a request to any path below `/v3/` or `/v3beta/`.
+/// Serves a request to any path below `/v3/` or `/v3beta/`.
 pub(crate) async fn answer(request: axum::extract::Request) -> Response {
     let (mut head, body) = request.into_parts();
     let Some(calls) = head.extensions.remove::<Calls>() else {
@@ -102,7 +102,7 @@ pub(crate) async fn answer(request: axum::extract::Request) -> Response {
     }
 }
 
-/// Makes the call with the values that it takes.
+/// Makes the gRPC call, with `values` as its request messages.
 async fn call(
     route: &'static Route,
     calls: Calls,
@@ -110,7 +110,7 @@ async fn call(
     values: Values,
 ) -> Result<Messages, Status> {
     let body = if route.method.has_one_request() {
-        // No value is an empty message.
+        // An empty body means an empty message.
         let charge = (calls.charge)().map(|charge| move |bytes| charge.add(bytes));
         let message = values.into_first(charge).await.transpose()?.unwrap_or_else(|| requests::framed(&[]));
         Body::new(http_body_util::Full::new(message))
@@ -138,11 +138,11 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     }
     metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     metadata.insert(ACCEPT, HeaderValue::from_static("*/*"));
-    // Answers are read here, so they come as they are.
+    // The gateway decodes the responses itself, so turn compression off.
     metadata.remove("grpc-accept-encoding");
     metadata.remove("grpc-encoding");
     metadata
 }
 
-/// A piece of a body.
+/// A chunk of a body.
 type Piece = Result<Bytes, Status>;

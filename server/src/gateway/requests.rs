@@ -12,26 +12,26 @@ use tonic::body::Body;
 use super::{PREFIX_BYTES, Piece, json};
 use crate::protocol::error::status;
 
-/// See the module's text.
+/// Splits a request body into JSON values, and converts each to a gRPC message.
 pub(super) struct Values {
     pieces: BoxStream<'static, Piece>,
     kind: MessageDescriptor,
-    /// Bytes that a value may have.
+    /// Largest JSON value, bytes.
     bytes_max: usize,
-    /// What has come of the next value.
+    /// The bytes received so far of the next value.
     come: BytesMut,
-    /// Whether that may be all of it: a long value is not looked at anew for every piece.
+    /// Whether `come` may hold a complete value. Avoids parsing a long value again for every chunk.
     may_be_whole: bool,
 }
 
 impl Values {
-    /// Values that become messages of `kind`, `message_bytes_max` each.
+    /// Creates a parser for messages of `kind`, each of at most `message_bytes_max` bytes.
     pub(super) fn new(
         pieces: BoxStream<'static, Piece>,
         kind: MessageDescriptor,
         message_bytes_max: usize,
     ) -> Values {
-        // Base64 makes four of three; numbers are longer too, but a message of nothing else is not that long.
+        // Base64 adds a third. Numbers grow more, but a message of only numbers is never that long.
         let bytes_max = message_bytes_max.saturating_mul(2);
         let pieces = pieces.fuse().boxed();
         Values { pieces, kind, bytes_max, come: BytesMut::new(), may_be_whole: false }
@@ -71,7 +71,7 @@ impl Values {
                     ))));
                 }
                 Some(Ok(piece)) => {
-                    // A message ends with a brace; what is none shows that at its beginning.
+                    // A message ends with a brace, and any other input is recognizable from its first bytes.
                     self.may_be_whole = self.come.is_empty() || piece.contains(&b'}');
                     self.come.extend_from_slice(&piece);
                 }
@@ -86,7 +86,7 @@ impl Values {
         json::read(&self.kind, &value).map(|message| framed(&message))
     }
 
-    /// What there is when nothing more comes.
+    /// Handles the remaining bytes at the end of the body.
     fn last(&mut self) -> Option<Result<Bytes, Status>> {
         match json::first_value(&self.come) {
             Ok(Some(len)) => Some(self.take(len)),
@@ -99,7 +99,7 @@ impl Values {
         }
     }
 
-    /// The body of a call that takes many. It ends before the first that is none.
+    /// The request body of a client-streaming call. It ends before the first invalid message.
     pub(super) fn into_body(self) -> Body {
         let messages = stream::unfold(self, async |mut values| {
             let message = values.next().await?.ok()?;
@@ -109,7 +109,7 @@ impl Values {
     }
 }
 
-/// A message as it goes over the wire.
+/// Adds the gRPC prefix to a message.
 pub(super) fn framed(message: &[u8]) -> Bytes {
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     framed.put_u8(0);

@@ -12,7 +12,7 @@ use crate::metrics::grpc::Method;
 #[derive(Debug)]
 pub(super) struct Route {
     pub(super) method: Method,
-    /// Its messages.
+    /// The method's protobuf descriptor.
     pub(super) call: MethodDescriptor,
 }
 

@@ -13,10 +13,10 @@ use super::requests::Values;
 use super::routes::Route;
 use super::{Calls, Piece, call};
 
-/// How a page, which cannot set headers, says its token: as a protocol with that name and the token behind it.
+/// A web page cannot set WebSocket headers, so it sends its token as two subprotocols: this name, then the token.
 const BEARER: &str = "Bearer";
 
-/// Takes the connection over.
+/// Upgrades the connection to a WebSocket, and serves the call on it.
 pub(super) fn answer(
     upgrade: WebSocketUpgrade,
     route: &'static Route,
@@ -33,14 +33,14 @@ pub(super) fn answer(
     })
 }
 
-/// The token among the protocols.
+/// Extracts the bearer token from the subprotocol list.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocols = headers.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     let token = protocols.strip_prefix(BEARER)?.trim_start().strip_prefix(',')?.trim();
     HeaderValue::from_str(&format!("{BEARER} {token}")).ok()
 }
 
-/// Ends when the call has, or the client closes the socket. Until then it holds `calls`, and with them the connection's place.
+/// Runs until the call ends or the client closes the socket. Until then it holds `calls`, so the connection still counts as open.
 async fn talk(socket: WebSocket, route: &'static Route, calls: Calls, metadata: HeaderMap) {
     let (mut answers, mut requests) = socket.split();
     let (ask, asked) = mpsc::channel::<Piece>(1);
@@ -51,7 +51,7 @@ async fn talk(socket: WebSocket, route: &'static Route, calls: Calls, metadata: 
                 Message::Binary(bytes) => bytes,
                 Message::Ping(_) | Message::Pong(_) | Message::Close(_) => continue,
             };
-            // A call that takes one request does not hear more.
+            // A call with a single request ignores further messages.
             _ = ask.send(Ok(piece)).await;
         }
     };

@@ -20,7 +20,6 @@ use crate::protocol::pb::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct ElectionApi(pub(in crate::api) Arc<Context>);
 
@@ -38,12 +37,12 @@ impl ElectionApi {
         if entrant.value != value
             && let Err(refused) = proclaim(store, &entrant.place, lease, value).await
         {
-            // It would be elected with a value that it does not want.
+            // Otherwise the candidate would be elected with a stale value.
             let _ = entrant.place.leave(store).await;
             return Err(refused);
         }
         let elected = entrant.until_first(store).await.map_err(|error| failed(&error))?;
-        // etcd would say that it leads, though its key is gone and the next leads as well.
+        // etcd would report the candidate as leader, although its key is gone and its successor leads too.
         elected.ok_or(Refusal::NotElected)?;
         let leader = Some(LeaderKey { name, key, rev: created, lease });
         Ok(CampaignResponse { header: self.0.header(entrant.revision), leader })
@@ -68,7 +67,7 @@ impl ElectionApi {
         Ok(LeaderResponse { header: self.0.header(revision), kv: Some(translate::pair(leader)) })
     }
 
-    /// Whoever does not lead any more has resigned as well.
+    /// Succeeds even if the caller is no longer the leader.
     async fn execute_resign(&self, store: &Store, request: ResignRequest) -> Result<ResignResponse, Status> {
         let LeaderKey { key, rev: created, .. } = request.leader.ok_or(Refusal::MissingLeader)?;
         let At { revision, .. } =
@@ -77,7 +76,7 @@ impl ElectionApi {
     }
 }
 
-/// Writes another value to a leader's key; gives the revision.
+/// Writes a new value to the leader's key, and returns the revision.
 async fn proclaim(store: &Store, place: &Place, lease: i64, value: Bytes) -> Result<i64, Status> {
     let put = Put { key: place.key.clone(), value, lease, ..Put::default() };
     let written = place.while_owned(store, TxnOp::Put(put)).await;

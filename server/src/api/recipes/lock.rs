@@ -14,7 +14,6 @@ use crate::metrics::grpc::Method;
 use crate::protocol::error::Refusal;
 use crate::protocol::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-/// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct LockApi(pub(in crate::api) Arc<Context>);
 

@@ -28,7 +28,7 @@ use crate::protocol::limits::check_lease_grant;
 pub(crate) use election::ElectionApi;
 pub(crate) use lock::LockApi;
 
-/// Seconds that a lease has which the server makes for who brings none. Nobody renews it.
+/// TTL of the lease that the server grants if the client supplies none. It is never renewed.
 const OWN_LEASE_SECONDS: i64 = 60;
 
 /// The lease of a session: the caller's, or a new one for 0.
@@ -42,7 +42,7 @@ async fn session(store: &Store, lease: i64) -> Result<i64, Status> {
     Ok(granted.answer.id)
 }
 
-/// Why a step failed, as clients hear of it: etcd's services are clients of the others, and pass on the text alone.
+/// The status of a failed step. etcd's lock and election services are clients of its other services, and pass on only the error text.
 fn failed(error: &Error) -> Status {
     let (_, text) = answer(error);
     Status::unknown(text)

@@ -17,7 +17,7 @@ use crate::api::call::{Call, Endings};
 use crate::api::{Context, translate};
 use crate::protocol::pb::v3electionpb::LeaderResponse;
 
-/// The answers to a call.
+/// The response stream of an Observe call.
 pub(super) fn leaders(
     context: Arc<Context>,
     call: Call,
@@ -30,7 +30,7 @@ pub(super) fn leaders(
     stream::unfold(Some(session), Session::answer).boxed()
 }
 
-/// A stream under way.
+/// The state of an Observe stream.
 struct Session {
     context: Arc<Context>,
     call: Call,
@@ -39,7 +39,7 @@ struct Session {
 }
 
 impl Session {
-    /// The next answer, and what is left; nothing after an error.
+    /// Returns the next response and the remaining stream state. The stream ends after an error.
     async fn answer(session: Option<Session>) -> Option<(Result<LeaderResponse, Status>, Option<Session>)> {
         let mut session = session?;
         let told = tokio::select! {
@@ -60,18 +60,18 @@ impl Session {
     }
 }
 
-/// The leaders of an election, one after the other.
+/// Yields the successive leaders of an election.
 struct Leaders {
     store: Store,
     queue: Queue,
-    /// A watch of the leader's key; `None` while it is not known who leads.
+    /// A watch on the leader's key; `None` while the leader is unknown.
     followed: Option<WatchStream>,
-    /// What the leader has proclaimed and was not told yet.
+    /// Proclaimed values that have not been sent yet.
     known: VecDeque<At<KeyValue>>,
 }
 
 impl Leaders {
-    /// The next leader, or the next value of the same.
+    /// The next leader, or the current leader's next value.
     async fn next(&mut self) -> raft::Result<At<KeyValue>> {
         loop {
             if let Some(known) = self.known.pop_front() {
@@ -93,14 +93,14 @@ impl Leaders {
                 }
                 self.known.push_back(At { revision: answer.revision, answer: event.kv });
             }
-            // What was proclaimed meanwhile is gone from the history: the newest is looked up.
+            // The watched revisions were compacted, so look up the current leader again.
             if answer.canceled {
                 self.followed = None;
             }
         }
     }
 
-    /// The leader, or whoever is the first to become one.
+    /// The current leader. If there is none, waits for the first candidate.
     async fn first(&self) -> raft::Result<At<KeyValue>> {
         loop {
             let At { revision, answer } = self.store.range(self.queue.first()).await?;
@@ -126,7 +126,7 @@ impl Leaders {
         }
     }
 
-    /// Begins a watch, if the caller may read what it is about.
+    /// Starts a watch, if the caller may read its keys.
     fn watch(&self, create: WatchCreate) -> raft::Result<WatchStream> {
         self.store.check_read(&create.key, &create.range_end)?;
         let mut stream = self.store.watch_stream();

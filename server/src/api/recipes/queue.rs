@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 pub(super) struct Queue {
     /// `NAME/`.
     pub(super) start: Bytes,
-    /// The first key after all that begin so.
+    /// The exclusive end of that prefix.
     pub(super) end: Bytes,
 }
 
@@ -25,7 +25,7 @@ impl Queue {
         Queue { start: with(b'/'), end: with(b'/' + 1) }
     }
 
-    /// Reads the oldest key.
+    /// The request that reads the oldest key.
     pub(super) fn first(&self) -> Range {
         Range {
             key: self.start.clone(),
@@ -37,7 +37,7 @@ impl Queue {
         }
     }
 
-    /// The key of a session, which is known by its lease.
+    /// The key of the session with `lease`.
     fn key(&self, lease: i64) -> Bytes {
         let sign = if lease < 0 { "-" } else { "" };
         let name = format!("{sign}{:x}", lease.unsigned_abs());
@@ -56,8 +56,8 @@ impl Queue {
     }
 }
 
-/// Waits until a key that was there at `revision` is deleted, or may have been: if the history since then was compacted, the
-/// caller looks again.
+/// Waits until a key that existed at `revision` is deleted. Also returns if the history since then was compacted, so the caller must check
+/// again.
 async fn until_deleted(store: &Store, key: Bytes, revision: i64) -> Result<()> {
     store.check_read(&key, b"")?;
     let mut watch = store.watch_stream();
@@ -70,16 +70,16 @@ async fn until_deleted(store: &Store, key: Bytes, revision: i64) -> Result<()> {
     }
 }
 
-/// A key in a queue, as its owner knows it.
+/// A contender's key in a queue.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) key: Bytes,
-    /// Revision that created the key; with another one it is somebody else's.
+    /// The key's create revision. If the stored key has a different one, it belongs to another contender.
     pub(super) created: i64,
 }
 
 impl Place {
-    /// Does `op` if the key is still the owner's; whether it is, and the revision then.
+    /// Runs `op` if the key still has its create revision. Returns whether it has, and the store's revision.
     pub(super) async fn while_owned(&self, store: &Store, op: TxnOp) -> Result<At<bool>> {
         let txn = Txn {
             compare: vec![is_created_at(&self.key, self.created)],
@@ -111,15 +111,15 @@ fn is_created_at(key: &Bytes, revision: i64) -> Compare {
 pub(super) struct Entrant {
     queue: Queue,
     pub(super) place: Place,
-    /// What its key holds, which is something else than it wanted if the key was there before.
+    /// The key's value, which may differ from the requested one if the key already existed.
     pub(super) value: Bytes,
-    /// Revision at which it entered.
+    /// The revision at which the session joined the queue.
     pub(super) revision: i64,
     is_first: bool,
 }
 
 impl Entrant {
-    /// Lets the session with this lease enter; one that is in the queue keeps its place.
+    /// Adds the session with `lease` to the queue. A session that is already queued keeps its place.
     pub(super) async fn enter(store: &Store, name: &[u8], lease: i64, value: Bytes) -> Result<Entrant> {
         let queue = Queue::of(name);
         let key = queue.key(lease);
@@ -145,8 +145,8 @@ impl Entrant {
         Ok(Entrant { queue, place: Place { key, created }, value, revision, is_first })
     }
 
-    /// Waits until the session is the first; gives the revision then, or `None` if its lease has run out meanwhile. Whoever
-    /// drops this has given up.
+    /// Waits until the session is first in the queue. Returns the revision then, or `None` if its key is gone, as after lease expiry.
+    /// Dropping the future deletes the key.
     pub(super) async fn until_first(&self, store: &Store) -> Result<Option<i64>> {
         if self.is_first {
             return Ok(Some(self.revision));
@@ -161,7 +161,7 @@ impl Entrant {
     }
 }
 
-/// Somebody who waits. If it ends before its time, its key goes.
+/// A guard that deletes a waiter's key if it is dropped before the wait completes.
 struct Waiting<'a> {
     store: &'a Store,
     place: &'a Place,
@@ -170,7 +170,7 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        // Without a runtime the member ends, and the lease will take the key along.
+        // Without a runtime the member is shutting down; the key is deleted when its lease expires.
         if !self.is_over
             && let Ok(runtime) = Handle::try_current()
         {

@@ -21,7 +21,7 @@ use crate::protocol::version;
 /// Bytes of the file in a message.
 const BLOB_BYTES: usize = 64 * 1024;
 
-/// The next message; `None` behind the last.
+/// The next message; `None` after the last.
 pub(super) type Answer = raft::Result<Option<SnapshotResponse>>;
 
 /// A change as etcd stores it: key and value.
@@ -30,7 +30,7 @@ type Item = (Vec<u8>, Vec<u8>);
 /// Changes that are being decompressed and encoded.
 type Ahead = ReadAhead<raft::Result<Vec<Item>>>;
 
-/// Makes a snapshot of `whole`, until the client has all, or has given up. No more is made than the channel takes.
+/// Streams a snapshot of `whole` until it is complete or the client disconnects or stalls. The channel applies backpressure.
 pub(super) async fn make(whole: WholeRead, ahead: Ahead, answers: mpsc::Sender<Answer>) {
     let made = async {
         let mut making = Making::new(whole, ahead).await?;
@@ -47,7 +47,7 @@ pub(super) async fn make(whole: WholeRead, ahead: Ahead, answers: mpsc::Sender<A
     }
 }
 
-/// A file being made.
+/// The state of a snapshot file that is being generated.
 struct Making {
     file: Database,
     history: HistoryRead,
@@ -55,14 +55,14 @@ struct Making {
     ahead: Ahead,
     /// Bytes of the file not yet sent.
     left: u64,
-    /// The next of them.
+    /// Bytes that were generated but not yet sent.
     ready: Bytes,
     /// Changes that were read and are not yet in a leaf, as items.
     changes: VecDeque<Item>,
     /// The next leaf, and its page.
     leaf: usize,
     page: u64,
-    /// Of what was sent; `None` once it was sent itself.
+    /// Checksum of the bytes sent so far; `None` once the checksum itself has been sent.
     sum: Option<digest::Context>,
 }
 
@@ -110,7 +110,7 @@ impl Making {
             version: version::STORAGE.to_owned(),
         };
         if self.left == 0 {
-            // The sum comes by itself, after all that it is of.
+            // The checksum is a separate, final message.
             return Ok(self.sum.take().map(|sum| answer(0, sum.finish().as_ref().to_vec().into())));
         }
         if self.ready.len() < BLOB_BYTES {
@@ -130,7 +130,7 @@ impl Making {
         Ok(Some(answer(self.left, blob)))
     }
 
-    /// Makes more of the file: a leaf, or all that comes after the last.
+    /// Appends the next part of the file: one leaf, or everything after the last leaf.
     async fn prepare(&mut self, out: &mut Vec<u8>) -> raft::Result<()> {
         if self.leaf == self.file.large.leaves() {
             out.extend_from_slice(&std::mem::take(&mut self.file.tail));
@@ -146,7 +146,7 @@ impl Making {
         Ok(())
     }
 
-    /// One step towards more `changes`.
+    /// Reads ahead and runs at most one job, which may add to `changes`.
     async fn read_changes(&mut self) -> raft::Result<()> {
         while !self.is_read && self.ahead.has_room() {
             match self.history.next_stored().await? {

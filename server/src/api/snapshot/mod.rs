@@ -33,16 +33,16 @@ use crate::protocol::pb::etcdserverpb::SnapshotResponse;
 use crate::protocol::{members, version};
 use making::{Answer, make};
 
-/// Messages that wait for the client.
+/// Messages queued for the client at most.
 const WAITING_MAX: usize = 8;
 
 /// The messages of a snapshot.
 pub(super) type Blobs = BoxStream<'static, Result<SnapshotResponse, Status>>;
 
-/// Opens the moment.
+/// Opens a consistent view of the store, and starts to stream it.
 ///
 /// # Errors
-/// Those of the store, as a client hears of them.
+/// Those of the store, as gRPC statuses.
 pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result<Blobs, (Call, Status)> {
     let opening = async { raft::Result::Ok((context.readers.reserve()?, store.whole_read().await?)) };
     let (slot, whole) = match opening.await {
@@ -62,7 +62,7 @@ pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result
     Ok(stream::unfold(Some(sending), Sending::send).boxed())
 }
 
-/// A snapshot on its way to a client.
+/// The response stream of a snapshot.
 struct Sending {
     call: Call,
     endings: Endings,
@@ -72,7 +72,7 @@ struct Sending {
 }
 
 impl Sending {
-    /// The next message, and what is left; nothing after an error.
+    /// Returns the next message and the remaining stream state. The stream ends after the last message or an error.
     async fn send(sending: Option<Self>) -> Option<(Result<SnapshotResponse, Status>, Option<Self>)> {
         let mut sending = sending?;
         let next = tokio::select! {
@@ -104,12 +104,12 @@ pub(crate) struct StoredLease {
     pub(crate) id: i64,
     #[prost(int64, tag = "2")]
     pub(crate) ttl: i64,
-    /// 0: as much as was granted.
+    /// 0 means the full TTL.
     #[prost(int64, tag = "3")]
     pub(crate) remaining_ttl: i64,
 }
 
-/// All of etcd's buckets but that of the keys.
+/// All of etcd's buckets except `key`.
 fn buckets(whole: &WholeRead) -> Vec<Bucket> {
     let item = |key: &str, value: Vec<u8>| (key.as_bytes().to_vec(), value);
     let voters: Vec<u64> =
@@ -198,7 +198,7 @@ mod tests {
     fn leases_are_stored_as_etcds() {
         let lease = GrantedLease { id: 7, ttl_seconds: 60, left_seconds: 5 };
         assert_eq!(stored_lease(&lease), (vec![0, 0, 0, 0, 0, 0, 0, 7], vec![8, 7, 16, 60, 24, 5]));
-        // What decides about an item's length is known without its value.
+        // An item's length can be computed without its value.
         let size = RowSize { key: 1, value: 300, create_revision: 2, mod_revision: 3, version: 1, lease: 7 };
         let pair = crate::protocol::pb::mvccpb::KeyValue {
             key: "a".into(),
