@@ -4,16 +4,16 @@ use http::HeaderMap;
 
 use crate::tls::Session;
 
-/// Fields of the metadata that may have a token, the first that is there counts.
+/// Metadata fields that may carry a token, in order of precedence.
 const TOKEN_FIELDS: [&str; 2] = ["token", "authorization"];
-/// A gateway sets it on what it passes on, over a connection with a certificate of its own.
+/// Set by a gateway on the requests that it forwards. The connection's certificate is then the gateway's, not the caller's.
 const GATEWAY_FIELD: &str = "grpcgateway-accept";
 
-/// See the module's text.
+/// The unverified token and the client certificate name of a request.
 #[derive(Clone, Default)]
 pub(crate) struct Credentials {
     pub(super) token: Option<String>,
-    /// By the client's certificate, if its name is a user. Counts if there is no token.
+    /// The client certificate's common name, used as the user name if there is no token.
     pub(super) common_name: Option<String>,
 }
 
@@ -24,7 +24,7 @@ impl std::fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Those of a request with `headers`, over a connection of which TLS tells `session`.
+    /// Extracts the credentials from a request's `headers` and its connection's TLS `session`.
     pub(crate) fn of(headers: &HeaderMap, session: Option<&Session>) -> Self {
         let token = TOKEN_FIELDS.iter().find_map(|field| headers.get(*field));
         let token = token.map(|token| {
@@ -37,7 +37,7 @@ impl Credentials {
         Credentials { token, common_name }
     }
 
-    /// Whoever a certificate names.
+    /// The user that the client certificate names.
     pub(crate) fn certified(&self) -> Option<&str> {
         self.common_name.as_deref()
     }

@@ -32,42 +32,42 @@ pub(crate) use credentials::Credentials;
 use jwt::Jwt;
 pub(crate) use passwords::Passwords;
 
-/// What an operator chose.
+/// The configuration of password hashing and tokens.
 #[derive(Debug, Clone)]
 pub struct AuthSettings {
-    /// Cost of hashing a password, 4 to 31: each more takes twice as long.
+    /// The bcrypt cost, 4 to 31. Each increment doubles the hashing time.
     pub bcrypt_cost: u32,
-    /// How long a token lives that nobody uses.
+    /// How long an unused token stays valid.
     pub token_ttl: Duration,
-    /// What tokens are signed with; without it the store knows them.
+    /// Signs and verifies JWTs. If `None`, simple tokens are used, whose sessions are in the store.
     pub jwt: Option<Arc<Jwt>>,
 }
 
 impl Default for AuthSettings {
-    /// etcd's.
+    /// etcd's defaults.
     fn default() -> Self {
         AuthSettings { bcrypt_cost: 10, token_ttl: Duration::from_secs(300), jwt: None }
     }
 }
 
-/// Why somebody is not logged in, or a password not taken.
+/// Why a login or the hashing of a password failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoginError {
-    /// It can never be.
+    /// The request is rejected, and a retry cannot succeed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The store says so, or too many wait.
+    /// An error from the store, or the password queue is full.
     #[error(transparent)]
     Store(#[from] Error),
 }
 
-/// See the module's text.
+/// Logs users in, and resolves the credentials of requests to callers.
 #[derive(Debug)]
 pub struct Logins {
     passwords: Passwords,
     ttl_ms: u64,
     jwt: Option<Arc<Jwt>>,
-    /// Sessions of which the cluster is being told that they are in use.
+    /// Sessions with an extension in flight.
     extending: Arc<Mutex<BTreeSet<SessionId>>>,
 }
 
@@ -77,16 +77,16 @@ impl Logins {
         Logins { passwords, ttl_ms, jwt: settings.jwt.clone(), extending: Arc::default() }
     }
 
-    /// Hashes passwords.
+    /// The password hasher.
     pub(crate) fn passwords(&self) -> &Passwords {
         &self.passwords
     }
 
-    /// Gives a user a token for its password.
+    /// Checks a user's password, and issues a token.
     ///
     /// # Errors
-    /// [`Error::AuthFailed`], [`Error::NoPasswordUser`], [`Error::AuthNotEnabled`]; [`Error::TooManyRequests`] if too
-    /// many others wait for the same; [`Refusal::VerifyOnly`].
+    /// [`Error::AuthFailed`], [`Error::NoPasswordUser`], [`Error::AuthNotEnabled`]; [`Error::TooManyRequests`] if the password queue is
+    /// full; [`Refusal::VerifyOnly`].
     pub(crate) async fn log_in(
         &self,
         store: &Store,
@@ -94,7 +94,7 @@ impl Logins {
         password: String,
     ) -> Result<At<String>, LoginError> {
         loop {
-            // Of before the password was looked at: if it is changed meanwhile, the token is too old.
+            // Read the auth revision before checking the password, so that a concurrent password change makes the token stale.
             let At { revision, answer: AuthStatus { revision: auth_revision, .. } } =
                 store.auth_status().await?;
             let (hash, since) = store.password_of(&user).await?;
@@ -127,14 +127,14 @@ impl Logins {
         }
     }
 
-    /// Who shows `credentials`. A login that this member has not heard of yet is waited for.
+    /// Resolves `credentials` to a caller. If the token is newer than this member's applied index, catches up first.
     pub(crate) async fn caller(&self, credentials: &Credentials, store: &Store) -> Caller {
         let caller = self.caller_now(credentials, store);
         if caller == Caller::Impostor
             && self.jwt.is_none()
             && let Some((_, index)) = credentials.token.as_deref().and_then(tokens::parts)
             && index > store.applied_index()
-            // The number itself may never come: in a cluster that was restored the log begins anew.
+            // Use a barrier, since the index itself may never be reached: the log of a restored cluster starts over.
             && store.linearizable_barrier().await.is_ok()
         {
             return self.caller_now(credentials, store);
@@ -142,7 +142,7 @@ impl Logins {
         caller
     }
 
-    /// Who shows `credentials`, as far as this member knows.
+    /// Resolves `credentials` to a caller from this member's current state, without waiting.
     pub(crate) fn caller_now(&self, credentials: &Credentials, store: &Store) -> Caller {
         let Some(token) = &credentials.token else {
             let name = credentials.common_name.clone();
@@ -166,14 +166,14 @@ impl Logins {
         now_ms.saturating_add(self.ttl_ms).saturating_add(self.ttl_ms / 2)
     }
 
-    /// Tells the cluster that a session is in use, beside the call that uses it.
+    /// Replicates a session's new expiry time in the background.
     fn extend(&self, id: SessionId, until_ms: u64, store: &Store) {
         if !self.extending.lock().insert(id.clone()) {
             return;
         }
         let (extending, store) = (Arc::clone(&self.extending), store.asked_by(Caller::Member));
         tokio::spawn(async move {
-            // If it fails, the next call that uses the session tells it.
+            // On failure, the next call that uses the session retries.
             let _ = store.auth_change(AuthChange::ExtendSession { id: id.clone(), until_ms }).await;
             extending.lock().remove(&id);
         });

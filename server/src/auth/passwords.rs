@@ -12,11 +12,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::LoginError;
 use crate::protocol::error::Refusal;
 
-/// Bytes of a password that bcrypt takes.
+/// Longest password that bcrypt accepts, bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Passwords that may wait: minutes of work at the default cost.
+/// Capacity of the queue, in slots: minutes of work at the default cost.
 const WAITING_MAX: usize = 4096;
-/// A password counts once more for each so many bytes, which bounds the queue's memory.
+/// A password takes one more slot per this many bytes, which bounds the queue's memory.
 const SLOT_BYTES: usize = 16 * 1024;
 
 enum Job {
@@ -24,7 +24,7 @@ enum Job {
     Verify { password: String, hash: Bytes, verified: oneshot::Sender<bool> },
 }
 
-/// See the module's text. Cheap to clone.
+/// A handle to the queue of the password hashing thread. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Passwords {
     jobs: mpsc::UnboundedSender<(Job, OwnedSemaphorePermit)>,
@@ -40,7 +40,8 @@ impl std::fmt::Debug for Passwords {
 }
 
 impl Passwords {
-    /// The handle, and what does the work until all handles are gone. Each more of `cost` takes twice as long.
+    /// Returns the handle and the worker future, which runs until all handles are dropped. Each increment of `cost` doubles the hashing
+    /// time.
     pub(crate) fn new(
         cost: u32,
         note_shed: impl Fn() + Send + Sync + 'static,
@@ -48,7 +49,7 @@ impl Passwords {
         let (jobs, mut waiting) = mpsc::unbounded_channel();
         let keeper = async move {
             while let Some((job, _slots)) = waiting.recv().await {
-                // Whoever asked may be gone.
+                // Skip jobs whose request was cancelled.
                 match job {
                     Job::Hash { hashed, .. } if hashed.is_closed() => {}
                     Job::Verify { verified, .. } if verified.is_closed() => {}
@@ -105,7 +106,7 @@ fn hash(password: &str, cost: u32) -> Result<Bytes, Refusal> {
     Ok(Bytes::from(bcrypt::hash(password, cost).expect("a cost that was checked at the start")))
 }
 
-/// What is no hash is nobody's.
+/// A malformed hash matches no password.
 fn is_password(password: &str, hash: &[u8]) -> bool {
     std::str::from_utf8(hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false))
 }

@@ -9,14 +9,14 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const SECRET_LETTERS: usize = 16;
 
-/// Letters that nobody can guess: 91 bits.
+/// Generates a token's secret: random letters with 91 bits of entropy.
 pub(super) fn secret() -> String {
     let chance = SystemRandom::new();
     let mut secret = String::with_capacity(SECRET_LETTERS);
     while secret.len() < SECRET_LETTERS {
         let mut bytes = [0; SECRET_LETTERS];
         chance.fill(&mut bytes).expect("the system gives random bytes");
-        // Four times the letters; what is beyond is drawn again, so that all letters are as likely.
+        // 208 is four times the 52 letters. Larger bytes are discarded to avoid modulo bias.
         let letters = bytes.iter().filter(|byte| **byte < 208);
         let wanted = SECRET_LETTERS - secret.len();
         secret
@@ -29,13 +29,13 @@ pub(super) fn token(secret: &str, index: u64) -> String {
     format!("{secret}.{index}")
 }
 
-/// The secret of a token, and its number; `None` if it is no token.
+/// Splits a token into its secret and log index; `None` if it is malformed.
 pub(super) fn parts(token: &str) -> Option<(&str, u64)> {
     let (secret, index) = token.split_once('.')?;
     Some((secret, index.parse().ok()?))
 }
 
-/// What the store knows a login by.
+/// The session ID under which the store knows a token: the SHA-256 of its secret.
 pub(super) fn id(secret: &str) -> SessionId {
     let sum = digest(&SHA256, secret.as_bytes());
     SessionId(sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())

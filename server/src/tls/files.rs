@@ -6,14 +6,14 @@ use super::own;
 use super::settings::{Certificate, PemFiles, TlsSettings};
 use crate::errors::FileError;
 
-/// What all files said at one look. Not shown by `Debug`: there is a key in it.
+/// The contents of a port's TLS files at one time. It has no `Debug`, since it contains private keys.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Files {
-    /// What the member shows.
+    /// The certificate and key that the member presents.
     pub(super) own: Pair,
-    /// What it shows where it connects itself, if that is another one.
+    /// The pair for outgoing connections, if it is a different one.
     pub(super) shown_to_servers: Option<Pair>,
-    /// Certificates of authorities in PEM.
+    /// CA certificates in PEM.
     pub(super) trusted_ca: Option<Vec<u8>>,
     /// Revocation lists, in PEM or DER.
     pub(super) revoked: Option<Vec<u8>>,
@@ -22,7 +22,7 @@ pub(super) struct Files {
 /// A certificate with its key.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Pair {
-    /// Certificates in PEM, the one that is shown first.
+    /// The certificate chain in PEM, leaf first.
     pub(super) certificate: Vec<u8>,
     /// A private key in PEM.
     pub(super) key: Vec<u8>,
@@ -35,7 +35,7 @@ impl Pair {
 }
 
 impl Files {
-    /// Reads them all, or makes the member's own certificate.
+    /// Reads all files, and loads or generates a self-signed certificate if one is configured.
     ///
     /// # Errors
     /// [`FileError`] for the first that cannot be read.
@@ -52,7 +52,7 @@ impl Files {
         })
     }
 
-    /// These files, with `part` in place of what they have for it.
+    /// A copy with `part` replaced.
     pub(super) fn with(&self, part: &Part) -> Files {
         let mut files = self.clone();
         match part.clone() {
@@ -90,7 +90,7 @@ impl Part {
     }
 }
 
-/// Reads a file. What is none is not opened: a pipe would never end.
+/// Reads a file. Anything but a regular file is rejected: reading a pipe could block forever.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let found = std::fs::metadata(path).map_err(|error| FileError::new(path, error))?;
     if !found.is_file() {

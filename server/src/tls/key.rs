@@ -88,7 +88,7 @@ impl SigningKey for Key {
 
 type Sign = dyn Fn(&[u8]) -> Result<Vec<u8>, rsa::signature::Error> + Send + Sync;
 
-/// One way to sign with a key.
+/// A signature scheme, with the function that signs by it.
 #[derive(Clone)]
 struct Scheme {
     scheme: SignatureScheme,
@@ -115,7 +115,7 @@ impl Signer for Scheme {
 }
 
 impl std::fmt::Debug for Scheme {
-    /// Without the key.
+    /// Omits the key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.scheme.fmt(f)
     }

@@ -21,18 +21,18 @@ use super::x509::Roots;
 use crate::errors::FileError;
 use crate::util::clock;
 
-/// What is spoken inside TLS, the best first.
+/// The ALPN protocols that the server accepts, in order of preference.
 const INSIDE: [&[u8]; 2] = [b"h2", b"http/1.1"];
-/// What members ask each other to speak.
+/// The ALPN protocol for connections to peers.
 const INSIDE_PEERS: &[u8] = b"http/1.1";
 
-/// See the module's text.
+/// A port's parsed certificates, keys and trust roots, from which each connection's TLS configuration is built.
 pub(super) struct Material {
     protocol: Protocol,
     provider: Arc<CryptoProvider>,
     certificate: Arc<SingleCertAndKey>,
     shown_to_servers: Arc<SingleCertAndKey>,
-    /// `None` if nobody is asked for a certificate.
+    /// `None` if no client certificate is requested.
     clients: Option<Arc<Trust>>,
     /// `None` if the certificates of servers are not verified.
     servers: Option<Arc<Trust>>,
@@ -106,7 +106,7 @@ impl Material {
         self.servers.as_ref().map(|trust| Arc::new(Check::new(Arc::clone(trust))))
     }
 
-    /// How one connection is accepted. Each has its own, since its check remembers whom it saw.
+    /// The configuration for one incoming connection. Each has its own, since its check records the presented certificate.
     pub(super) fn server_config(&self, check: Option<Arc<Check>>) -> ServerConfig {
         let builder = ServerConfig::builder_with_details(Arc::clone(&self.provider), Arc::new(Calendar));
         let builder = builder
@@ -123,7 +123,7 @@ impl Material {
         config
     }
 
-    /// How the member connects to another one. Without a check it speaks to anybody.
+    /// The configuration for one connection to a peer. Without a check, any server certificate is accepted.
     pub(super) fn client_config(&self, check: Option<Arc<Check>>) -> ClientConfig {
         let builder = ClientConfig::builder_with_details(Arc::clone(&self.provider), Arc::new(Calendar));
         let builder = builder
@@ -141,7 +141,7 @@ impl Material {
     }
 }
 
-/// The calendar of the process.
+/// Supplies the process's wall clock to rustls.
 #[derive(Debug)]
 struct Calendar;
 

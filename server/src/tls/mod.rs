@@ -65,30 +65,29 @@ use crate::util::clock;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read from a peer's socket at once.
 const PEER_BUFFER_BYTES: usize = 64 * 1024;
-/// Time between two looks at the files; each look is at a handshake.
+/// Minimum time between two checks of the files. A handshake triggers each check.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a port's handshakes are made with. The files behind it are read again as connections come, at most once a second;
-/// what is connected stays connected.
+/// The TLS state of one port. Its files are reloaded as connections arrive, at most once a second. Existing connections are not affected.
 pub struct Tls {
     settings: TlsSettings,
     looked: Mutex<Looked>,
 }
 
-/// The last look at the files.
+/// The result of the last check of the files.
 struct Looked {
     at: Instant,
     /// Valid or not; empty before the first reload.
     found: Vec<Result<Part, FileError>>,
-    /// What `in_use` is made from.
+    /// The last valid contents, from which `in_use` was built.
     valid: Files,
     in_use: Arc<Material>,
 }
 
-/// What is known of the other end of a connection with TLS.
+/// The remote side's identity on a TLS connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// Who it is by its certificate, which was verified; `None` if none was asked for, or its name does not count.
+    /// The names in the client's verified certificate; `None` if none was requested, or if names do not identify users.
     pub client: Option<Arc<Names>>,
 }
 
@@ -99,10 +98,10 @@ impl std::fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Reads the files that `settings` names, or makes a certificate. Writes nothing.
+    /// Reads the files that `settings` names, or generates a certificate. Writes nothing.
     ///
     /// # Errors
-    /// [`FileError`] for the first file that is not what it should be.
+    /// [`FileError`] for the first file that is invalid or unreadable.
     pub fn open(settings: TlsSettings) -> Result<Tls, FileError> {
         let files = Files::read(&settings)?;
         let material = Material::new(&settings, &files)?;
@@ -117,8 +116,8 @@ impl Tls {
         })
     }
 
-    /// Writes down a certificate that was made at the start, so that clients can be told to trust it, and the next start
-    /// has the same. To be called once the data directory is there.
+    /// Saves a certificate that was generated at startup, so that clients can be configured to trust it and the next start reuses it. Call
+    /// this once the data directory exists.
     ///
     /// # Errors
     /// [`FileError`] if it cannot be written.
@@ -129,7 +128,7 @@ impl Tls {
         }
     }
 
-    /// What it was made from.
+    /// The settings that it was opened with.
     #[must_use]
     pub fn settings(&self) -> &TlsSettings {
         &self.settings
@@ -148,8 +147,7 @@ impl Tls {
         BufReader::with_capacity(if is_peer { PEER_BUFFER_BYTES } else { 1 }, socket)
     }
 
-    /// Shakes hands with a client that comes from `address`, if it has one. `None` if that fails, which is logged with
-    /// `remote`.
+    /// Performs the server handshake with a client at `address`, if it has one. A failure is logged with `remote`, and returns `None`.
     pub async fn accept<S>(
         &self,
         stream: S,
@@ -183,10 +181,10 @@ impl Tls {
         }
     }
 
-    /// Shakes hands with a server that is reached at `host`.
+    /// Performs the client handshake with the server at `host`.
     ///
     /// # Errors
-    /// Why it is not to be spoken to, or does not want to.
+    /// If the handshake fails or times out, or either side rejects the other's certificate.
     pub async fn connect<S>(&self, stream: S, host: &str) -> io::Result<tokio_rustls::client::TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -240,9 +238,9 @@ impl Tls {
         );
     }
 
-    /// What handshakes are made with now.
+    /// The current certificates and keys, after a reload if one is due.
     fn material(&self) -> Arc<Material> {
-        // Waits for a reload in progress: after an idle time, what is in use can be arbitrarily old.
+        // Waits for a reload in progress: after an idle period, the loaded files can be arbitrarily old.
         let mut looked = self.looked.lock();
         let now = clock::now();
         if now.duration_since(looked.at) >= LOOK_PAUSE {
@@ -252,7 +250,7 @@ impl Tls {
         Arc::clone(&looked.in_use)
     }
 
-    /// Takes over what the files say if that is new and good. Costs reading them, some microseconds; they are a few KiB.
+    /// Reloads the files that have changed and are valid. They are a few KiB, so reading them takes microseconds.
     fn look(&self, looked: &mut Looked) {
         let port = self.settings.audience.name();
         let parts = Part::read_all(&self.settings);
@@ -277,7 +275,7 @@ impl Tls {
     }
 }
 
-/// What a client said before its handshake ended.
+/// What is known about a client during its handshake, for logging a failure.
 #[derive(Default)]
 struct Told {
     server_name: String,

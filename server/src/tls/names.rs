@@ -9,9 +9,9 @@ use super::x509::Parsed;
 pub struct Names {
     /// The common name of its subject: a user's name. Empty if it has none.
     pub common_name: String,
-    /// Host names that it is for.
+    /// Its DNS SANs.
     pub dns_names: Vec<String>,
-    /// Addresses that it is for.
+    /// Its IP address SANs.
     pub ip_addresses: Vec<IpAddr>,
 }
 

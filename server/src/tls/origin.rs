@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use super::names::Names;
 use crate::net::{dial, dns};
 
-/// Looks up names, so it may take a while.
+/// Checks that a certificate with `names` is valid for `address`. May be slow, since it makes DNS lookups.
 ///
 /// # Errors
-/// Why `names` are not of somebody at `address`, in the words of etcd.
+/// etcd's message for the mismatch.
 pub(super) async fn check(names: &Names, address: IpAddr) -> Result<(), String> {
     let is_named = |address| dns::has_name(address, |name| is_for(names, name));
     check_with(names, address, is_named, addresses_of).await
@@ -24,7 +24,7 @@ async fn check_with<N: Future<Output = bool>, A: Future<Output = Vec<IpAddr>>>(
     addresses_of: impl Fn(String) -> A,
 ) -> Result<(), String> {
     let Names { dns_names, ip_addresses, .. } = names;
-    // An IPv4 address may come in the dress of the other kind.
+    // An IPv4 address may arrive as an IPv4-mapped IPv6 address.
     let address = address.to_canonical();
     if ip_addresses.contains(&address) || dns_names.is_empty() && ip_addresses.is_empty() {
         return Ok(());
@@ -55,7 +55,7 @@ fn is_for(names: &Names, name: &str) -> bool {
     names.dns_names.iter().any(|pattern| covers(pattern, name))
 }
 
-/// Whether a name in a certificate is for `name`. A star stands for one label or several.
+/// Whether a certificate's DNS name `pattern` matches `name`. A wildcard matches one label or several.
 fn covers(pattern: &str, name: &str) -> bool {
     match pattern.strip_prefix('*') {
         Some(rest) if rest.starts_with('.') => name.ends_with(rest),
@@ -63,7 +63,7 @@ fn covers(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// The addresses that the system has for a name.
+/// Resolves a name; empty on failure.
 async fn addresses_of(name: String) -> Vec<IpAddr> {
     let found = dns::addresses(&name, 0).await;
     found.into_iter().flatten().map(|found| found.ip()).collect()

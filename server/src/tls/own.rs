@@ -24,10 +24,10 @@ const CERTIFICATE: &str = "cert.pem";
 const KEY: &str = "key.pem";
 const YEAR_SECONDS: i64 = 365 * 24 * 60 * 60;
 
-/// The pair in `dir`, or a new one for `hosts`.
+/// Loads the pair in `dir`, or generates one for `hosts` if it is missing or has expired.
 ///
 /// # Errors
-/// [`FileError`] if what is there cannot be read, or a host is no name.
+/// [`FileError`] if the existing files cannot be read, or a host is not a valid name.
 pub(super) fn pair(dir: &Path, hosts: &[String], years: u32) -> Result<Pair, FileError> {
     let (certificate, key) = (dir.join(CERTIFICATE), dir.join(KEY));
     if certificate.exists() && key.exists() {
@@ -56,7 +56,7 @@ pub(super) fn pair(dir: &Path, hosts: &[String], years: u32) -> Result<Pair, Fil
     Ok(Pair { certificate: certificate.pem().into_bytes(), key: key.serialize_pem().into_bytes() })
 }
 
-/// Writes a pair to `dir`, unless it is there.
+/// Writes a pair to `dir`, unless it is already there.
 ///
 /// # Errors
 /// [`FileError`].
@@ -67,7 +67,7 @@ pub(super) fn keep(dir: &Path, pair: &Pair) -> Result<(), FileError> {
     }
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|error| FileError::new(dir, error))?;
-    // The certificate last: a pair without it is made anew.
+    // Write the certificate last: if it is missing, the pair is generated again.
     for (name, bytes) in [(KEY, &pair.key), (CERTIFICATE, &pair.certificate)] {
         let path = dir.join(name);
         let file =
@@ -78,7 +78,7 @@ pub(super) fn keep(dir: &Path, pair: &Pair) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Whether a certificate in PEM has not run out. What cannot be read is said when it is used.
+/// Whether a PEM certificate has not expired. An unparsable one counts as current, so that the error is reported when it is used.
 fn is_current(pem: &[u8]) -> bool {
     let Ok(der) = CertificateDer::from_pem_slice(pem) else { return true };
     let Ok((_, certificate)) = X509Certificate::from_der(&der) else { return true };

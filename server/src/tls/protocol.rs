@@ -9,19 +9,19 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{CipherSuite, SupportedProtocolVersion};
 
-/// Which versions and cipher suites are spoken. At least one version is.
+/// The enabled TLS versions and cipher suites. At least one version is enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
     has_tls12: bool,
     has_tls13: bool,
-    /// Suites for TLS 1.2; those of 1.3 are not to choose, as in Go.
+    /// Suites for TLS 1.2. As in Go, those of TLS 1.3 are not configurable.
     suites: Option<Vec<CipherSuite>>,
     /// Suites that were listed, and are too weak to be negotiated.
     skipped: Vec<String>,
 }
 
 impl Default for Protocol {
-    /// All that there is.
+    /// All supported versions and suites.
     fn default() -> Self {
         Protocol { has_tls12: true, has_tls13: true, suites: None, skipped: Vec::new() }
     }
@@ -48,10 +48,10 @@ const MISSING: [&str; 16] = [
 ];
 
 impl Protocol {
-    /// Versions from `oldest` to `newest`, as `TLS1.2`, empty for the default; and `suites`, all if there are none.
+    /// Parses the version range from `oldest` to `newest` (such as `TLS1.2`; empty for the default), and `suites` (empty for all).
     ///
     /// # Errors
-    /// Why they cannot be, in etcd's words where it has any.
+    /// Why the combination is invalid, with etcd's message where it has one.
     pub fn parse(oldest: &str, newest: &str, suites: &[&str]) -> Result<Protocol, String> {
         let only_tls13 = oldest == "TLS1.3";
         let only_tls12 = newest == "TLS1.2";
@@ -94,7 +94,7 @@ impl Protocol {
         all.into_iter().filter_map(|(is_on, version)| is_on.then_some(version)).collect()
     }
 
-    /// The cryptography, with the suites that may be used.
+    /// The crypto provider, restricted to the enabled suites.
     pub(super) fn provider(&self) -> Arc<CryptoProvider> {
         #[expect(
             deprecated,
@@ -119,7 +119,7 @@ fn suite(name: &str) -> Result<CipherSuite, String> {
     }
 }
 
-/// Go calls the suites of TLS 1.3 as the standard does, rustls by another prefix.
+/// Go's name for a suite. rustls uses a nonstandard prefix for those of TLS 1.3.
 fn gos_name(suite: CipherSuite) -> String {
     format!("{suite:?}").replace("TLS13_", "TLS_")
 }

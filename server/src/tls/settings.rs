@@ -6,41 +6,41 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::protocol::Protocol;
 
-/// What the TLS of a port is made of.
+/// The TLS configuration of a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// Who connects to the port.
+    /// Whether the port serves clients or peers.
     pub audience: Audience,
-    /// What the member shows.
+    /// The certificate that the member presents.
     pub certificate: Certificate,
-    /// What it shows where it connects itself, if that is another one.
+    /// The certificate for outgoing connections, if it is a different one.
     pub shown_to_servers: Option<PemFiles>,
-    /// Certificates of the authorities that vouch for whoever connects. Without it nobody is asked for a certificate,
-    /// unless `allowed` restricts the names: then every connection is rejected.
+    /// The CA certificates that verify incoming connections. Without them no client certificate is requested, unless `allowed` restricts
+    /// the names: then every connection is rejected.
     pub trusted_ca: Option<PathBuf>,
-    /// A list of certificates that are no longer good, whoever issued them.
+    /// A file of certificate revocation lists. Serial numbers on them are rejected, regardless of the issuer.
     pub revoked: Option<PathBuf>,
-    /// Who may connect among those with a good certificate.
+    /// Restricts which valid certificates are accepted, by name.
     pub allowed: AllowedNames,
-    /// Whether the name in its certificate tells who somebody is.
+    /// Whether a certificate's common name identifies a user.
     pub names_users: bool,
-    /// Whether who connects must come from an address that its certificate is for.
+    /// Whether the remote address must match the certificate's SANs.
     pub checks_origin: bool,
     /// Versions and cipher suites.
     pub protocol: Protocol,
 }
 
-/// Who connects to a port.
+/// Whether a port serves clients or peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
-    /// Clients of the store, and whoever asks for metrics.
+    /// Clients of the store, and metrics scrapers.
     Clients,
     /// Other members.
     Peers,
 }
 
 impl Audience {
-    /// What a log line says when a connection comes to nothing; etcd's words.
+    /// etcd's log message for a rejected connection.
     pub(super) fn rejected(self) -> &'static str {
         match self {
             Audience::Clients => "rejected connection on client endpoint",
@@ -48,7 +48,7 @@ impl Audience {
         }
     }
 
-    /// What a log line calls the port.
+    /// The port's name in log lines.
     pub(super) fn name(self) -> &'static str {
         match self {
             Audience::Clients => "client",
@@ -57,10 +57,10 @@ impl Audience {
     }
 }
 
-/// Where a certificate is, in PEM.
+/// The paths of a certificate and its key, both in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PemFiles {
-    /// The certificate, and those between it and its authority.
+    /// The certificate, followed by any intermediate CAs.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
@@ -69,26 +69,26 @@ pub struct PemFiles {
 /// Where a member's certificate comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Certificate {
-    /// Files that somebody made.
+    /// Files that the operator provides.
     Files(PemFiles),
-    /// The member makes one that vouches for itself, and keeps it in `dir`.
+    /// A self-signed certificate that the member generates, and stores in `dir`.
     Own {
         /// The directory.
         dir: PathBuf,
-        /// Host names and addresses that it is for.
+        /// The host names and IP addresses for its SANs.
         hosts: Vec<String>,
-        /// How long it is valid. At least 1.
+        /// Its validity period. At least 1.
         years: u32,
     },
 }
 
-/// Which names a certificate must have, beyond being good.
+/// The names that a certificate must have, in addition to being valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AllowedNames {
     /// Any.
     All,
     /// One of these as the common name of its subject.
     CommonNames(Vec<String>),
-    /// One of these among the hosts that it is for.
+    /// One of these among its SANs.
     Hosts(Vec<ServerName<'static>>),
 }

@@ -19,7 +19,7 @@ use super::revocation::Revoked;
 use super::settings::AllowedNames;
 use super::x509::{Parsed, Rejection, Roots, SCHEMES, Usage};
 
-/// What certificates are measured against.
+/// The trust roots, revocation lists and allowed names that certificates are checked against.
 #[derive(Debug)]
 pub(super) struct Trust {
     roots: Roots,
@@ -147,7 +147,7 @@ impl Check {
 #[derive(Debug)]
 pub(super) struct ServerCheck(pub(super) Arc<Trust>);
 
-/// Takes the certificate of any server that has its key: for those whose certificates nobody vouches for.
+/// Accepts any server certificate, and verifies only that the server has its private key. For connections without a CA to verify against.
 #[derive(Debug)]
 pub(super) struct Anybody;
 

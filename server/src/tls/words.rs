@@ -10,7 +10,7 @@ const VERSIONS: &str = "enable a common version, TLS 1.2 or 1.3; see --tls-min-v
 const SUITES: &str = "enable a common cipher suite with ECDHE and GCM or ChaCha20; see --cipher-suites";
 const NO_CERTIFICATE: &str = "give the client a certificate and key from a trusted CA";
 
-/// The reason in `error`, in rustls' own words where Go has none, and the remedy if one is known.
+/// The reason for a failed handshake, in Go's wording if it has one and otherwise rustls', and the remedy if one is known.
 pub(super) fn failure(error: &io::Error) -> (String, Option<&'static str>) {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => return ("EOF".to_owned(), None),
@@ -44,7 +44,7 @@ pub(super) fn failure(error: &io::Error) -> (String, Option<&'static str>) {
     (format!("tls: {words}"), Some(remedy))
 }
 
-/// The same in one line.
+/// The reason and the remedy in one line.
 pub(super) fn explanation(error: &io::Error) -> String {
     match failure(error) {
         (reason, Some(remedy)) => format!("{reason}; {remedy}"),
@@ -66,7 +66,7 @@ fn incompatible(reason: &PeerIncompatible) -> (String, Option<&'static str>) {
         | PeerIncompatible::Tls12NotOfferedOrEnabled
         | PeerIncompatible::Tls13RequiredForQuic
         | PeerIncompatible::SupportedVersionsExtensionRequired
-        // Only those before TLS 1.2 do without.
+        // Only clients older than TLS 1.2 omit this extension.
         | PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::ServerDoesNotSupportTls12Or13
         | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig => {

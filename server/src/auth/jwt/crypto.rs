@@ -20,9 +20,9 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Makes it what tokens are signed by. To be called before the first.
+/// Installs ring as the crypto provider of `jsonwebtoken`. Must be called before any token is signed or verified.
 pub(super) fn install() {
-    // Every further time it is there already.
+    // Fails only if a provider is already installed.
     let _ = PROVIDER.install_default();
 }
 
@@ -53,7 +53,7 @@ fn method(algorithm: Algorithm) -> Method {
     }
 }
 
-/// The public key that belongs to a private one; `None` if `private` is none for the algorithm. A secret is both.
+/// Derives the public key; `None` if `private` is not valid for the algorithm. An HMAC secret is its own public key.
 pub(super) fn public_key(algorithm: Algorithm, private: &[u8]) -> Option<Vec<u8>> {
     Some(match method(algorithm) {
         Method::Secret(_) => private.to_vec(),

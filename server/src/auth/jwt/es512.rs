@@ -36,7 +36,7 @@ impl Keys {
         }
     }
 
-    /// A token; `None` without a private key.
+    /// Signs `claims`; `None` without a private key.
     pub(super) fn encode(&self, claims: &impl Serialize) -> Option<String> {
         let claims = serde_json::to_vec(claims).expect("plain data");
         let message = format!("{}.{}", BASE64.encode(HEADER), BASE64.encode(claims));

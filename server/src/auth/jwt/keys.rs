@@ -17,7 +17,7 @@ use super::{JwtError, JwtSettings, crypto};
 /// Bits that an RSA key must have.
 const RSA_BITS_MIN: usize = 2048;
 
-/// What tokens are verified with, and signed if they are.
+/// The key that verifies tokens, and the one that signs them, if configured.
 pub(super) struct Keys {
     pub(super) verifying: DecodingKey,
     pub(super) signing: Option<EncodingKey>,
@@ -29,7 +29,7 @@ pub(super) struct Keys {
 /// [`JwtError`].
 pub(super) fn read(settings: &JwtSettings, method: Algorithm) -> Result<Keys, JwtError> {
     let private = settings.private_key.as_deref().map(|path| private_key(path, method)).transpose()?;
-    // A secret has no public half, and etcd does not look at one.
+    // An HMAC secret has no public key, and etcd ignores one that is given.
     let public = settings.public_key.as_deref().filter(|_| method.family() != AlgorithmFamily::Hmac);
     let public = public.map(|path| public_key(path, method)).transpose()?;
     let public = match (&private, public) {
@@ -59,7 +59,7 @@ pub(super) fn broken(path: &Path, reason: impl ToString) -> JwtError {
 
 pub(super) fn file(path: &Path) -> Result<Vec<u8>, JwtError> {
     let found = std::fs::metadata(path).map_err(|error| broken(path, error))?;
-    // What is no file is not opened: a pipe would never end.
+    // Open only regular files: reading a pipe could block forever.
     if !found.is_file() {
         return Err(broken(path, "not a regular file"));
     }
@@ -88,7 +88,7 @@ fn private_key(path: &Path, method: Algorithm) -> Result<(Vec<u8>, Vec<u8>), Jwt
     Ok((private, public))
 }
 
-/// A public key as ring takes it.
+/// Reads a public key in ring's format.
 fn public_key(path: &Path, method: Algorithm) -> Result<Vec<u8>, JwtError> {
     let text = file(path)?;
     let (_, pem) = parse_x509_pem(&text).map_err(|_| broken(path, "no public key found"))?;
@@ -117,9 +117,9 @@ fn public_key(path: &Path, method: Algorithm) -> Result<Vec<u8>, JwtError> {
     if fits { Ok(key.subject_public_key.data.to_vec()) } else { Err(wrong()) }
 }
 
-/// A key in SEC 1, as `openssl ecparam` writes it, in the dress of PKCS#8.
+/// Wraps a SEC 1 key, as `openssl ecparam` writes it, in PKCS#8.
 fn in_pkcs8(sec1: &[u8], method: Algorithm) -> Vec<u8> {
-    // The object identifiers of a key on a curve, and of the curve.
+    // The object identifiers of an elliptic curve key, and of the curves.
     const EC_KEY: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
     const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
     const P384: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
@@ -129,7 +129,7 @@ fn in_pkcs8(sec1: &[u8], method: Algorithm) -> Vec<u8> {
     tagged(0x30, &[VERSION, &kind, &tagged(0x04, sec1)].concat())
 }
 
-/// A value of DER; it must be shorter than 64 KiB.
+/// Encodes a DER value, which must be shorter than 64 KiB.
 fn tagged(tag: u8, value: &[u8]) -> Vec<u8> {
     let len = u16::try_from(value.len()).expect("keys are short");
     let [high, low] = len.to_be_bytes();

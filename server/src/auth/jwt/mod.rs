@@ -23,23 +23,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::error::Refusal;
 
-/// Tokens whose signatures are remembered as good: looking at one again costs less than a request.
+/// Size of the cache of verified tokens, which avoids a signature check per request.
 const REMEMBERED_MAX: usize = 4096;
 
-/// What an operator chose.
+/// The options of `--auth-token=jwt`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtSettings {
-    /// The method of signing.
+    /// The signing algorithm.
     pub method: SignMethod,
     /// A file with a public key or a certificate, in PEM.
     pub public_key: Option<PathBuf>,
-    /// A file with a private key in PEM, or the secret for HS256 and its kind.
+    /// A file with a private key in PEM, or the secret for an HMAC algorithm such as HS256.
     pub private_key: Option<PathBuf>,
-    /// How long a new token is good.
+    /// Lifetime of a new token.
     pub ttl: Duration,
 }
 
-/// A method of signing.
+/// A JWT signing algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SignMethod(Method);
 
@@ -61,19 +61,19 @@ impl std::str::FromStr for SignMethod {
     }
 }
 
-/// Why there can be no tokens, in etcd's words where it has any.
+/// An invalid JWT configuration. Messages are etcd's where it has one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JwtError {
-    /// A method of signing that there is not.
+    /// An unknown signing algorithm.
     #[error("{0}")]
     Method(&'static str),
-    /// No key is named that the method could use.
+    /// No key that the algorithm can use is configured.
     #[error("auth: missing key data")]
     MissingKey,
     /// Two keys that are not a pair.
     #[error("auth: public and private keys don't match")]
     KeyMismatch,
-    /// A file that has no key for the method.
+    /// A key file is unreadable, or has no valid key for the algorithm.
     #[error("{}: {reason}", path.display())]
     File {
         /// The file.
@@ -83,18 +83,18 @@ pub enum JwtError {
     },
 }
 
-/// What a token says. To Go every number is a float.
+/// The claims of a received token. Go decodes every JSON number as a float.
 #[derive(Debug, Deserialize)]
 struct Claims {
     username: String,
     revision: f64,
-    /// Seconds since 1970 at which it ends.
+    /// Expiry time, in Unix seconds.
     exp: Option<f64>,
-    /// The same, at which it begins.
+    /// Start of validity, in Unix seconds.
     nbf: Option<f64>,
 }
 
-/// What a new token says.
+/// The claims of a token that this member issues.
 #[derive(Debug, Serialize)]
 struct NewClaims {
     username: String,
@@ -102,12 +102,12 @@ struct NewClaims {
     exp: u64,
 }
 
-/// See the module's text.
+/// Issues and verifies JWTs with the configured keys.
 pub struct Jwt {
     method: Method,
     keys: Keys,
     ttl: Duration,
-    /// Those whose signatures are good, by their text.
+    /// The claims of tokens with a verified signature, by token.
     remembered: Cache<String, Arc<Claims>>,
 }
 
@@ -137,7 +137,7 @@ impl Jwt {
         Ok(Jwt { method, keys, ttl: settings.ttl, remembered: Cache::new(REMEMBERED_MAX) })
     }
 
-    /// Who shows `token` at `now_ms` of the calendar, and the auth revision at which it was given; `None` if it is not good.
+    /// The user and auth revision in `token`; `None` if it is not valid at the wall time `now_ms`.
     pub(super) fn verify(&self, token: &str, now_ms: u64) -> Option<(String, u64)> {
         let claims = match self.remembered.get(token) {
             Some(claims) => claims,
@@ -159,17 +159,17 @@ impl Jwt {
         is_current.then(|| (claims.username.clone(), claims.revision as u64))
     }
 
-    /// What `token` says, if its signature is good.
+    /// The claims of `token`, if its signature is valid.
     fn decode(&self, token: &str) -> Option<Claims> {
         let (algorithm, keys) = match &self.keys {
             Keys::Ring(algorithm, keys) => (*algorithm, keys),
             Keys::Es512(keys) => return keys.decode(token),
         };
         let mut validation = Validation::new(algorithm);
-        // Its times are compared with the member's calendar, by whoever asks.
+        // The caller checks the validity period against the member's wall clock.
         validation.validate_exp = false;
         validation.required_spec_claims.clear();
-        // Whom else it is for is not etcd's business.
+        // etcd does not check the audience.
         validation.validate_aud = false;
         match jsonwebtoken::decode(token, &keys.verifying, &validation) {
             Ok(data) => Some(data.claims),
@@ -180,7 +180,7 @@ impl Jwt {
         }
     }
 
-    /// A token for `user`, who has proved at `now_ms` and `revision` who it is.
+    /// Issues a token for `user`, who authenticated at `now_ms` and auth revision `revision`.
     ///
     /// # Errors
     /// [`Refusal::VerifyOnly`] without a private key.

@@ -33,7 +33,7 @@ pub(in crate::tls) enum Usage {
 #[derive(Debug, Clone)]
 pub(in crate::tls) struct Parsed {
     pub(super) der: Vec<u8>,
-    /// The bytes that `signature` is of.
+    /// The bytes that `signature` covers.
     pub(super) signed: Vec<u8>,
     /// `Err` has the reason why the signature is never valid.
     pub(super) algorithm: Result<Algorithm, String>,
@@ -73,7 +73,7 @@ pub(in crate::tls) struct AltNames {
     pub(super) uris: Vec<String>,
 }
 
-/// What the other extensions say; the default is that of a certificate without any.
+/// The values of the other extensions. The default is that of a certificate without any.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Extensions {
     /// `None` without basic constraints.
@@ -81,7 +81,7 @@ pub(super) struct Extensions {
     pub(super) path_length_max: Option<u32>,
     /// It has a key usage, and that lacks `keyCertSign`.
     pub(super) forbids_signing: bool,
-    /// What its extended key usage does not allow.
+    /// The usages that its extended key usage does not allow.
     pub(super) forbidden_usages: Vec<Usage>,
     pub(super) constraints: Option<Constraints>,
     pub(super) policies: Policies,

@@ -29,7 +29,7 @@ const PLACEHOLDER: AlgorithmIdentifier = alg_id::ED25519;
 pub(super) struct Normalized<'a> {
     pub(super) original: &'a Parsed,
     pub(super) der: CertificateDer<'static>,
-    /// The part of `der` that a signature would be of.
+    /// The part of `der` that a signature would cover.
     signed: Vec<u8>,
 }
 

@@ -13,12 +13,12 @@ pub(in crate::tls) struct Rejection {
 }
 
 impl Rejection {
-    /// One that the other side sees as `bad certificate`.
+    /// A rejection that the other side sees as `bad certificate`.
     pub(in crate::tls) fn new(reason: impl Into<String>, remedy: &'static str) -> Rejection {
         Rejection { reason: reason.into(), remedy, error: CertificateError::BadEncoding }
     }
 
-    /// One by the rules of X.509.
+    /// A rejection by the rules of X.509.
     pub(super) fn x509(reason: impl std::fmt::Display, remedy: &'static str) -> Rejection {
         Rejection::new(format!("tls: failed to verify certificate: x509: {reason}"), remedy)
     }
