@@ -42,7 +42,7 @@ use crate::util::flag::{Flag, FlagPole};
 /// How long a member that has ended waits for its background threads.
 const THREADS_WAIT: Duration = Duration::from_secs(30);
 
-/// Pause after a connection could not be accepted, most likely for want of files.
+/// Pause after a failed accept, which is most likely due to a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const CLIENT_SURFACES: [Surface; 3] = [Surface::Client, Surface::Grpc, Surface::Http];
@@ -74,7 +74,7 @@ pub(super) fn run(
     stop: FlagPole,
     progress: &Progress,
 ) -> Result<(), ServeError> {
-    // With its runtimes goes whatever is left of a member that is started again.
+    // Each start gets new runtimes, so that all remaining tasks of the previous one are dropped.
     loop {
         let runtime = shard_threads::runtime()?;
         let threads = ShardThreads::start(runtime.handle(), settings.shards_max)?;
@@ -151,8 +151,8 @@ async fn serve(
             settings.bootstrap = Ok(agreed);
         }
     }
-    // In this order a second server on the same directory and ports hears of the directory, and one that is refused for
-    // its ports has made none.
+    // In this order, a second server with the same directory and ports reports the directory conflict, and a server that cannot bind its
+    // ports creates no directory.
     let taken = data_dir::take_existing(&settings.data_dir)?;
     let listeners = bound.map_or_else(|| listen(&settings.listen), Ok)?;
     let disk = match taken {
@@ -180,7 +180,7 @@ async fn serve(
     let start = Start {
         settings: &settings,
         disk: Arc::clone(&disk),
-        // What is drawn must differ from one start to the next.
+        // The seed must differ from one start to the next.
         seed: clock::seed(),
         host: Arc::new(host),
         stop: stop.flag(),
@@ -278,8 +278,8 @@ async fn decide_start(
     Ok(None)
 }
 
-/// Serves the listeners of `surfaces` with `respond` until the flag is raised or dropped: there may be no store for long, while the member
-/// waits for its peers or copies their data.
+/// Serves the listeners of `surfaces` with `respond` until the returned flag is raised or dropped. The store may take long to open, while
+/// the member waits for its peers or copies their data.
 fn answer_early(
     listeners: &Listeners,
     surfaces: &[Surface],
@@ -322,7 +322,7 @@ async fn serve_all(
     (Listeners { bound: listeners, budget }, has_member): (Listeners, FlagPole),
     progress: &Progress,
 ) -> Result<impl Future<Output = ()>, ServeError> {
-    // Not before the store is there: the directory of a first start that was cut off would seem to be somebody's.
+    // Only after the store exists: otherwise the directory of an interrupted first start would look like another program's.
     for tls in [&settings.listen.tls, &settings.listen.peer_tls].into_iter().flatten() {
         tls.keep()?;
     }
@@ -383,7 +383,7 @@ async fn serve_all(
     });
     Ok(async move {
         for ended in shards {
-            // It ended, well or not; there is nothing more to wait for.
+            // A shard that failed has ended too, so the result does not matter.
             let _ = ended.await;
         }
         let _ = home.await;
@@ -422,7 +422,7 @@ fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
     Ok(())
 }
 
-/// Refuses what can be refused without touching anything.
+/// Runs the startup checks that change nothing on disk.
 fn look(settings: &Settings) -> Result<(), ServeError> {
     data_dir::look(&settings.data_dir)?;
     match &settings.bootstrap {
@@ -475,7 +475,7 @@ fn announce(listener: &Listener) {
     }
 }
 
-/// Accepts connections within the budget, and lets `give` have them, until `stopping` is raised.
+/// Accepts connections within the budget, and passes them to `give`, until `stopping` is raised.
 async fn accept(listener: Arc<Listener>, give: impl Fn(Arrival), budget: Arc<Budget>, mut stopping: Flag) {
     let class = match listener.surface {
         Surface::Peer => Class::Unidentified,
@@ -509,7 +509,7 @@ async fn accept(listener: Arc<Listener>, give: impl Fn(Arrival), budget: Arc<Bud
     }
 }
 
-/// Gives connections to the shards behind `doors`.
+/// Returns a function that distributes connections among the shards behind `doors`.
 fn giving(doors: &[Door]) -> impl Fn(Arrival) + use<> {
     let doors = doors.to_vec();
     move |arrival| shard::give(&doors, arrival)

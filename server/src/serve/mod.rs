@@ -60,7 +60,7 @@ pub use member::{Member, Port};
 
 const STOPPED_EARLY: &str = "the server was stopped during startup";
 
-/// A server that accepts and answers.
+/// A running embedded server.
 #[derive(Debug)]
 pub struct Server {
     stop: FlagPole,
@@ -73,7 +73,7 @@ impl Server {
     /// of the settings: they need [`run`].
     ///
     /// # Errors
-    /// Any of [`ServeError`]; nothing runs on then.
+    /// Any of [`ServeError`]; nothing is left running then.
     pub fn start(settings: Settings) -> Result<Server, ServeError> {
         // The calling program may change its working directory later.
         let settings = Settings { data_dir: data_dir::absolute(&settings.data_dir)?, ..settings };
@@ -109,7 +109,7 @@ impl Server {
         };
         match started.recv() {
             Ok(addresses) => Ok(Some((Server { stop, home, addresses }, has_joined))),
-            // It ended before it was ready.
+            // The server exited before it was ready.
             Err(_) => join(home).map(|()| None),
         }
     }
@@ -120,15 +120,15 @@ impl Server {
         &self.addresses
     }
 
-    /// Asks it to end.
+    /// Tells the server to stop, without waiting for it.
     pub fn stop(&self) {
         self.stop.set(true);
     }
 
-    /// Waits for its end.
+    /// Waits until the server has stopped.
     ///
     /// # Errors
-    /// [`ServeError::Store`] or [`ServeError::Storage`] if it failed rather than being asked to end.
+    /// [`ServeError::Store`] or [`ServeError::Storage`] if it failed instead of being stopped.
     pub fn wait(self) -> Result<(), ServeError> {
         join(self.home)
     }
@@ -184,7 +184,7 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     ended
 }
 
-/// The configuration with the members that founded the cluster, if they are to be discovered and this one has no data yet.
+/// Runs discovery if it is configured and this member has no data yet. Returns the configuration with the discovered members.
 fn discover(config: &Config) -> Result<Option<Config>, ServeError> {
     let Some(discovery) = &config.discovery else { return Ok(None) };
     if data_dir::has_member(&config.data_dir) {

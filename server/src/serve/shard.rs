@@ -18,17 +18,17 @@ use crate::descriptors::Accepted;
 use crate::protocol::limits::watch_quota;
 use crate::util::flag::Flag;
 
-/// Time that what is under way has to be answered once the server ends.
+/// How long requests in flight have to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// Time without a connection that comes or ends after which the memory of those that ended is given back.
+/// How long no connection must have opened or closed before the memory of closed ones is returned to the OS.
 const RELEASE_AFTER: Duration = Duration::from_secs(2);
 
-/// Work within that time with which a shard gives nothing back: it would hold up its clients for a tenth of a second, and a busy one finds
-/// what can go while it asks for more.
+/// A shard that was busy for longer than this in that time releases no memory. The release would stall its clients for a tenth of a second,
+/// and a busy thread frees unused memory as it allocates anyway.
 const WORK_MAX: Duration = Duration::from_millis(100);
 
-/// A connection for a shard.
+/// An accepted connection, on its way to a shard.
 pub(super) struct Arrival {
     pub(super) socket: Accepted,
     pub(super) remote: Remote,
@@ -36,12 +36,11 @@ pub(super) struct Arrival {
     pub(super) security: Security,
 }
 
-/// Where a shard is given its connections. What waits in the queue is bounded by the files that the process may
-/// open.
+/// The sending side of a shard's connection queue. The queue is bounded by the process's file descriptor limit.
 #[derive(Debug, Clone)]
 pub(super) struct Door {
     arrivals: mpsc::UnboundedSender<Arrival>,
-    /// Connections given and not yet ended.
+    /// Connections that were assigned to the shard and have not closed.
     open: Arc<AtomicUsize>,
 }
 
@@ -49,21 +48,21 @@ pub(super) struct Door {
 pub(super) struct Arrivals {
     queue: mpsc::UnboundedReceiver<Arrival>,
     open: Arc<AtomicUsize>,
-    /// Told when a connection has ended that may have used this shard's thread, and so its memory.
+    /// Notified when a connection closes that may have run on this shard's thread, and so used its memory.
     departed: Arc<Notify>,
-    /// The home shard's, unless this is it.
+    /// The home shard's `departed`; `None` in the home shard itself.
     home: Option<Arc<Notify>>,
 }
 
 impl Arrivals {
-    /// A door for another shard beside this one, the home shard.
+    /// Creates the connection queue of another shard. `self` must belong to the home shard.
     pub(super) fn next_door(&self) -> (Door, Arrivals) {
         let (door, arrivals) = door();
         (door, Arrivals { home: Some(Arc::clone(&self.departed)), ..arrivals })
     }
 }
 
-/// The door of a home shard.
+/// Creates the connection queue of a home shard.
 pub(super) fn door() -> (Door, Arrivals) {
     let (arrivals, queue) = mpsc::unbounded_channel();
     let open = Arc::new(AtomicUsize::new(0));
@@ -73,19 +72,18 @@ pub(super) fn door() -> (Door, Arrivals) {
     )
 }
 
-/// Gives a connection to the shard that has fewest. On a tie it is the first, the home shard, where a request has
-/// the shortest way.
+/// Assigns a connection to the shard with the fewest. A tie goes to the first, the home shard, where requests have the shortest path.
 pub(super) fn give(doors: &[Door], arrival: Arrival) {
     let emptiest = doors.iter().min_by_key(|door| door.open.load(Ordering::Relaxed));
     if let Some(door) = emptiest {
         door.open.fetch_add(1, Ordering::Relaxed);
-        // A shard that is gone serves nobody: the connection closes.
+        // If the shard has exited, the connection is dropped and closes.
         let _ = door.arrivals.send(arrival);
     }
 }
 
-/// Serves what arrives until the member stops, and then what is under way, for a few seconds at most. Calls
-/// `release_memory` when connections have ended, none has for a while, and the shard rests.
+/// Serves arriving connections until the member stops, then drains requests in flight for a few seconds at most. Calls `release_memory`
+/// once connections have closed, none has for a while, and the shard is idle.
 pub(super) fn serve(
     member: &Member,
     arrivals: Arrivals,
@@ -94,7 +92,7 @@ pub(super) fn serve(
     serve_with(member.parts(), member.connections(), arrivals, member.stopping(), release_memory)
 }
 
-/// Serves what arrives until `over` is raised, even while the member stops.
+/// Serves arriving connections until `over` is raised, even while the member stops.
 pub(super) fn serve_until(
     member: &Member,
     arrivals: Arrivals,
@@ -134,18 +132,18 @@ async fn serve_with(
                     tokio::select! {
                         biased;
                         () = connection => {}
-                        // It is cut.
+                        // The connection is aborted.
                         () = running.closed() => {}
                     }
                 }));
                 served.spawn(async move {
                     let _ = ended.await;
-                    // It may have become a WebSocket, which goes on.
+                    // The connection may live on as a WebSocket.
                     let _ = unused.await;
                     open.fetch_sub(1, Ordering::Relaxed);
                 });
             }
-            // Ended ones are taken out, so that they are not kept.
+            // Reap finished tasks, so that they do not accumulate.
             Some(_) = served.join_next() => {
                 arrivals.home.iter().chain([&arrivals.departed]).for_each(|shard| shard.notify_one());
             }

@@ -19,16 +19,16 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that wait at most: as much as the system hands to a network card at once.
+/// Most bytes that are buffered: as much as the kernel passes to a network card at once.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
 /// Unused bytes at the start of the buffer. rustls copies data to just after the start of a page. On some AMD processors, glibc's
 /// `memcpy` is 25 times slower if the source's offset in its page is up to 31 bytes lower than the destination's.
 const PADDING_BYTES: usize = 256;
 
-/// The buffer of a shard's connections, while none uses it.
+/// The buffer that a shard's connections share, while none uses it.
 pub(super) type Spare = Arc<Mutex<Vec<u8>>>;
 
-/// A stream below hyper; a clone is the same stream.
+/// A stream below hyper that coalesces writes. Clones refer to the same stream.
 pub(super) struct Gathered<S>(Arc<Mutex<Inner<S>>>);
 
 impl<S> Clone for Gathered<S> {
@@ -39,7 +39,7 @@ impl<S> Clone for Gathered<S> {
 
 struct Inner<S> {
     stream: S,
-    /// A turn is under way, whose end sends what waits.
+    /// A turn is in progress; the buffer is flushed when it ends.
     in_turn: bool,
     waiting: Vec<u8>,
     /// Bytes of `waiting` that are padding, or have been sent.
@@ -48,7 +48,7 @@ struct Inner<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Inner<S> {
-    /// Sends what waits.
+    /// Sends the buffered bytes.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.waiting.len() {
             let left = &self.waiting[self.sent..];
@@ -61,7 +61,7 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
-    /// Sends what waits and `parts` in one write, if the socket has room. Returns the bytes of `parts` that were sent.
+    /// Sends the buffered bytes and `parts` in one write, if the socket has room. Returns the bytes of `parts` that were sent.
     fn poll_send_with(
         &mut self,
         context: &mut Context<'_>,
@@ -91,7 +91,7 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
         }
     }
 
-    /// Gives the shard its buffer back, if the little that still waits needs none so large.
+    /// Returns the large buffer to the shard if few bytes remain unsent, and keeps a copy of those.
     fn shrink(&mut self) {
         let left = &self.waiting[self.sent..];
         if self.waiting.capacity() > 2 * left.len() {
@@ -108,7 +108,7 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
         Gathered(Arc::new(Mutex::new(inner)))
     }
 
-    /// Drives `connection`, which writes here, to its end.
+    /// Drives `connection`, which writes to this stream, to completion, and flushes after each poll.
     pub(super) async fn turns<F>(
         &self,
         mut connection: Pin<&mut F>,
@@ -124,7 +124,7 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
             match inner.poll_send(context) {
                 Poll::Ready(Ok(())) => turn,
                 Poll::Ready(Err(error)) => Poll::Ready(turn_error(turn, error)),
-                // The socket is full, and calls for the next turn when it is not.
+                // The socket is full, and wakes the task once it is writable.
                 Poll::Pending => {
                     inner.shrink();
                     turn
@@ -135,7 +135,7 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
     }
 }
 
-/// How a connection ends whose last bytes could not be sent. One that had ended already has its own reason.
+/// The result of a connection whose flush failed. If it had already ended, its own result takes precedence.
 fn turn_error(
     turn: Poll<Result<(), Box<dyn Error + Send + Sync>>>,
     error: io::Error,
@@ -203,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    /// A stream that counts what is written to it, and takes so many bytes at once.
+    /// A stream that counts its writes, and accepts a limited number of bytes in each.
     struct Counting {
         writes: Arc<Mutex<Vec<usize>>>,
         stream: tokio::io::DuplexStream,

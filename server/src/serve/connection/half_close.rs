@@ -43,10 +43,10 @@ impl Exchange {
     }
 }
 
-/// Withholds the end of input during an [`Exchange`].
+/// Hides EOF from the reader during an [`Exchange`].
 pub(super) struct HalfClose {
     exchange: Exchange,
-    /// The reader from which the end was withheld.
+    /// Wakes the reader from which EOF was hidden.
     reader: Option<Waker>,
 }
 

@@ -24,15 +24,15 @@ use crate::tls::Tls;
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 4096;
 
-/// A bound socket, and what is served there.
+/// A bound socket, with its kind of traffic and its TLS setting.
 #[derive(Debug)]
 pub(crate) struct Listener {
     bound: Bound,
-    /// What is served.
+    /// The kind of traffic that is served.
     pub(crate) surface: Surface,
-    /// What is spoken below it.
+    /// Whether connections use TLS.
     pub(crate) security: Security,
-    /// As a log line shows it.
+    /// The address as it is logged.
     pub(crate) address: String,
 }
 
@@ -41,15 +41,15 @@ pub(crate) struct Listener {
 pub(crate) enum Security {
     Clear,
     Tls(Arc<Tls>),
-    /// Those that begin with a handshake.
+    /// TLS if the client starts with a handshake, and plaintext otherwise.
     Either(Arc<Tls>),
 }
 
 impl Security {
-    /// What `url` asks for.
+    /// The security that `url` requires.
     ///
     /// # Errors
-    /// [`ServeError::Config`] if there is no TLS to do it with.
+    /// [`ServeError::Config`] if it needs TLS and `tls` is `None`.
     fn of(url: &ListenUrl, tls: Option<&Arc<Tls>>) -> Result<Security, ServeError> {
         match (url.encryption, tls) {
             (Encryption::Off, _) => Ok(Security::Clear),
@@ -70,7 +70,7 @@ impl Listener {
     /// Binds. Must run within a runtime.
     ///
     /// # Errors
-    /// [`ServeError::Listen`]; [`ServeError::Config`] if `url` asks for TLS and there is none.
+    /// [`ServeError::Listen`]; [`ServeError::Config`] if `url` needs TLS and `tls` is `None`.
     pub(crate) fn bind(
         url: &ListenUrl,
         surface: Surface,
@@ -101,10 +101,10 @@ impl Listener {
         }
     }
 
-    /// Waits for the next connection. Safe to drop and call again.
+    /// Waits for the next connection. Cancel-safe.
     ///
     /// # Errors
-    /// The system's; the next call may well succeed.
+    /// Any I/O error. It may be transient.
     pub(crate) async fn accept(&self) -> io::Result<Socket> {
         match &self.bound {
             Bound::Tcp(listener) => Socket::tcp(listener.accept().await?.0),
@@ -129,7 +129,7 @@ fn tcp<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io
         return bind(address);
     }
     match bind(every) {
-        // There is no IPv6 here.
+        // The host has no IPv6.
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
             bind((Ipv4Addr::UNSPECIFIED, address.port()).into())
         }
@@ -154,7 +154,7 @@ fn unix(path: &Path) -> io::Result<UnixListener> {
     if let Ok(found) = std::fs::symlink_metadata(path)
         && found.file_type().is_socket()
     {
-        // One that answers is somebody's; one that does not was left behind.
+        // A socket that accepts connections is in use; any other is stale.
         if std::os::unix::net::UnixStream::connect(path).is_ok() {
             return Err(io::ErrorKind::AddrInUse.into());
         }

@@ -56,22 +56,21 @@ use listener::Security;
 use pings::Guarded;
 use streams::{Priorities, Streams};
 
-/// Bytes that a client may send on one stream before it is told that they were read.
+/// The HTTP/2 flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// The same for all streams of a connection.
+/// The HTTP/2 flow control window of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Bytes of a request's headers, with HTTP/2's 32 for each field.
 const HEADER_LIST_BYTES: u32 = 512 * 1024;
-/// Streams that a client may have begun and reset before any of them was looked at: more than one turn reads, see
-/// [`Intake`].
+/// Streams that a client may open and reset before the server has accepted any of them. This is more than one turn reads; see [`Intake`].
 const UNSEEN_RESETS_MAX: usize = 8192;
 /// Time for the TLS handshake and then HTTP/2's preface or the headers of the first HTTP/1 request.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time that an HTTP/1 client has for the headers of a further request, as in etcd.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// The first byte of a TLS handshake, which no HTTP begins with.
+/// The first byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
-/// A wait that never ends, for a timer that must have an end.
+/// Stands for an infinite timeout where a timer needs a finite one.
 const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// How the connections of a shard are served.
@@ -102,7 +101,7 @@ impl Connections {
         }
     }
 
-    /// The same, for connections whose requests go to `store`.
+    /// Connects the scheduling of these connections to the admission control of `store`.
     pub(super) fn of_store(self, store: raft::Store) -> Self {
         let notified = store.clone();
         let priorities =
@@ -110,7 +109,7 @@ impl Connections {
         Connections { priorities, ..self }
     }
 
-    /// The same, for connections that are shed while `shedding` is raised.
+    /// A copy whose connections are shed while `shedding` is raised.
     pub(super) fn shed_by(&self, shedding: Option<Flag>) -> Self {
         Connections { shedding, ..self.clone() }
     }
@@ -123,7 +122,7 @@ impl Connections {
         builder
             .http2()
             .timer(TokioTimer::new())
-            // No answer of gRPC has one.
+            // gRPC responses have no `Date` header.
             .auto_date_header(false)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -135,8 +134,8 @@ impl Connections {
         builder
     }
 
-    /// Serves a connection until either side ends it, or `stopping` is raised and what was under way is answered. `front`
-    /// makes what its requests meet, from what TLS tells of the other end.
+    /// Serves a connection until either side closes it, or `stopping` is raised and the requests in flight have finished. `front` builds
+    /// the request handler from the TLS session, if there is one.
     pub(super) async fn serve<F>(
         self,
         mut stream: Accepted,
@@ -193,7 +192,7 @@ impl Connections {
         }
     }
 
-    /// The same for a stream that is outside the budget of descriptors, and has no time limit for its greeting.
+    /// Like `serve`, for a stream outside the descriptor budget, and without a timeout for its first request.
     pub(super) async fn serve_stream<S, F>(self, stream: S, front: F, stopping: Flag)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -242,7 +241,7 @@ impl Connections {
         }));
         let ended = written.turns(turns).await;
         if let Err(error) = ended {
-            // Clients come and go without a word; only the curious want to know.
+            // Clients often disconnect abruptly, so this is logged only at debug level.
             tracing::debug!(%error, "connection ended");
         }
     }

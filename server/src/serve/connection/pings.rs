@@ -27,15 +27,15 @@ use tokio::time::Instant;
 use super::intake::Intake;
 use super::probe::{self, Probe};
 
-/// What an HTTP/2 client begins with.
+/// The HTTP/2 client connection preface.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Bytes of a frame's header: length, type, flags, stream.
 pub(super) const HEADER_BYTES: usize = 9;
-/// Least time between pings while no stream is open.
+/// Minimum time between pings while no stream is open.
 const IDLE_MIN_TIME: Duration = Duration::from_secs(2 * 60 * 60);
-/// Least time if none is set, which in gRPC does not mean none.
+/// Minimum time between pings if none is configured: in gRPC, zero means this default.
 const DEFAULT_MIN_TIME: Duration = Duration::from_secs(5 * 60);
-/// Early pings in a row that are let pass.
+/// Consecutive early pings that are tolerated.
 const STRIKES_MAX: u32 = 2;
 const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
 const ENHANCE_YOUR_CALM: u32 = 0xb;
@@ -46,14 +46,14 @@ const RST_STREAM: u8 = 3;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 pub(super) const CONTINUATION: u8 = 9;
-/// Of DATA and HEADERS.
+/// A flag of DATA and HEADERS.
 pub(super) const END_STREAM: u8 = 1;
-/// Of HEADERS and CONTINUATION.
+/// A flag of HEADERS and CONTINUATION.
 pub(super) const END_HEADERS: u8 = 4;
-/// Of PING.
+/// A flag of PING.
 const ACK: u8 = 1;
 
-/// A stream whose pings are counted.
+/// A stream that enforces the keepalive policy on its client.
 pub(super) struct Guarded<S> {
     stream: S,
     speaks: Speaks,
@@ -62,13 +62,13 @@ pub(super) struct Guarded<S> {
     pings: Pings,
     probe: Probe,
     intake: Intake,
-    /// What is left to send before the end, once the client is sent away.
+    /// The unsent part of the GOAWAY frame, once the client has exceeded the ping limit.
     farewell: Option<Vec<u8>>,
 }
 
-/// What the client speaks.
+/// The client's protocol.
 enum Speaks {
-    /// So many bytes of the preface have come.
+    /// Undecided: this many bytes of the preface have arrived.
     Perhaps(usize),
     Http2,
     SomethingElse,
@@ -88,9 +88,9 @@ impl<S> Guarded<S> {
         }
     }
 
-    /// Takes what was read; gives how much of it passes now.
+    /// Inspects the bytes that were read. Returns how many of them go to hyper now.
     fn sift(&mut self, bytes: &[u8]) -> usize {
-        // One that more follows, or that comes in pieces, is rare enough to be answered.
+        // Only a whole probe at the end of a read is held. A split one, or one followed by more data, is rare, and is acknowledged at once.
         let before = bytes.strip_suffix(probe::FRAME).unwrap_or(bytes);
         self.came(before);
         if before.len() < bytes.len() && self.is_between_frames() && self.probe.keeps() {
@@ -136,7 +136,7 @@ impl<S> Guarded<S> {
         let was_due = self.probe.is_due();
         self.probe.went(bytes.len());
         if self.probe.is_due() && !was_due {
-            // The task that writes is the one that reads.
+            // The same task reads and writes, so this wakes the reader.
             context.waker().wake_by_ref();
         }
         if !matches!(self.speaks, Speaks::SomethingElse) {
@@ -145,14 +145,14 @@ impl<S> Guarded<S> {
         }
     }
 
-    /// Whether the GOAWAY is due, and can stand here.
+    /// Whether the GOAWAY is due, and can be inserted here.
     fn must_end(&self) -> bool {
         self.farewell.is_some() && self.pings.unanswered == 0 && self.outgoing.is_between()
     }
 }
 
 impl<S: AsyncWrite + Unpin> Guarded<S> {
-    /// Sends what is left of the farewell, and closes; always ends in an error.
+    /// Sends the rest of the GOAWAY, and shuts the stream down. Always returns an error.
     fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         while let Some(left) = self.farewell.as_mut().filter(|left| !left.is_empty()) {
             let sent = ready!(Pin::new(&mut self.stream).poll_write(context, left))?;
@@ -169,7 +169,7 @@ impl<S: AsyncWrite + Unpin> Guarded<S> {
     }
 }
 
-/// The frame that sends a client away whose newest stream is `newest`.
+/// The GOAWAY frame for too many pings, with `newest` as the last stream ID.
 fn goaway(newest: u32) -> Vec<u8> {
     let mut frame = vec![0, 0];
     frame.push(u8::try_from(8 + TOO_MANY_PINGS.len()).expect("a short text"));
@@ -181,7 +181,7 @@ fn goaway(newest: u32) -> Vec<u8> {
 }
 
 impl<S: AsyncRead + Unpin> Guarded<S> {
-    /// Reads; while a probe is due, no further than to the next place where it may pass.
+    /// Reads from the stream. While a probe is due, stops at the next boundary, where the probe may be inserted.
     fn poll_stream(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if !self.probe.is_due() || self.farewell.is_some() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
@@ -216,7 +216,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
             let read = buffer.filled().len() - before;
             let passing = self.sift(&buffer.filled()[before..]);
             buffer.set_filled(before + passing);
-            // To give nothing would say that the stream has ended.
+            // An empty read would signal EOF.
             if passing > 0 || read == 0 {
                 return Poll::Ready(Ok(()));
             }
@@ -272,7 +272,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
     }
 }
 
-/// A frame's header, as far as it matters.
+/// The relevant fields of a frame header.
 #[derive(Debug, Clone, Copy)]
 struct Frame {
     kind: u8,
@@ -280,11 +280,11 @@ struct Frame {
     stream: u32,
 }
 
-/// Reads the headers of frames out of bytes that come in any pieces.
+/// Parses frame headers from a byte stream that is split at arbitrary points.
 #[derive(Debug, Default)]
 struct Frames {
     header: [u8; HEADER_BYTES],
-    /// Bytes of the header that have come.
+    /// Header bytes received so far.
     have: usize,
     /// Bytes of the frame still to come.
     rest: usize,
@@ -326,18 +326,18 @@ impl Frames {
     }
 }
 
-/// The rule.
+/// The state of the keepalive policy for one connection.
 #[derive(Debug)]
 struct Pings {
     min_time: Duration,
     open: BTreeSet<u32>,
-    /// The newest stream that the client began.
+    /// The highest stream ID that the client has opened.
     newest: u32,
     last: Option<Instant>,
     strikes: u32,
-    /// Something of an answer was sent since the last ping.
+    /// Part of a response was sent since the last ping.
     excused: bool,
-    /// Pings whose answers have not been sent.
+    /// Pings that have not been acknowledged yet.
     unanswered: u32,
 }
 
@@ -355,7 +355,7 @@ impl Pings {
         }
     }
 
-    /// Takes a frame of the client; whether it was one ping too many.
+    /// Records a client frame. Returns whether it is a ping that exceeds the limit.
     fn incoming(&mut self, frame: Frame, now: impl FnOnce() -> Instant) -> bool {
         match frame.kind {
             HEADERS if frame.stream > self.newest => {
@@ -375,7 +375,7 @@ impl Pings {
         }
     }
 
-    /// Takes a frame of the server.
+    /// Records a server frame.
     fn outgoing(&mut self, frame: Frame) {
         match frame.kind {
             DATA | HEADERS => {
@@ -417,7 +417,7 @@ mod tests {
     }
 
     /// Plays a story: `p` a ping, `s` a second passes, `m` a minute, `h` an hour, `o` a stream opens, `d` the server sends
-    /// some of its answer, `c` it ends the newest stream, `r` the client resets it. Tells at which ping it was too much.
+    /// part of a response, `c` it ends the newest stream, `r` the client resets it. Returns which ping exceeded the limit.
     fn too_much_at(story: &str, min_time: Duration) -> Option<usize> {
         let mut pings = Pings::new(min_time);
         let mut now = Instant::now();

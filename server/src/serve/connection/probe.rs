@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use tokio::time::{Sleep, sleep};
 
-/// The frame: a PING with what grpc-go writes into its probes.
+/// A PING frame with the payload of grpc-go's probes.
 pub(super) const FRAME: &[u8] = &[0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
 
-/// Bytes that are sent between two probes that are answered.
+/// Bytes that must be sent between two acknowledged probes.
 const WORTH_A_PROBE: usize = 32 * 1024;
 /// Time after which a held probe is due, however little was sent.
 const HOLD_MAX: Duration = Duration::from_secs(1);
@@ -30,18 +30,18 @@ const HOLD_MAX: Duration = Duration::from_secs(1);
 /// The probes of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
-    /// Bytes sent since the last one passed.
+    /// Bytes sent since the last probe was passed to hyper.
     sent: usize,
-    /// What has still to pass of the one that was kept back.
+    /// The part of the held probe that has not been passed to hyper yet.
     kept: &'static [u8],
-    /// Runs from when a probe is held until `HOLD_MAX` is over or it has passed.
+    /// Runs while a probe is held, for `HOLD_MAX` at most.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Probe {
-    /// One has come; whether it is kept back.
+    /// Records an incoming probe. Returns whether it is held.
     pub(super) fn keeps(&mut self) -> bool {
-        // Whoever sends a second one is not grpc-go.
+        // grpc-go never sends a second probe while one is in flight.
         if !self.kept.is_empty() {
             return false;
         }
@@ -54,22 +54,22 @@ impl Probe {
         !self.kept.is_empty()
     }
 
-    /// Counts what was sent.
+    /// Counts sent bytes.
     pub(super) fn went(&mut self, bytes: usize) {
         self.sent = self.sent.saturating_add(bytes);
     }
 
-    /// Makes the held probe due if its time is over; else the task is woken when it is.
+    /// Makes the held probe due if its timer has expired; otherwise the task is woken when it does.
     pub(super) fn poll_timer(&mut self, context: &mut Context<'_>) {
         self.timer.take_if(|timer| timer.as_mut().poll(context).is_ready());
     }
 
-    /// Whether one was kept back and is to pass now.
+    /// Whether a held probe should be passed on now.
     pub(super) fn is_due(&self) -> bool {
         !self.kept.is_empty() && (self.sent >= WORTH_A_PROBE || self.timer.is_none())
     }
 
-    /// The next bytes of the one that is due, `room` at most. It begins only `between_frames`.
+    /// Up to `room` further bytes of the probe that is due. A probe starts only `between_frames`.
     pub(super) fn pass(&mut self, room: usize, between_frames: bool) -> Option<&'static [u8]> {
         if !self.is_due() || self.kept == FRAME && !between_frames {
             return None;

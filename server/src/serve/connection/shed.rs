@@ -74,7 +74,7 @@ impl Shed {
         Some((Replayed { first: first.into() }.wrap(stream), Shed { shedding, rejected }))
     }
 
-    /// Takes note of a request on the connection.
+    /// Records a request on the connection.
     pub(super) fn observe(&self, path: &str) {
         if let Some(rejected) = self.rejected.as_ref().filter(|_| is_shed(path)) {
             rejected.notify_one();

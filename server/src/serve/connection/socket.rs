@@ -10,11 +10,10 @@ use tokio::net::{TcpStream, UnixStream};
 use crate::runtime::stream::Stream;
 use crate::serve::request::slow::Remote;
 
-/// Time without a word after which the system asks whether the other end is still there, and between two such probes; as in etcd.
-/// It gives up after the ninth.
+/// Idle time before the first TCP keepalive probe, and the time between probes; as in etcd. The kernel gives up after nine.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// See the module's text. It belongs to no runtime.
+/// An accepted socket that is not registered with any runtime.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(std::net::TcpStream),
@@ -22,8 +21,7 @@ pub(crate) enum Socket {
 }
 
 impl Socket {
-    /// Takes a TCP stream out of its runtime, and sets what every connection has: no delay for small packets,
-    /// and probes for clients that vanished.
+    /// Deregisters a TCP stream from its runtime, and enables `TCP_NODELAY` and TCP keepalive, which detects dead clients.
     pub(super) fn tcp(stream: TcpStream) -> io::Result<Socket> {
         stream.set_nodelay(true)?;
         let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
@@ -31,12 +29,12 @@ impl Socket {
         stream.into_std().map(Socket::Tcp)
     }
 
-    /// Takes a Unix stream out of its runtime.
+    /// Deregisters a Unix stream from its runtime.
     pub(crate) fn unix(stream: UnixStream) -> io::Result<Socket> {
         stream.into_std().map(Socket::Unix)
     }
 
-    /// Takes it into the runtime of the calling task.
+    /// Registers the socket with the runtime of the calling task.
     pub(crate) fn into_stream(self) -> io::Result<Stream> {
         match self {
             Socket::Tcp(stream) => TcpStream::from_std(stream).map(Stream::tcp),
@@ -44,13 +42,13 @@ impl Socket {
         }
     }
 
-    /// Who is at the other end.
+    /// The remote address.
     pub(crate) fn remote(&self) -> Remote {
         match self {
             Socket::Tcp(stream) => match stream.peer_addr() {
-                // An IPv4 address comes in the dress of the other kind where both are listened on.
+                // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
                 Ok(address) => Remote::Tcp(SocketAddr::new(address.ip().to_canonical(), address.port())),
-                // It may have gone already.
+                // The client may have disconnected already.
                 Err(_) => Remote::Unknown,
             },
             Socket::Unix(_) => Remote::Unix,

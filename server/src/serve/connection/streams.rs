@@ -164,7 +164,7 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, priorities: Prioriti
             intake.set_slices(1);
         }
         (current, previous, slices) = (Urgency::None, current, 0);
-        // In a set of its own it is polled only when the runtime wakes it: a stream that becomes ready must not end the pause.
+        // A separate set polls the yield only when the runtime wakes it: a stream that becomes ready must not end the pause.
         FuturesUnordered::from_iter([yield_now()]).next().await;
     }
 }
@@ -177,7 +177,7 @@ impl Slice {
         *self.0.lock() = Instant::now() + SLICE;
     }
 
-    /// Also once tokio's budget for the task is used up: no further stream could make progress.
+    /// Also true once tokio's budget for the task is used up: no further stream could make progress.
     fn is_over(&self) -> bool {
         !coop::has_budget_remaining() || Instant::now() >= *self.0.lock()
     }

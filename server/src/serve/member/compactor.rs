@@ -14,14 +14,14 @@ use crate::config::AutoCompaction;
 use crate::util::clock;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Pause between compactions by revisions.
+/// Time between compactions in revision mode.
 const BY_REVISIONS_EVERY: Duration = Duration::from_secs(300);
-/// Notes in a period, or an hour of it.
+/// Revision samples per retention period, or per hour if the period is longer.
 const NOTES: u32 = 10;
-/// Least time between notes, however short the period.
+/// Minimum time between samples, however short the period.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
-/// Compacts for ever. When it last did goes to `last`, in seconds since 1970.
+/// Runs auto-compaction, unless it is off. Sets `last` to the time of each compaction, in Unix seconds.
 pub(super) async fn run(store: Store, mode: AutoCompaction, last: IntGauge) {
     let (mut schedule, pause): (Box<dyn Schedule + Send>, Duration) = match mode {
         AutoCompaction::Off => return,
@@ -31,7 +31,7 @@ pub(super) async fn run(store: Store, mode: AutoCompaction, last: IntGauge) {
     loop {
         tokio::time::sleep(pause).await;
         let due = schedule.tick(store.revision());
-        // One member does it for all.
+        // Only the leader compacts, for the whole cluster.
         let Some(revision) = due.filter(|_| store.status().leader == store.member_id()) else { continue };
         match store.compact(revision).await {
             Ok(_) => {
@@ -46,18 +46,18 @@ pub(super) async fn run(store: Store, mode: AutoCompaction, last: IntGauge) {
 
 /// When to compact.
 trait Schedule {
-    /// Time has moved on by a pause, the newest revision is `newest`: the revision to compact at, if it is time.
+    /// Called after each pause with the `newest` revision. Returns the revision to compact to, if a compaction is due.
     fn tick(&mut self, newest: i64) -> Option<i64>;
 }
 
 struct Periodic {
-    /// Revisions noted, oldest first; at most a period's.
+    /// Sampled revisions, oldest first; at most one period's worth.
     notes: VecDeque<i64>,
-    /// Notes that make a period.
+    /// Samples per retention period.
     full: usize,
-    /// Notes between compactions.
+    /// Samples between compactions.
     every: u32,
-    /// Notes since the last compaction.
+    /// Samples since the last compaction.
     since: u32,
 }
 

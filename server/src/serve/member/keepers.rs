@@ -19,17 +19,16 @@ use crate::errors::ServeError;
 use crate::metrics::disk::DiskMetrics;
 use crate::util::clock;
 
-/// Bytes that one step of upkeep may move.
+/// Bytes that one maintenance step may move.
 const STEP_BYTES: u64 = 4 * 1024 * 1024;
-/// Pause of upkeep when there is nothing to do.
+/// Pause of maintenance when there is nothing to do.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
-/// Pause of upkeep when the disk is full, or fails.
+/// Pause of maintenance when the disk is full, or fails.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause of the log writer when the process has no free descriptor.
 const STALLED_PAUSE: Duration = Duration::from_millis(20);
 
-/// Wakes a keeper that waits when it has nothing to do, and ends it. Ringing costs one atomic exchange unless the
-/// keeper waits.
+/// Wakes an idle keeper, or tells it to stop. Ringing costs one atomic exchange unless the keeper is waiting.
 #[derive(Debug, Default)]
 pub(super) struct Bell {
     rings: Notify,
@@ -37,20 +36,20 @@ pub(super) struct Bell {
 }
 
 impl Bell {
-    /// There is work.
+    /// Signals that there is work.
     pub(super) fn ring(&self) {
         self.rings.notify_one();
     }
 
-    /// There will be no more work than there is.
+    /// Tells the keeper to finish its pending work and stop.
     pub(super) fn end(&self) {
         self.ended.store(true, Ordering::SeqCst);
         self.ring();
     }
 
-    /// Waits for so long, or until the end; `true` if that has come.
+    /// Sleeps for `time`, or until the bell ends. Returns whether it has ended.
     pub(super) async fn sleep(&self, time: Duration) -> bool {
-        // Nothing but the end rings the bell of a keeper that sleeps.
+        // The bell of a keeper that uses `sleep` is rung only by `end`.
         self.has_ended() || tokio::time::timeout(time, self.rung()).await.is_ok()
     }
 
@@ -58,19 +57,19 @@ impl Bell {
         self.ended.load(Ordering::SeqCst)
     }
 
-    /// Waits for a ring since the last one waited for.
+    /// Waits for a ring. Returns at once if there was one since the last wait.
     async fn rung(&self) {
         self.rings.notified().await;
     }
 
-    /// Waits for a ring, for `most` at most.
+    /// Waits for a ring, or until `most` has elapsed.
     async fn rung_within(&self, most: Duration) {
-        // Either is a reason to look again.
+        // The caller checks for work after a ring and after a timeout alike.
         let _ = tokio::time::timeout(most, self.rung()).await;
     }
 }
 
-/// Lets the time pass that the disk takes for a step.
+/// Sleeps for the simulated disk latency of one step, if there is any.
 pub(super) async fn take_time(host: &dyn Host) {
     let time = host.step_time();
     if !time.is_zero() {
@@ -78,10 +77,10 @@ pub(super) async fn take_time(host: &dyn Host) {
     }
 }
 
-/// Writes and syncs the log whenever `bell` rings, until it ends and nothing waits. Retries during a shortage of descriptors.
+/// Writes and syncs the log whenever `bell` rings, until it ends and no write is pending. Retries during a shortage of descriptors.
 ///
 /// # Errors
-/// [`ServeError::Storage`]: the log takes nothing more.
+/// [`ServeError::Storage`]: the log accepts no more writes.
 pub(super) async fn keep_log(
     bell: Arc<Bell>,
     committer: Arc<Committer>,
@@ -90,7 +89,7 @@ pub(super) async fn keep_log(
 ) -> Result<(), ServeError> {
     let mut stalled_since = None;
     loop {
-        // Looked at before the step, so that one step follows everything that came before the end.
+        // Read before the step, so that a final step covers all writes that were queued before the end.
         let ended = bell.has_ended();
         take_time(&*host).await;
         let began = clock::now();
@@ -118,10 +117,10 @@ pub(super) async fn keep_log(
     }
 }
 
-/// Reads the log for whoever must not wait for the disk, until `bell` ends.
+/// Reads the log for tasks that must not block on the disk, until `bell` ends.
 ///
 /// # Errors
-/// None: what cannot be read is told to whoever asked.
+/// None: a read error is returned to the task that requested the read.
 pub(super) async fn keep_reads(
     bell: Arc<Bell>,
     mut reads: LogReads,
@@ -130,7 +129,7 @@ pub(super) async fn keep_reads(
     loop {
         let read = tokio::select! {
             biased;
-            // Nothing but the end rings.
+            // This bell is rung only by `end`.
             () = bell.rung() => return Ok(()),
             Some(read) = reads.next() => read,
             else => return Ok(()),
@@ -154,11 +153,11 @@ pub(super) async fn keep_disk_reads(bell: Arc<Bell>, reader: DiskReader, host: A
     }
 }
 
-/// Does the engine's upkeep until `bell` ends. What is damaged is told once and left alone, and what cannot be written
-/// is tried again: the rest goes on.
+/// Runs the engine's maintenance until `bell` ends. Corrupt data is reported once and skipped, and failed writes are retried; other
+/// maintenance continues.
 ///
 /// # Errors
-/// [`ServeError::Storage`]: the log takes nothing more.
+/// [`ServeError::Storage`]: the log accepts no more writes.
 pub(super) async fn keep_engine(
     bell: Arc<Bell>,
     store: Store,
@@ -189,7 +188,7 @@ pub(super) async fn keep_engine(
             }
         }
         failing = false;
-        // Whoever waits for an answer needs the core too.
+        // Leave CPU time for requests.
         let rest = 1.0 / store.upkeep_share() - 1.0;
         bell.rung_within(began.elapsed().mul_f64(rest)).await;
     }

@@ -9,7 +9,7 @@ use raft::Store;
 
 use crate::util::flag::FlagPole;
 
-/// Looks in a row without a leader after which streams end.
+/// Consecutive checks without a leader after which streams end.
 const LOOKS_MAX: u32 = 3;
 
 /// Raises `leaderless` while streams that need a leader must end. Never returns.
@@ -21,12 +21,12 @@ pub(super) async fn watch(store: Store, election_ms: u64, leaderless: FlagPole) 
     }
 }
 
-/// Looks in a row without a leader.
+/// Counts consecutive checks without a leader.
 #[derive(Debug, Default)]
 struct Count(u32);
 
 impl Count {
-    /// Takes one look; whether streams must end.
+    /// Records one check. Returns whether streams must end.
     fn look(&mut self, has_leader: bool) -> bool {
         self.0 = if has_leader { 0 } else { self.0.saturating_add(1) };
         self.0 >= LOOKS_MAX

@@ -24,17 +24,17 @@ use crate::serve::startup::once::Force;
 use crate::settings::Settings;
 use crate::util::flag::{Flag, FlagPole};
 
-/// What a member is started with.
+/// The inputs for starting a member.
 pub struct Start<'a> {
-    /// Its settings; where it listens is up to whoever serves its connections.
+    /// The member's settings. Listening is up to the caller.
     pub settings: &'a Settings,
-    /// Its data.
+    /// The member's data directory.
     pub disk: Arc<dyn Disk>,
-    /// Where chance comes from; differs from one start to the next.
+    /// The random seed, which must differ from one start to the next.
     pub seed: u64,
-    /// What it runs on.
+    /// Runs the member's background loops.
     pub host: Arc<dyn Host>,
-    /// Raised to end it.
+    /// Raised to stop the member.
     pub stop: Flag,
 }
 
@@ -44,10 +44,10 @@ impl std::fmt::Debug for Start<'_> {
     }
 }
 
-/// How a member ended that did not fail.
+/// Why a member stopped without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// It was asked to, or has left the cluster.
+    /// It was told to stop, or was removed from the cluster.
     Over,
     /// Its store is outdated, corrupt or diverged. It is to be started again, without [`Settings::force_new_cluster`], and then
     /// rebuilds the store.
@@ -57,11 +57,11 @@ pub enum End {
 /// Opens a member in the runtime of the calling task, which becomes the home shard, and runs it until its flag is raised
 /// or it fails.
 ///
-/// `serve` begins to take connections: from members at once, from clients after [`Member::joined`], until
-/// [`Member::stopping`] is raised. What it gives waits until the last of them has ended.
+/// `serve` starts accepting connections: from members at once, from clients after [`Member::joined`], until [`Member::stopping`] is raised.
+/// The future that it returns completes when the last connection has closed.
 ///
 /// # Errors
-/// Why it could not open or had to end.
+/// The error that prevented the start or stopped the member.
 pub async fn live<Serving, Served>(
     start: Start<'_>,
     serve: impl FnOnce(Member) -> Serving,
@@ -118,7 +118,7 @@ where
     let store = match opened {
         Some(Ok(store)) => store,
         Some(Err(error)) => {
-            // Its own end may be for the same reason, or none.
+            // Ignore the storage's result: it is either a success, or possibly the same error again.
             let _ = storage.end().await;
             return if matches!(error, ServeError::Store(raft::Error::Damaged)) {
                 Ok(End::Behind)
@@ -167,7 +167,7 @@ where
     relay.abort();
     stopping.set(true);
     if failed.is_ok() {
-        // Before anything ends: what is under way here is then finished by way of the new leader.
+        // Transfer leadership first, so that requests in flight complete through the new leader.
         store.hand_over().await;
     }
     member.retire().await;
@@ -178,7 +178,7 @@ where
     let ended = match failed {
         Ok(End::Behind) => {
             if let Err(error) = store.give_up(&*disk) {
-                // It opens as it is, and is told the same again.
+                // The store then opens unchanged, and the same condition is detected again.
                 tracing::warn!(%error, "failed to mark the store to be rebuilt");
             }
             Ok(End::Behind)
@@ -190,7 +190,7 @@ where
     ended.and_then(|ended| closed.map(|()| ended))
 }
 
-/// A member that was removed has ended well, as an etcd has; so has one that gets a new store.
+/// Maps the store's reason for stopping to an outcome. Removal from the cluster is a clean exit, as in etcd, and so is a pending rebuild.
 fn end_for(reason: raft::Error) -> Result<End, ServeError> {
     match reason {
         raft::Error::Behind { .. } => {

@@ -51,7 +51,7 @@ use crate::util::flag::{Flag, FlagPole};
 /// How long a member waits for a quorum before it serves.
 const JOINING_MAX: Duration = Duration::from_secs(5);
 
-/// What every shard makes its services from.
+/// The shared state from which each shard builds its services.
 #[derive(Clone)]
 pub struct Member {
     store: Store,
@@ -88,8 +88,8 @@ impl std::fmt::Debug for Member {
 }
 
 impl Member {
-    /// Begins to serve an open store: starts the tasks that a member has once, in the runtime of the calling task.
-    /// Connections and streams end when `stopping` is raised.
+    /// Starts the member's background tasks for an open store, in the runtime of the calling task. Connections and streams end when
+    /// `stopping` is raised.
     #[must_use]
     pub(super) fn begin(
         store: Store,
@@ -147,12 +147,12 @@ impl Member {
         member
     }
 
-    /// The same member, with these routes on its peer port too.
+    /// Adds these routes to the member's peer port.
     pub(super) fn with_peer_routes(self, peer_routes: axum::Router) -> Member {
         Member { peer_routes: self.peer_routes.merge(peer_routes), ..self }
     }
 
-    /// The same member, with a status page. Starts sampling for it.
+    /// Adds a status page, and starts sampling for it.
     pub(super) fn with_status_page(self, settings: &Settings) -> Member {
         let hosts = (&settings.listen.access.hosts, settings.client_urls.as_slice());
         let page = StatusPage::start(self.store.clone(), Arc::clone(&self.metrics), hosts, self.stopping());
@@ -198,12 +198,12 @@ impl Member {
         }
     }
 
-    /// Waits for the quorum that [`Member::joined`] may have given up on; possibly for ever.
+    /// Waits for a quorum without the time limit of [`Member::joined`]; possibly forever.
     pub(super) async fn until_quorum(&self) {
         self.has_joined.flag().raised().await;
     }
 
-    /// The same member for another shard, whose tasks `executor` runs.
+    /// A handle to this member for another shard, whose tasks `executor` runs.
     pub(super) fn new_shard(&self, listen: &ListenSettings, executor: Executor) -> Member {
         let (store, task) = self.store.new_shard();
         executor.spawn(Box::pin(task));
@@ -211,7 +211,7 @@ impl Member {
         Member { store, connections, executor, ..self.clone() }
     }
 
-    /// What serves clients' connections in this runtime.
+    /// The client port, which serves connections in this runtime.
     #[must_use]
     pub fn client_port(&self) -> Port {
         Port {
@@ -230,19 +230,19 @@ impl Member {
         }
     }
 
-    /// What serves other members' connections. Only for the home shard, in whose runtime the store was opened.
+    /// The peer port. Only for the home shard, in whose runtime the store was opened.
     #[must_use]
     pub fn peer_port(&self) -> Port {
         let port = self.client_port();
         Port { front: Front { surface: Surface::Peer, ..port.front }, ..port }
     }
 
-    /// Tells whoever asks for the member's health that it serves no more.
+    /// Sets the gRPC health status to `NOT_SERVING`.
     pub async fn retire(&self) {
         self.health.set_service_status("", ServingStatus::NotServing).await;
     }
 
-    /// What this shard serves.
+    /// Builds this shard's services and routers.
     pub(super) fn parts(&self) -> Arc<Parts> {
         let view = View {
             store: self.store.clone(),
@@ -289,7 +289,7 @@ impl Member {
         self.connections.clone()
     }
 
-    /// Raised when the member ends: no connection is taken from then on.
+    /// Raised when the member stops. No connection is accepted after that.
     #[must_use]
     pub fn stopping(&self) -> Flag {
         self.stopping.clone()
@@ -343,7 +343,7 @@ async fn report_space(Member { store, readers, metrics, mut stopping, .. }: Memb
     }
 }
 
-/// Serves connections that somebody else accepted. Cheap to clone.
+/// Serves connections that the caller has accepted. Cheap to clone.
 #[derive(Clone)]
 pub struct Port {
     connections: Connections,
@@ -358,7 +358,7 @@ impl std::fmt::Debug for Port {
 }
 
 impl Port {
-    /// Serves one connection until either side ends it, or the member stops and what was under way is answered.
+    /// Serves one connection until either side closes it, or the member stops and the requests in flight have finished.
     pub async fn serve<S>(self, stream: S)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -23,9 +23,9 @@ use crate::serve::startup::{first_start, sets};
 use crate::settings::Settings;
 use crate::util::flag::{Flag, FlagPole};
 
-/// The file that a store with data has.
+/// Exists in every store that has data.
 const MANIFEST_POINTER: &str = "CURRENT";
-/// The file that a member has which was started before.
+/// Exists once a member has been started on the directory.
 const IDENTITY: &str = "IDENTITY";
 pub(in crate::serve) const NO_IDENTITY: &str = "the data directory has data but no IDENTITY, which identifies the member; restore that \
      file, replace the member (remove it, add it again, and start it on a new directory), or without a quorum recover its data with \

@@ -13,14 +13,13 @@ use crate::util::clock;
 
 /// Bytes read in one step.
 const STEP_BYTES: u64 = 1 << 20;
-/// Bytes a second at least, so that a round of a small store does not last for days, and at most, for the sake of
-/// those who use the disk.
+/// Minimum and maximum scrub rate, bytes per second. The minimum keeps a small store's round from lasting days; the maximum leaves disk
+/// bandwidth for other work.
 const RATES: (f64, f64) = (1048576.0, 16_777_216.0);
-/// The first round begins so long after the start, unless rounds are more frequent.
+/// Delay of the first round after the start, unless the interval is shorter.
 const FIRST_AFTER: Duration = Duration::from_secs(3600);
 
-/// Reads all of the store every `every`, until `bell` ends; never if that is zero. What is damaged is logged and
-/// counted.
+/// Verifies the whole store once per `every`, until `bell` ends; zero disables it. Corruption is logged and counted.
 pub(super) async fn keep_scrubbed(
     bell: Arc<Bell>,
     store: Store,

@@ -21,26 +21,26 @@ use crate::settings::Settings;
 /// Threads for reads that miss the page cache. One list occupies half of them at most.
 const DISK_READERS: usize = 8;
 
-/// How soon a keeper's work is to be done, where others want the same cores.
+/// A keeper's CPU scheduling priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
-    /// At once: its steps are short, and everybody waits for them.
+    /// Scheduled at once: its steps are short, and requests wait for them.
     Prompt,
-    /// As all else.
+    /// Normal priority.
     Usual,
-    /// After all else.
+    /// Low priority.
     Behind,
 }
 
-/// What a member runs on.
+/// Runs a member's background loops: on threads in the server, and as tasks in the simulator.
 pub trait Host: Send + Sync + 'static {
-    /// Runs a keeper to its end, in a runtime whose time the keeper may wait for. Its steps block on the disk.
+    /// Runs a keeper to completion, in a runtime that has timers. Its steps block on the disk.
     ///
     /// # Errors
-    /// [`ServeError::Thread`] if there is nothing to run it on.
+    /// [`ServeError::Thread`] if its thread or runtime cannot be created.
     fn run(&self, name: &'static str, urgency: Urgency, keeper: Keeper) -> Result<(), ServeError>;
 
-    /// How long the disk takes for a step of the storage, where that time does not pass by itself.
+    /// The simulated disk latency of one storage step; zero for a real disk.
     fn step_time(&self) -> Duration {
         Duration::ZERO
     }
@@ -51,12 +51,12 @@ pub trait Host: Send + Sync + 'static {
     }
 }
 
-/// What does the steps of a part of the storage, until its end.
+/// One background loop of the storage, as a future.
 pub type Keeper = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 type Ended = oneshot::Receiver<Result<(), ServeError>>;
 
-/// See the module's text.
+/// The keepers of one member's storage: their wake-up signals, and their results.
 pub(super) struct Storage {
     host: Arc<dyn Host>,
     log_bell: Arc<Bell>,
@@ -89,7 +89,7 @@ impl Storage {
     /// Opens the store, and starts its keepers. `seed` must differ from one opening to the next.
     ///
     /// # Errors
-    /// As [`open_store`], and [`ServeError::Thread`]. [`Storage::end`] is due then too.
+    /// As [`open_store`], and [`ServeError::Thread`]. [`Storage::end`] must be called even then.
     pub(super) async fn open(
         &mut self,
         settings: &Settings,
@@ -145,7 +145,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Waits until a keeper ends that should not; gives the reason. Safe to drop and call again until it returns.
+    /// Waits until a keeper exits unexpectedly, and returns its result. Cancel-safe.
     pub(super) async fn failed(&mut self) -> Result<(), ServeError> {
         tokio::select! {
             biased;
@@ -155,10 +155,10 @@ impl Storage {
         }
     }
 
-    /// Writes out what waits, and ends the keepers.
+    /// Flushes pending writes, and stops the keepers.
     ///
     /// # Errors
-    /// Why one of them had to end, if that was not told before.
+    /// The error of a keeper that failed, unless it was already reported.
     pub(super) async fn end(&mut self) -> Result<(), ServeError> {
         self.log_bell.end();
         self.upkeep_bell.end();
@@ -183,13 +183,13 @@ impl Storage {
         keeper: impl Future<Output = Result<(), ServeError>> + Send + 'static,
     ) -> Result<Ended, ServeError> {
         let (end, ended) = oneshot::channel();
-        // Its end is told by `ended`, also if it panics.
+        // `ended` reports the keeper's exit, even after a panic.
         self.host.run(name, urgency, Box::pin(async move { drop(end.send(keeper.await)) }))?;
         Ok(ended)
     }
 }
 
-/// Waits for the end of a keeper, for ever if it has not started or its end was told. A panic ends it as a failure.
+/// Waits for a keeper to exit; forever if it has not started or its exit was already reported. A panic counts as a failure.
 async fn ended(keeper: &mut Option<Ended>) -> Result<(), ServeError> {
     let Some(running) = keeper else { return std::future::pending().await };
     let result = running.await;

@@ -8,17 +8,17 @@ use super::storage::{Host, Keeper, Urgency};
 use crate::errors::ServeError;
 use crate::runtime::thread::start;
 
-/// Priority of threads behind all others: while a core is wanted by others too, they get about a tenth of it.
+/// The nice value of low-priority threads, which get about a tenth of a contended core.
 const BEHIND: i32 = 10;
 
-/// Nanoseconds for which Linux lets the log's thread have a core before others get theirs, the least that there is. Whoever asks for
-/// little is given a core at once when the disk has answered, and all who wait for their writes wait for this thread.
+/// The log thread's scheduler time slice, in nanoseconds: the minimum that Linux allows. A thread with a short slice is scheduled at once
+/// when its I/O completes, and every write waits for this thread.
 const LOG_SLICE_NANOS: u64 = 100_000;
 
-/// Gives each keeper of the storage a thread: it blocks on the disk.
+/// Runs each keeper of the storage on its own thread, since keepers block on the disk.
 #[derive(Debug)]
 pub(crate) struct Threads {
-    /// Those of the shards other than home.
+    /// The spawners of the shards other than home.
     pub(crate) spawners: Vec<Spawner>,
     /// Each thread holds a clone until it ends. Nothing is sent.
     pub(crate) running: crossbeam_channel::Sender<()>,

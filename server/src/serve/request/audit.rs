@@ -23,18 +23,18 @@ use crate::protocol::pb::authpb::permission::Type;
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::keelsonpb as groups;
 
-/// A call that may have to be told of, under way.
+/// A call in progress that may need an audit log line.
 pub(super) struct Audit {
     method: Method,
     remote: Remote,
-    /// What is asked for, as far as it has come; of a stream nothing is kept.
+    /// The request bytes received so far; `None` for a stream.
     request: Option<Arc<Mutex<Kept>>>,
     user: String,
     code: Code,
 }
 
 impl Audit {
-    /// Begins if `method` administers, or may do so.
+    /// Starts an audit record if `method` is administrative, or may be, depending on the request.
     pub(super) fn begin(method: Method, remote: Remote, request: Option<&Arc<Mutex<Kept>>>) -> Option<Audit> {
         // Whether these need root depends on the request.
         let may_need_root =
@@ -46,12 +46,12 @@ impl Audit {
         Some(Audit { method, remote, request, user: String::new(), code: Code::Cancelled })
     }
 
-    /// Who calls. Without authentication it is whoever a certificate names.
+    /// Records the calling user. With authentication off, it is the name in the client certificate.
     pub(super) fn by(&mut self, user: &str) {
         user.clone_into(&mut self.user);
     }
 
-    /// The call ends with `response`, or begins to answer.
+    /// Records the status of `response`, and logs the call. A stream is logged when its response starts.
     pub(super) fn answered(mut self, response: &Response<Body>) {
         self.code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
     }
@@ -70,9 +70,9 @@ impl Drop for Audit {
     }
 }
 
-/// What a request is about; `None` for a read that clients poll, which is logged only if it fails.
+/// The subject of a request; `None` for a read that clients poll, which is logged only if it fails.
 fn subject(method: Method, message: Bytes) -> Option<String> {
-    /// A message that cannot be read is about nothing.
+    /// A message that does not decode is treated as empty.
     fn read<T: Message + Default>(message: Bytes) -> T {
         T::decode(message).unwrap_or_default()
     }

@@ -13,12 +13,12 @@ use tower::BoxError;
 use super::tap::Source;
 use crate::protocol::error::status;
 
-/// Precedes a message: whether it is compressed, and its length.
+/// Length of a gRPC message prefix: the compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 /// An estimate for a request's stream, headers and futures.
 const OVERHEAD_BYTES: usize = 8 * 1024;
 
-/// The body of a call with one request. It fails if that does not fit the budget.
+/// The body of a call with one request. It fails if the request does not fit the memory budget.
 pub(super) struct Charged {
     body: Source,
     /// Shared with the response's future, since the message outlives the body.
@@ -46,7 +46,7 @@ impl Charged {
 }
 
 impl Meter {
-    /// The further memory that the message needs, by its next `data`.
+    /// Consumes the next `data`, and returns the additional memory that the message needs.
     fn measure(&mut self, data: &[u8]) -> usize {
         let (head, rest) = data.split_at((PREFIX_BYTES - self.prefix.len()).min(data.len()));
         self.prefix.extend_from_slice(head);

@@ -13,7 +13,7 @@ use crate::protocol::pb::etcdserverpb::{
     response_op,
 };
 
-/// A request that was understood.
+/// A decoded request.
 #[derive(Debug)]
 pub(super) enum Asked {
     Range(RangeRequest),
@@ -26,7 +26,7 @@ pub(super) enum Asked {
     Alarm(AlarmRequest),
 }
 
-/// The quantities of a line `request stats`; -1 where etcd counts nothing.
+/// The fields of the log line `request stats`; -1 where etcd counts nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stats {
     pub(super) request_count: i64,
@@ -35,14 +35,14 @@ pub(super) struct Stats {
     pub(super) response_bytes: i64,
 }
 
-/// What is known of an answer.
+/// A summary of a response.
 #[derive(Debug, Default)]
 pub(super) struct Answered {
-    /// It, unless it is too long to be kept.
+    /// The message, unless it is too long to keep.
     pub(super) message: Option<Bytes>,
-    /// Its bytes; `None` if there is none.
+    /// The message's length; `None` if there is no message.
     pub(super) bytes: Option<usize>,
-    /// Of one to Range: rows that came, and how many there are.
+    /// For Range: the number of rows returned, and the response's `count`.
     pub(super) rows: Option<(u64, u64)>,
 }
 
@@ -53,7 +53,7 @@ impl Answered {
     }
 }
 
-/// Whether what the method does is applied, or read, so that it may be slow at it. The rest answers from memory.
+/// Whether the method at `path` can be logged as a slow apply, because it applies an entry or reads keys. The others respond from memory.
 pub(super) fn is_applied(path: &str) -> bool {
     matches!(
         path,
@@ -69,7 +69,7 @@ pub(super) fn is_applied(path: &str) -> bool {
 }
 
 impl Asked {
-    /// Reads the request of the method at `path`; `None` if it is another's, or no request.
+    /// Decodes the request of the method at `path`; `None` for other methods, or if it is malformed.
     pub(super) fn read(path: &str, message: Bytes) -> Option<Asked> {
         Some(match path {
             "/etcdserverpb.KV/Range" => Asked::Range(RangeRequest::decode(message).ok()?),
@@ -91,7 +91,7 @@ impl Asked {
         matches!(self, Asked::Txn(request) if is_read_only(request))
     }
 
-    /// What etcd puts before the request.
+    /// The `prefix` field of etcd's log line.
     pub(super) fn prefix(&self) -> &'static str {
         match self {
             Asked::Range(_) => "read-only range ",
@@ -100,7 +100,7 @@ impl Asked {
         }
     }
 
-    /// The request as the line about a slow apply has it.
+    /// The request as it appears in `apply request took too long`.
     pub(super) fn text(&self) -> String {
         match self {
             Asked::Range(request) => range(request),
@@ -125,7 +125,7 @@ impl Asked {
         }
     }
 
-    /// The request as the line about any slow call has it.
+    /// The request as it appears in `request stats`.
     pub(super) fn content(&self) -> String {
         match self {
             Asked::Range(request) => range(request),
@@ -138,7 +138,7 @@ impl Asked {
         }
     }
 
-    /// The answer as the line about a slow apply has it.
+    /// The response as it appears in `apply request took too long`.
     pub(super) fn answer(&self, answered: &Answered) -> String {
         let Some(bytes) = answered.bytes else { return String::new() };
         let of_ranges = match self {
@@ -161,7 +161,7 @@ impl Asked {
         format!("{}size:{bytes}", of_ranges.unwrap_or_default())
     }
 
-    /// What is counted of a call.
+    /// The counts and sizes for `request stats`.
     pub(super) fn stats(&self, request_bytes: usize, answered: &Answered) -> Stats {
         let len = |bytes: usize| i64::try_from(bytes).unwrap_or(i64::MAX);
         let mut stats = Stats {
@@ -195,7 +195,7 @@ impl Asked {
 }
 
 impl Stats {
-    /// Of calls that etcd counts nothing of.
+    /// For calls for which etcd counts nothing.
     pub(super) const NONE: Stats =
         Stats { request_count: -1, request_bytes: -1, response_count: -1, response_bytes: -1 };
 }
@@ -293,7 +293,7 @@ fn comparison(one: &Compare) -> String {
     fields.0
 }
 
-/// Fields in protobuf's text form; those with their zero are left out.
+/// Builds protobuf's text format. Fields with a zero value are omitted.
 #[derive(Default)]
 pub(super) struct Fields(String);
 
@@ -332,7 +332,7 @@ impl Fields {
         self.bytes(name, value.as_bytes())
     }
 
-    /// A member, as etcdctl shows it.
+    /// Appends a member ID in hexadecimal, as etcdctl shows it.
     pub(super) fn id(&mut self, name: &str, value: u64) -> &mut Self {
         if value == 0 { self } else { self.word(name, &format!("{value:x}")) }
     }
@@ -342,7 +342,7 @@ impl Fields {
     }
 }
 
-/// Bytes between quotation marks; what is no text is escaped.
+/// Quotes `bytes`, escaping control characters and invalid UTF-8.
 fn quoted(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() + 2);
     text.push('"');

@@ -49,25 +49,25 @@ use crate::runtime::executor::Executor;
 use crate::tls::Session;
 use crate::util::flag::Flag;
 
-/// What is served at a listener.
+/// The kind of traffic that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Surface {
-    /// gRPC and pages for clients.
+    /// gRPC and the HTTP endpoints for clients.
     Client,
     /// gRPC alone.
     Grpc,
-    /// Pages for clients alone.
+    /// Only the HTTP endpoints for clients.
     Http,
     /// Metrics and health.
     Metrics,
     /// The status page.
     Status,
-    /// Raft's messages of other members, and pages for them.
+    /// Raft's stream and the HTTP endpoints for peers.
     Peer,
 }
 
 impl Surface {
-    /// What a log line calls it.
+    /// The name that is used in log lines.
     pub(crate) fn traffic(self) -> &'static str {
         match self {
             Surface::Client => "grpc+http",
@@ -110,23 +110,24 @@ impl Parts {
     }
 }
 
-/// Whether a member that sheds its clients rejects the call at `path`. Administration stays, so that it can be inspected.
+/// Whether a member that sheds its clients rejects the call at `path`. Administrative calls are still served, so that the member can be
+/// inspected.
 pub(crate) fn is_shed(path: &str) -> bool {
     ["/etcdserverpb.KV/", "/etcdserverpb.Watch/", "/etcdserverpb.Lease/", "/v3lockpb.", "/v3electionpb."]
         .iter()
         .any(|service| path.starts_with(service))
 }
 
-/// What a connection's requests meet. Cheap to clone.
+/// The request handler of one connection. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Front {
     pub(crate) parts: Arc<Parts>,
     pub(crate) surface: Surface,
-    /// Where the other end is.
+    /// The client's address.
     pub(crate) remote: Remote,
     /// Identifies the connection and its host in the store's fair queues.
     pub(crate) client: Client,
-    /// What TLS tells of the other end: with a client's certificate, who it is. `None` in the clear.
+    /// The TLS session, with the client's identity if it presented a certificate. `None` without TLS.
     pub(crate) session: Option<Session>,
     /// Describes the connection to the store's accounting, from its first request on.
     pub(crate) registration: Arc<OnceLock<Registration>>,
@@ -175,7 +176,7 @@ impl Front {
         self.parts.store.register_connection(self.client.connection, address, common_name, user_agent)
     }
 
-    /// A gRPC call whose messages are counted, that ends at its deadline, and is told of if it takes too long.
+    /// Serves a gRPC call with message counting, its deadline, and slow request logging.
     fn observed(&self, mut request: Request<Source>) -> Answering {
         let deadline = match Deadline::of(request.headers()) {
             Ok(deadline) => deadline,
@@ -244,7 +245,8 @@ impl Front {
         store.check_recovered().err().map(|error| status(&error))
     }
 
-    /// A call for which it matters who calls: now, at a later request of its stream, or to whoever reads the log.
+    /// Serves a call whose caller may have to be identified: to authorize it, to authorize later requests of its stream, or for the audit
+    /// log.
     fn identified(&self, method: Method, mut request: Request<Noted>, mut audit: Option<Audit>) -> Answering {
         let credentials = Credentials::of(request.headers(), self.session.as_ref());
         if !method.has_one_request() {
@@ -299,7 +301,7 @@ impl Front {
         Answering::new(response, Some(method.service()))
     }
 
-    /// A call that is no [`Method`]: a health check, or an error.
+    /// Serves a call that is not a [`Method`]: a health check, or an unknown method.
     fn unlisted(&self, request: Request<Noted>) -> Answering {
         const HEALTH: &str = "grpc.health.v1.Health";
         let path = request.uri().path();
@@ -383,14 +385,14 @@ fn refused(refusal: Refusal) -> Answering {
     Answering::new(Box::pin(std::future::ready(Ok(response))), None)
 }
 
-/// An answer on its way.
+/// The future of a response.
 pub(crate) struct Answering {
     answer: Boxed,
-    /// The gRPC service that makes it.
+    /// The gRPC service that produces it.
     service: Option<&'static str>,
     /// The call, if it is a unary one.
     call: Option<Call>,
-    /// Counts the answers, if they are a stream.
+    /// Counts the response messages of a stream.
     sent: Option<Counted>,
     /// Its span, if it is traced.
     traced: Option<Traced>,
@@ -438,14 +440,14 @@ impl Future for Answering {
     }
 }
 
-/// Puts what tonic answers by itself in etcd's words.
+/// Rewrites tonic's own errors to etcd's messages.
 fn in_etcds_words(response: Response<Body>, service: &'static str) -> Response<Body> {
     if !response.headers().contains_key(Status::GRPC_STATUS) {
         return response;
     }
     let refusal = match response.extensions().get::<Status>() {
         Some(status) => worded_by_tonic(status),
-        // Only the answer to an unknown method has no status to look at.
+        // Only the response to an unknown method has no status extension.
         None => Some(Refusal::UnknownMethod(service)),
     };
     refusal.map_or(response, |refusal| Status::from(refusal).into_http())

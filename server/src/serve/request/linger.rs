@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 /// Bytes that are read and discarded.
 pub(super) const DISCARDED_BYTES_MAX: u64 = 16 << 20;
-/// Time after which the stream is reset all the same.
+/// Time after which the stream is reset anyway.
 const LINGER: Duration = Duration::from_secs(10);
 
 /// A request body whose rest is discarded in the background when it is dropped.
@@ -51,7 +51,7 @@ impl Drop for Lingering {
             }
             Poll::Ready(())
         };
-        // Mostly the rest has arrived, or the client has reset the stream.
+        // Usually the rest has already arrived, or the client has reset the stream.
         if discard(&mut Context::from_waker(Waker::noop())).is_pending()
             && let Ok(runtime) = Handle::try_current()
         {

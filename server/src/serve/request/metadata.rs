@@ -8,7 +8,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// Fields that are looked at.
+/// The fields that the server uses.
 const KNOWN: [&str; 8] = [
     "content-type",
     "authorization",
@@ -21,11 +21,11 @@ const KNOWN: [&str; 8] = [
 ];
 const ENCODING: &str = "grpc-encoding";
 const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
-/// Fields, and bytes of a field, up to which it is cheaper to keep them all.
+/// Up to this many fields, each of up to `SHORT_BYTES`, it is cheaper to keep them all.
 const FEW: usize = 16;
 const SHORT_BYTES: usize = 256;
 
-/// Leaves in `headers` what is needed to answer.
+/// Selects the response's compression, and drops unused fields if `headers` is large.
 pub(super) fn reduce(headers: &mut HeaderMap) {
     headers.remove(ACCEPT_ENCODING);
     if let Some(encoding) = headers.get(ENCODING).cloned() {
@@ -40,7 +40,7 @@ pub(super) fn reduce(headers: &mut HeaderMap) {
     }
 }
 
-/// A value that does not keep the bytes around it.
+/// Copies a value, so that it does not keep its shared buffer alive.
 fn copied(value: &HeaderValue) -> HeaderValue {
     HeaderValue::from_bytes(value.as_bytes()).expect("it was one")
 }

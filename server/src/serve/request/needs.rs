@@ -3,19 +3,19 @@
 
 use crate::metrics::grpc::Method;
 
-/// What a method needs of its caller while authentication is on.
+/// The privilege that a method requires of its caller while authentication is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// The store decides, request by request.
+    /// The store authorizes each request.
     Store,
-    /// A proved name, whoever it is.
+    /// Any authenticated user.
     Somebody,
     /// The role `root`.
     Root,
 }
 
 impl Need {
-    /// Of `method`. What is not named here is for root.
+    /// The privilege that `method` requires. Methods that are not listed require root.
     pub(crate) fn of(method: Method) -> Need {
         match method {
             Method::KvRange
@@ -40,7 +40,7 @@ impl Need {
             | Method::ElectionLeader
             | Method::ElectionObserve
             | Method::ElectionResign => Need::Store,
-            // Whoever wants to change an alarm needs more; see there.
+            // Changing an alarm also requires root, which its handler checks.
             Method::ClusterMemberList
             | Method::VersionsVersionList
             | Method::MaintenanceStatus

@@ -5,12 +5,12 @@
 //!
 //! INVARIANT: anything but an uncompressed `RangeResponse` yields no count.
 
-/// The rows of one message.
+/// An incremental parser that counts the rows of one message.
 #[derive(Debug)]
 pub(super) struct Rows {
-    /// What the next byte is.
+    /// The parser's state.
     next: Next,
-    /// The varint under way, and the bits of it that have come.
+    /// The varint being decoded, and the number of its bits seen so far.
     value: u64,
     bits: u32,
     rows: u64,
@@ -19,16 +19,16 @@ pub(super) struct Rows {
 
 #[derive(Debug, Clone, Copy)]
 enum Next {
-    /// Of gRPC's prefix, with so many bytes of it passed.
+    /// In the gRPC prefix, after this many bytes.
     Prefix(u8),
     Tag,
-    /// Of a number, the value of this field.
+    /// In the varint value of this field.
     Number(u64),
-    /// Of the length of this field.
+    /// In the length of this field.
     Length(u64),
-    /// To be skipped, as are so many.
+    /// Skipping this many more bytes.
     Skipped(u64),
-    /// Anything.
+    /// Parsing was abandoned; all further bytes are ignored.
     GivenUp,
 }
 
@@ -41,7 +41,7 @@ impl Rows {
         Rows { next: Next::Prefix(0), value: 0, bits: 0, rows: 0, count: 0 }
     }
 
-    /// Rows that came, and the number that the answer says there are.
+    /// The number of rows seen, and the response's `count`.
     pub(super) fn counted(&self) -> Option<(u64, u64)> {
         (!matches!(self.next, Next::GivenUp)).then_some((self.rows, self.count))
     }

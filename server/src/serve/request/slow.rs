@@ -31,7 +31,7 @@ use crate::protocol::pb::etcdserverpb::LeaseGrantResponse;
 use crate::settings::SlowLimits;
 use crate::util::clock;
 
-/// What every call is measured against, and where slow ones are counted.
+/// The thresholds for slow calls, and the metrics that this module updates.
 #[derive(Debug)]
 pub(crate) struct Slow {
     pub(crate) limits: SlowLimits,
@@ -39,17 +39,17 @@ pub(crate) struct Slow {
     pub(crate) lease_ttls: Histogram,
 }
 
-/// Who calls.
+/// The remote address of a connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Remote {
     Tcp(SocketAddr),
     Unix,
-    /// Nobody who has an address.
+    /// The address is not known.
     Unknown,
 }
 
 impl Remote {
-    /// Its address, if it has one.
+    /// The IP address, if there is one.
     pub(crate) fn ip(self) -> Option<IpAddr> {
         match self {
             Remote::Tcp(address) => Some(address.ip()),
@@ -68,7 +68,7 @@ impl Display for Remote {
     }
 }
 
-/// A unary call under way.
+/// A unary call in progress.
 #[derive(Debug)]
 pub(super) struct Call {
     slow: Arc<Slow>,
@@ -79,7 +79,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// A call of the method at `path` begins. What comes in of it is put in `request`.
+    /// Starts timing a call of the method at `path`. Its request message is collected in `request`.
     pub(super) fn begin(
         slow: Arc<Slow>,
         path: &'static str,
@@ -89,7 +89,7 @@ impl Call {
         Call { slow, path, remote, began: Instant::now(), request }
     }
 
-    /// The answer is known; its body may be watched from here on.
+    /// Stops timing, and wraps the response body if the call is to be logged or counted.
     pub(super) fn answered(mut self, response: Response<Body>) -> Response<Body> {
         if let Some(whole) = self.request.lock().whole() {
             self.began = whole;
@@ -106,7 +106,7 @@ impl Call {
         let rows = (self.path == RANGE).then(Rows::new);
         let report = Report { call: self, took, error, answer: Kept::default(), rows };
         if response.body().is_end_stream() {
-            // Nothing follows, and nobody will ask.
+            // An empty body is never polled, so report now.
             drop(report);
             return response;
         }
@@ -117,13 +117,13 @@ impl Call {
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 
-/// What is told of a call once its answer has passed.
+/// Logs a call once its response has been sent.
 struct Report {
     call: Call,
     took: Duration,
     error: Option<String>,
     answer: Kept,
-    /// Of an answer to Range, which may be too long to be kept.
+    /// Counts the rows of a Range response, which may be too long to keep.
     rows: Option<Rows>,
 }
 
@@ -172,7 +172,7 @@ impl Drop for Report {
             None => Stats::NONE,
         };
         let content = lazy(|| asked.as_ref().map(Asked::content).unwrap_or_default());
-        // As in etcd, whoever asked for everything is told of a slow one as of any other.
+        // As in etcd, at debug level a slow call is logged like any other.
         if is_curious {
             self.tell_of_any(stats, &content);
         } else {

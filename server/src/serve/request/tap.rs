@@ -19,26 +19,26 @@ use tower::BoxError;
 use super::linger::Lingering;
 use crate::api::position::Position;
 
-/// Bytes of a message that are kept; of a longer one only its length is known.
+/// Most bytes of a message to keep; of a longer one only the length is known.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
-/// What comes before a message: whether it is compressed, and its length.
+/// Length of a gRPC message prefix: the compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
-/// The first message of a body, as far as it is kept.
+/// The first message of a body, retained up to a size limit.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     frames: SmallVec<[Bytes; 1]>,
     /// Bytes in `frames`.
     bytes: usize,
-    /// Bytes that have come.
+    /// Bytes seen so far, retained or not.
     passed: usize,
-    /// When all of the message had come.
+    /// When the message was completely received.
     whole: Option<Instant>,
 }
 
 impl Kept {
     pub(super) fn push(&mut self, frame: &Bytes) {
-        // The first frame has the length, whatever its own.
+        // Always keep the first frame, whatever its size: it has the message's length.
         if self.frames.is_empty() || self.bytes < KEPT_BYTES_MAX {
             self.bytes += frame.len();
             self.frames.push(frame.clone());
@@ -49,12 +49,12 @@ impl Kept {
         }
     }
 
-    /// When the message was there, if all of it is.
+    /// When the message was completely received, if it has been.
     pub(super) fn whole(&self) -> Option<Instant> {
         self.whole
     }
 
-    /// Bytes of the message; `None` before any came.
+    /// The message's length; `None` before its prefix has arrived.
     pub(super) fn len(&self) -> Option<usize> {
         let prefix = self.frames.first()?.get(1..PREFIX_BYTES)?;
         Some(prefix.iter().fold(0, |len, &byte| len << 8 | usize::from(byte)))
@@ -101,7 +101,7 @@ impl Source {
     }
 }
 
-/// The body of a request, whose first message is kept for whoever holds the other end.
+/// A request body that retains its first message in a shared `Kept`, and can count its messages.
 #[derive(Debug)]
 pub(super) struct Noted {
     body: Source,
@@ -149,17 +149,17 @@ impl Body for Noted {
     }
 }
 
-/// The body of an answer, which somebody watches pass and is told the end of.
+/// A response body that reports its data and its final status to a `Watcher`.
 pub(super) struct Watched<W: Watcher> {
     body: tonic::body::Body,
     watcher: W,
 }
 
-/// See [`Watched`]. It is dropped when the body has ended, or the client has gone.
+/// The observer of a [`Watched`] body. It is dropped when the body ends, or the client disconnects.
 pub(super) trait Watcher: Unpin {
     fn pass(&mut self, data: &Bytes);
 
-    /// The call has ended so. Not told if the client has gone.
+    /// Receives the call's final status. Not called if the client disconnects.
     fn end(&mut self, _: &Status) {}
 }
 
@@ -201,7 +201,7 @@ impl<W: Watcher> Body for Watched<W> {
     }
 }
 
-/// Counts messages by their prefixes, wherever frames cut them.
+/// Counts messages by their prefixes, regardless of frame boundaries.
 #[derive(Debug)]
 pub(super) struct Counted {
     counter: IntCounter,

@@ -22,7 +22,7 @@ use crate::protocol::pb::etcdserverpb::RequestOp;
 use crate::protocol::pb::etcdserverpb::request_op::Request;
 use crate::util::clock;
 
-/// A call under way. Given up, it ends as cancelled.
+/// A traced call in progress. If dropped early, its span ends as cancelled.
 pub(super) struct Traced {
     traces: Arc<Traces>,
     call: Context,
@@ -32,18 +32,18 @@ pub(super) struct Traced {
 }
 
 impl Traced {
-    /// The call of the method at `path` that came just now; `None` if it is not traced.
+    /// Starts tracing a call of the method at `path`; `None` if it is not sampled.
     pub(super) fn begin(traces: &Arc<Traces>, path: &'static str, headers: &HeaderMap) -> Option<Traced> {
         let call = traces.begin(path, headers)?;
         Some(Traced { traces: Arc::clone(traces), call, path, request: None, has_ended: false })
     }
 
-    /// What comes in of its request is found in `request`.
+    /// Sets where the call's request message is collected.
     pub(super) fn asks(&mut self, request: Option<&Arc<Mutex<Kept>>>) {
         self.request = request.cloned();
     }
 
-    /// The answer is known; the call ends with its body.
+    /// Records the response. The call's span ends with the response body.
     pub(super) fn answered(mut self, response: Response<Body>) -> Response<Body> {
         self.tell_of_operation();
         match Status::from_header_map(response.headers()) {
@@ -54,7 +54,7 @@ impl Traced {
         response
     }
 
-    /// The span of what a unary call did, from when its request was there as a whole.
+    /// Emits the child span for a unary call's operation, starting when its request was completely received.
     fn tell_of_operation(&self) {
         let Some(request) = &self.request else { return };
         let request = request.lock();
@@ -88,7 +88,7 @@ impl Drop for Traced {
     }
 }
 
-/// Whether the span of a call that ended so is marked as failed, by OpenTelemetry's conventions for servers.
+/// Whether `code` marks a span as failed, by OpenTelemetry's conventions for servers.
 fn is_servers_fault(code: Code) -> bool {
     matches!(
         code,
@@ -123,7 +123,7 @@ fn name(code: Code) -> &'static str {
     }
 }
 
-/// What etcd calls an operation and tells of it; `None` if it tells nothing.
+/// etcd's span name and attributes for an operation; `None` if etcd has no span for it.
 fn operation(asked: &Asked) -> Option<(&'static str, Vec<KeyValue>)> {
     let text =
         |name: &'static str, bytes: &[u8]| KeyValue::new(name, String::from_utf8_lossy(bytes).into_owned());

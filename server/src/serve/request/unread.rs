@@ -26,10 +26,10 @@ use tonic::body::Body;
 
 use super::linger::{DISCARDED_BYTES_MAX, Lingering};
 
-/// Pause in an HTTP/2 body after which the response no longer waits for it; without a stated length, the whole wait.
+/// How long the response waits for the next frame of an HTTP/2 body. For a body without a declared length, the limit of the total wait.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Returns `response`, which needs nothing of the body of `request`.
+/// Drains the body of `request`, and returns `response`, which does not depend on it.
 pub(crate) async fn respond(
     mut response: Response<Body>,
     request: Request<Incoming>,
@@ -40,23 +40,23 @@ pub(crate) async fn respond(
     Ok(response)
 }
 
-/// A request's body, for whoever answers it and for whoever reads the rest.
+/// A request body that is shared between the handler and the code that drains it.
 pub(super) struct Shared(Arc<Mutex<Asked>>);
 
 struct Asked {
     body: Lingering,
-    /// Whether the client has been asked for it, if it waits for that.
+    /// False while a client that sent `Expect` still waits for `100 Continue`.
     is_asked: bool,
 }
 
-/// See the module's text.
+/// A handle for draining the part of a request body that the handler did not read.
 pub(super) struct Unread {
     body: Option<Shared>,
     is_http2: bool,
 }
 
 impl Unread {
-    /// The request to be answered, and what will be left of it.
+    /// Splits a request into the request for the handler, and the handle that drains its body.
     pub(super) fn of(request: Request<Incoming>) -> (Request<Shared>, Unread) {
         let is_http2 = request.version() == Version::HTTP_2;
         let may_be_left = !request.body().is_end_stream();
@@ -67,10 +67,10 @@ impl Unread {
         (request, Unread { body: unread, is_http2 })
     }
 
-    /// Reads what `response` left, or lets it say that the connection closes.
+    /// Drains the rest of the body, or else marks an HTTP/1 `response` with `Connection: close`.
     pub(super) async fn finish(self, response: &mut Response<Body>) {
         let Some(mut body) = self.body else { return };
-        // Whoever has it still reads it while the answer goes out.
+        // If the handler still holds the body, it reads it while the response is sent.
         if Arc::strong_count(&body.0) > 1 || body.is_end_stream() {
             return;
         }

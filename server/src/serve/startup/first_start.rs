@@ -25,7 +25,7 @@ use crate::data_dir::{ETCD_SOURCE, JOINING, REBUILD};
 use crate::errors::ServeError;
 use crate::settings::Settings;
 
-/// What a member advertises if no flag says otherwise.
+/// The default of `--initial-advertise-peer-urls`.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// The identity that data from etcd's directory takes instead of `stored`; `None` if it keeps that.
@@ -41,7 +41,7 @@ pub(super) fn adopted_by_etcd_data(
     reconcile(stored, &described_for_etcd(config, stored, has_run), config.force_new_cluster)
 }
 
-/// For a directory that has a member, completes `settings.bootstrap` with what the flags leave open.
+/// For a directory that has a member, fills in the parts of `settings.bootstrap` that the flags do not specify.
 pub(crate) fn describe(config: &Config, settings: &mut Settings) {
     // Errors are reported when the store is opened.
     let disk = DirDisk::open_unlocked(&settings.data_dir).ok();
@@ -103,8 +103,8 @@ pub(crate) fn warn_if_alone(settings: &Settings, members: &[Member]) {
     }
 }
 
-/// The cluster that the flags describe. What they leave open is as in `stored`: etcd's own recovery procedure starts restored members
-/// without `--initial-cluster`.
+/// The cluster that the flags describe. Anything that they do not specify is taken from `stored`: etcd's own recovery procedure starts
+/// restored members without `--initial-cluster`.
 fn described(config: &Config, stored: &Origin) -> Result<Origin, String> {
     let flags = config.bootstrap().map_err(|error| error.to_string());
     let advertised = &config.initial_advertise_peer_urls;

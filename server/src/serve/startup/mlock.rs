@@ -1,6 +1,6 @@
 //! Implements `--memory-mlock`, which locks the process's memory so that it is never swapped out.
 
-/// Locks every page from its first use on, or warns that it cannot.
+/// Locks each page in memory when it is first touched. Logs a warning on failure.
 pub(crate) fn lock_memory() {
     match platform::lock_memory() {
         Ok(()) => tracing::info!("locked process memory"),

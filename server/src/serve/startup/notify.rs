@@ -9,10 +9,10 @@ use std::time::Duration;
 use crate::errors::ServeError;
 use crate::runtime::thread;
 
-/// How often the service manager is told that a start goes on.
+/// How often the start timeout is extended with the service manager.
 const START_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Says that the server is ready.
+/// Notifies the service manager that the server is ready.
 pub(crate) fn ready() {
     tell("READY=1");
 }
@@ -34,7 +34,7 @@ pub(crate) fn while_starting<T>(start: impl FnOnce() -> Result<T, ServeError>) -
     started
 }
 
-/// Nothing happens without a service manager.
+/// Sends `state` to the service manager, if there is one.
 fn tell(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&path, state) {

@@ -7,7 +7,7 @@ use super::auto_join::AutoJoin;
 use super::switch::Switch;
 use crate::settings::Settings;
 
-/// The requests of a start. Every restart gets the default, which has none.
+/// The options that apply to one start only. A restart within the process gets the default, which has none.
 #[derive(Default)]
 pub(in crate::serve) struct OneTime {
     /// `--force-new-cluster`.
@@ -23,7 +23,7 @@ pub(in crate::serve) struct OneTime {
 pub(in crate::serve) struct Force(());
 
 impl OneTime {
-    /// Takes the requests out of the settings that last.
+    /// Moves the one-time options out of the settings, which restarts reuse.
     pub(in crate::serve) fn take(
         settings: &mut Settings,
         auto_join: Option<&mut AutoJoin>,

@@ -18,7 +18,7 @@ use crate::tls::Tls;
 
 /// Largest body of a request or a response.
 pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// Time for a status once connected, including the other side's name lookups and a proxy's own connecting.
+/// Timeout for a status request once connected. It includes the peer's name lookups, and a proxy's own connection setup.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -28,12 +28,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A route of the peer port.
 pub(super) struct Route {
     pub(super) path: &'static str,
-    /// What status 404 says about the peer.
+    /// The explanation to report if the peer responds with 404.
     pub(super) if_missing: &'static str,
 }
 
 impl Route {
-    /// The status of the member at `urls`, from the first URL that gives one.
+    /// The status of the member at `urls`, from the first URL that responds.
     pub(super) async fn get<T: DeserializeOwned>(
         &self,
         urls: &[String],
@@ -80,7 +80,7 @@ pub(super) fn json(value: &impl Serialize) -> Response {
         .into_response()
 }
 
-/// Logs why the member waits: when the reason changes, and now and then.
+/// Logs why the member is waiting: whenever the reason changes, and periodically.
 #[derive(Default)]
 pub(super) struct WaitLog(Option<(String, Instant)>);
 

@@ -16,7 +16,7 @@ const AUTHORITY: &[u8] = b":authority";
 pub(super) const REPLACEMENT: &[u8] = b"authority.invalid";
 /// HTTP/2's default, which the server does not raise.
 const TABLE_BYTES_MAX: usize = 4096;
-/// What HTTP/2 adds for each field to the size of a header list.
+/// Bytes that HTTP/2 adds to the size of a header list for each field.
 const FIELD_BYTES: usize = 32;
 /// Pseudo-headers that a request can have. They precede all other fields.
 const PSEUDO_HEADERS_MAX: usize = 5;
@@ -39,7 +39,7 @@ pub(super) fn needs_repair(block: &[u8]) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Repairs the blocks of one connection, which it must be given from the first on.
+/// Repairs the header blocks of one connection. It must be given all of them, starting with the first.
 pub(super) struct Transcoder {
     decoder: Decoder<'static>,
     encoder: Encoder<'static>,

@@ -34,7 +34,7 @@ const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
-/// Gives the requests of a stream a valid authority.
+/// A read filter that gives every request of a connection a valid authority.
 pub(super) struct Repaired {
     /// `None` once the connection is known to need no repair.
     filter: Option<Box<Filter>>,
@@ -44,7 +44,7 @@ pub(super) struct Repaired {
 
 struct Filter {
     input: BytesMut,
-    /// What has yet to come of the preface.
+    /// The part of the preface that has not been received yet.
     preface: &'static [u8],
     /// Bytes of the current frame that have yet to pass unchanged.
     passing: usize,
@@ -88,7 +88,7 @@ impl Filter {
             let Some(head) = Head::parse(&self.input) else { return Ok(Step::NeedsInput) };
             if head.kind == HEADERS {
                 return match self.header_block(head) {
-                    // h2 has seen nothing else, so it can decide.
+                    // Nothing has been rewritten yet, so leave the error to h2.
                     Err(_) if self.transcoder.is_none() => Ok(Step::NeedsNoRepair),
                     step => step,
                 };

@@ -30,7 +30,7 @@ use crate::tls::Tls;
 
 type Rejection = (StatusCode, String);
 
-/// What a member needs to admit others.
+/// The state with which a running member admits joining members.
 #[derive(Clone)]
 pub(in crate::serve) struct Admission {
     store: Store,

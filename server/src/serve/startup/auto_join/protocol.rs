@@ -27,7 +27,7 @@ const SET_ROUTE: Route =
     Route { path: SET_PATH, if_missing: "its version cannot admit members to replica sets; upgrade it" };
 /// Most peer URLs of one member.
 pub(super) const URLS_MAX: usize = 64;
-/// Time in which a member admits another or gives up; the request is then repeated.
+/// Timeout for admitting a member. After it, the joining member retries.
 pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a member belongs to a cluster.
@@ -37,16 +37,16 @@ pub(super) enum Status {
     /// It has no data. A process that has once reported otherwise never reports this again.
     Empty {
         name: String,
-        /// The member id that this process has drawn.
+        /// The member ID that this process has generated.
         id: u64,
-        /// Of its cluster flags.
+        /// The fingerprint of its cluster flags.
         fingerprint: u64,
     },
     /// It has an identity in a cluster, with or without a quorum.
     Member,
 }
 
-/// Requests a place in the cluster, instead of any member with the same peer URLs. Idempotent.
+/// A request to join the cluster, replacing any member with the same peer URLs. Idempotent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct JoinRequest {
     pub(super) id: u64,
@@ -77,7 +77,7 @@ pub(super) struct Admitted {
     pub(super) members: Vec<Member>,
 }
 
-/// The status of the member at `urls`, from the first URL that gives one.
+/// The status of the member at `urls`, from the first URL that responds.
 pub(super) async fn status(urls: &[String], tls: Option<&Arc<Tls>>) -> Result<Status, String> {
     ROUTE.get(urls, tls).await
 }

@@ -43,10 +43,10 @@ pub(super) fn existing_set(
     found.map(|set| set.id).or_else(|| listed?.previous.is_empty().then_some(FIRST_SET))
 }
 
-/// The members of a set that the member at `requester` wants added, with the ids that their processes have drawn.
+/// The members of a set that the member at `requester` wants added, with the IDs that their processes have generated.
 ///
 /// # Errors
-/// What the set waits for.
+/// The reason why the set cannot be added yet.
 pub(super) async fn new_members(
     listed: &ListedSet,
     requester: &[String],

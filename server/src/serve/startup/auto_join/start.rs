@@ -24,7 +24,7 @@ pub(in crate::serve) struct Candidate {
     tls: Option<Arc<Tls>>,
     /// The member id that it gets if it is empty.
     id: u64,
-    /// Never becomes true again.
+    /// Once false, it never becomes true again.
     is_empty: AtomicBool,
 }
 

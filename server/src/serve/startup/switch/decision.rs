@@ -6,22 +6,22 @@ use std::collections::BTreeSet;
 use super::EntryId;
 use super::protocol::{Ballot, Switched};
 
-/// The way out of a switch that cannot complete.
+/// Advice for a switch that cannot complete.
 pub(super) const START_OVER: &str =
     "If Keelson has not served yet, start over: stop it and remove keelson-store on every member";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision<'a> {
-    /// For this member.
+    /// Vote for the member with this ID.
     Vote(u64),
     Copy(&'a Switched),
-    /// For this reason.
+    /// Wait, for this reason.
     Wait(String),
     /// The member must not start, for this reason.
     Reject(String),
 }
 
-/// For a member that is not chosen yet, and knows etcd's log to be `committed` up to that entry.
+/// Decides the next step of a member that has not been chosen, and that knows etcd's log to be committed up to `committed`.
 pub(super) fn decide<'a>(
     own: &Ballot,
     committed: EntryId,
@@ -78,7 +78,7 @@ fn follow<'a>(own: &Ballot, committed: EntryId, cluster: &'a Switched) -> Decisi
     }
 }
 
-/// `candidate` and all whose votes lead to it.
+/// `candidate`, and all members that voted for it directly or transitively.
 fn supporters(candidate: u64, voting: &[Ballot]) -> BTreeSet<u64> {
     let mut found = BTreeSet::from([candidate]);
     while let Some(next) = voting

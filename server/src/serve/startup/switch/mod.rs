@@ -42,13 +42,13 @@ use decision::{Decision, START_OVER, decide};
 use peers::Peers;
 use protocol::{Ballot, Responder, Switched};
 
-/// The term of what `etcdutl snapshot restore` writes. Every leader's is higher.
+/// The term of the entries that `etcdutl snapshot restore` writes. Every leader's term is higher.
 const RESTORED_TERM: u64 = 1;
 
 /// A member that has etcd's data, and needs its peers to get a store.
 pub(in crate::serve) struct Switch {
     etcd: EtcdMember,
-    /// The one that it has if it is chosen.
+    /// The identity that this member takes if it is chosen.
     identity: Identity,
     disk: Arc<DirDisk>,
     ballot: Arc<Mutex<Ballot>>,

@@ -24,7 +24,7 @@ pub(super) const ROUTE: Route = Route {
                  replace this member; otherwise stop it, remove its keelson-store if it has one, and start this release on it",
 };
 
-/// How far a member has come.
+/// A member's progress in the switch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub(super) enum Status {
@@ -35,12 +35,12 @@ pub(super) enum Status {
 /// A member that has only etcd's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ballot {
-    /// etcd's, combined with the raft groups if there are several.
+    /// etcd's cluster ID, combined with the raft groups if there are several.
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
     /// The end of its log.
     pub(super) last: EntryId,
-    /// The members there.
+    /// The members according to its log.
     pub(super) members: Vec<Member>,
     /// The voters at its commit index, then after each later membership change.
     pub(super) voter_sets: Vec<BTreeSet<u64>>,
@@ -51,7 +51,7 @@ pub(super) struct Ballot {
 /// A member that has the new store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Switched {
-    /// The new cluster's.
+    /// The new cluster's ID.
     pub(super) cluster_id: u64,
     /// The end of the etcd log that was imported.
     pub(super) chosen: EntryId,
@@ -60,7 +60,7 @@ pub(super) struct Switched {
 }
 
 impl Switched {
-    /// Whether the new cluster has had a quorum, which it takes to publish client URLs.
+    /// Whether the new cluster has had a quorum, without which no member can publish client URLs.
     pub(super) fn has_served(&self) -> bool {
         self.members.iter().any(|member| !member.client_urls.is_empty())
     }
