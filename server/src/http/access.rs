@@ -15,16 +15,16 @@ use super::error;
 use crate::config::Allowed;
 use crate::tls::Session;
 
-/// What is allowed.
+/// The allow-lists for hosts and origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Access {
     /// Names that requests may be addressed to.
     pub hosts: Allowed,
-    /// Origins of web pages whose scripts may read answers.
+    /// Origins of web pages whose scripts may read responses.
     pub origins: Allowed,
 }
 
-/// Lets a request through to the pages, or not.
+/// Middleware that enforces the host allow-list and adds the CORS headers.
 pub(super) async fn control(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     let host = host(&request);
     let is_secure = request.extensions().get::<Session>().is_some();
@@ -48,7 +48,7 @@ pub(super) async fn control(State(access): State<Arc<Access>>, request: Request,
 }
 
 impl Access {
-    /// What `Access-Control-Allow-Origin` says, if anything.
+    /// The value for `Access-Control-Allow-Origin`; `None` if the origin is not allowed.
     fn allowed_origin(&self, request: &Request) -> Option<HeaderValue> {
         if self.origins == Allowed::All {
             return Some(HeaderValue::from_static("*"));
@@ -58,7 +58,7 @@ impl Access {
     }
 }
 
-/// The name of the host that a request is addressed to; empty if it says none.
+/// The host name that a request is addressed to; empty if it has none.
 pub(super) fn host(request: &Request) -> &str {
     // HTTP/2 has it in the URI.
     let host = match request.uri().authority() {

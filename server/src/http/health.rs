@@ -12,7 +12,7 @@ use raft::request::{AlarmKind, Range};
 
 use super::{PLAIN, View, error, not_found_page, refuse_method};
 
-/// How long the disk may take to write the log. Reads go on without it, writes do not.
+/// How long a log write may take before the member is unhealthy. A stalled disk blocks writes, but not reads.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A check by name.
@@ -20,7 +20,7 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
 enum Check {
     DataCorruption,
     SerializableRead,
-    /// The same for liveness: a restart does not help a member that waits for its first leader, or for one to confirm its log.
+    /// The serializable read for liveness. A restart does not help a member that waits for its first leader, or for one to confirm its log.
     Alive,
     LinearizableRead,
     NonLearner,
@@ -61,7 +61,7 @@ impl Check {
                 if view.store.status().is_learner {
                     Err("not supported for learner".to_owned())
                 } else if !view.store.votes() {
-                    // Whoever replaces members one by one must not go on yet.
+                    // A rolling replacement must not proceed to the next member yet.
                     Err("not a voter until it has caught up with the log".to_owned())
                 } else {
                     Ok(())
@@ -81,7 +81,7 @@ fn available(view: &View, serializable: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads the first key of this member's replica set; gives the text of what went wrong.
+/// Reads the first key of this member's replica set. Returns the error text on failure.
 async fn read(view: &View, serializable: bool) -> Result<(), String> {
     available(view, serializable)?;
     if !serializable {
@@ -118,7 +118,7 @@ impl Query {
     }
 }
 
-/// A word of a query as it was meant: `%2f` is a slash, `+` a blank. What is no such escape stays.
+/// Percent-decodes a query component; `+` is a space. Invalid escapes are kept.
 fn decoded(word: &str) -> String {
     let mut bytes = Vec::with_capacity(word.len());
     let mut rest = word.as_bytes();
@@ -152,7 +152,7 @@ pub(super) async fn health(State(view): State<View>, RawQuery(query): RawQuery, 
     match unhealthy(&view, &query, serializable).await {
         None => {
             view.metrics.health_success.inc();
-            // Not called JSON: Go guesses the type from the text.
+            // etcd serves this as plain text, since Go guesses the content type from the body.
             let kind = HeaderValue::from_static("text/plain; charset=utf-8");
             ([(header::CONTENT_TYPE, kind)], r#"{"health":"true","reason":""}"#).into_response()
         }
@@ -227,7 +227,7 @@ async fn one_check(
     method: &Method,
 ) -> Response {
     match all.iter().find(|check| check.name() == name) {
-        // Nothing can be excluded where one is asked for.
+        // A request for a single check cannot exclude it.
         Some(check) => {
             let asked = Asked { kind, path: &format!("/{kind}/{name}"), query: &Query::new(query) };
             run(view, &asked, &[*check], method).await
@@ -249,7 +249,7 @@ async fn checks(view: &View, kind: &str, all: &[Check], query: Option<String>, m
     run(view, &Asked { kind, path: &format!("/{kind}"), query: &query }, &wanted, method).await
 }
 
-/// What was asked for: the kind of checks, the path as etcd logs it, and how.
+/// A health request: the kind of checks, the path as etcd logs it, and the query.
 struct Asked<'a> {
     kind: &'a str,
     path: &'a str,

@@ -36,27 +36,27 @@ use crate::metrics::Metrics;
 use crate::protocol::members;
 pub use access::Access;
 
-/// What the handlers look at.
+/// The state that the HTTP handlers read.
 #[derive(Debug, Clone)]
 pub struct View {
     /// The shard's handle of the store.
     pub store: Store,
     /// The member's metrics.
     pub metrics: Arc<Metrics>,
-    /// How long a health check may wait for an answer of the store.
+    /// How long a health check may wait for the store.
     pub request_timeout: Duration,
 }
 
-/// What a client port has only if it is wanted.
+/// The optional endpoints of a client port.
 #[derive(Debug, Clone, Copy)]
 pub struct Pages {
     /// The JSON gateway.
     pub has_gateway: bool,
-    /// Profiles of the program.
+    /// CPU profiles at `/debug/pprof/`.
     pub has_profiles: bool,
 }
 
-/// The paths of a client port, for those whom `access` allows.
+/// The routes of a client port, restricted by `access`.
 pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
     let variables = any(vars::answer).with_state(view.clone());
     let versions = any(version::answer).with_state(view.clone());
@@ -81,12 +81,12 @@ async fn to_gateway(request: axum::extract::Request) -> Response {
     gateway::answer(request).await
 }
 
-/// The paths of a port for metrics alone.
+/// The routes of a metrics-only port.
 pub fn metrics_router(view: View) -> Router {
     router(view)
 }
 
-/// What a port for metrics answers while there is no store yet: only that the member lives.
+/// The response of a metrics port before the store is open: only `/livez` succeeds.
 pub(crate) fn without_store(path: &str) -> Response {
     if path == "/livez" || path.starts_with("/livez/") {
         return (PLAIN, "ok\n").into_response();
@@ -149,7 +149,7 @@ async fn not_found(uri: Uri) -> Response {
     Redirect::temporary(&(String::from_iter(path) + &query)).into_response()
 }
 
-/// Go's page for a path that there is not.
+/// Go's 404 page.
 fn not_found_page() -> Response {
     error(StatusCode::NOT_FOUND, "404 page not found")
 }
@@ -164,7 +164,7 @@ const PLAIN: [(header::HeaderName, HeaderValue); 2] = [
     (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
 ];
 
-/// The refusal of every method but GET, which is all that these paths take.
+/// Rejects every method except GET, the only one that these paths accept.
 fn refuse_method(method: &Method) -> Option<Response> {
     (method != Method::GET).then(|| {
         let mut refused = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");

@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 use super::{PLAIN, error};
 use crate::runtime::thread::start as start_thread;
 
-/// Samples of a second of CPU time: Go's rate, less one so as not to keep step with timers.
+/// Samples per second of CPU time: Go's rate minus one, to avoid running in lockstep with timers.
 const RATE_HZ: i32 = 99;
 const SECONDS_DEFAULT: u64 = 30;
-/// A profile is kept in memory until it is asked for.
+/// Longest profile. Its samples are kept in memory until it ends.
 const SECONDS_MAX: u64 = 600;
 
 const INDEX: &str = "/debug/pprof/
@@ -45,7 +45,7 @@ struct Asked {
     seconds: Option<u64>,
 }
 
-/// Samples the whole program for some time. One at a time.
+/// Profiles the whole process for the requested time. Only one profile can run at a time.
 async fn profile(Query(asked): Query<Asked>) -> Response {
     let seconds = asked.seconds.filter(|seconds| *seconds > 0).unwrap_or(SECONDS_DEFAULT);
     if seconds > SECONDS_MAX {
@@ -59,10 +59,10 @@ async fn profile(Query(asked): Query<Asked>) -> Response {
         Err(reason) => return failed(&reason),
     };
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    // Names are looked up in the program's symbols, which may take seconds: no other client is to wait for that.
+    // Symbolization may take seconds, so it runs on its own thread, where it delays no other client.
     let (sender, made) = oneshot::channel();
     let started = start_thread("keelson-profile", move || {
-        // Whoever asked may be gone.
+        // The client may have disconnected.
         let _ = sender.send(packed(&profiler));
     });
     if let Err(reason) = started {
@@ -80,7 +80,7 @@ async fn profile(Query(asked): Query<Asked>) -> Response {
     (headers, profile).into_response()
 }
 
-/// What was sampled, as `pprof` reads it.
+/// Encodes the samples in `pprof`'s gzipped format.
 fn packed(profiler: &ProfilerGuard<'_>) -> pprof::Result<Vec<u8>> {
     let profile = profiler.report().build()?.pprof()?;
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
@@ -95,7 +95,7 @@ async fn named(Path(name): Path<String>) -> Response {
                 std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
             (PLAIN, words.join("\0")).into_response()
         }
-        // Whoever asks wants addresses turned into names; profiles have names.
+        // `pprof` calls this to symbolize addresses, but these profiles already have symbols.
         "symbol" => (PLAIN, "num_symbols: 0\n").into_response(),
         _ => error(StatusCode::NOT_FOUND, &format!("Unknown profile: {name} is specific to the Go runtime")),
     }

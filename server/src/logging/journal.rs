@@ -14,7 +14,7 @@ use super::line::level_of;
 /// Where journald listens.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// See the module's text. Each `write` is one line.
+/// A writer to the systemd journal. Each `write` is one line.
 pub(super) struct Journal<W> {
     /// Not connected, so that it outlives a restart of journald.
     socket: UnixDatagram,
@@ -26,7 +26,7 @@ impl<W: Write> Journal<W> {
     /// A writer to the journal at `path`.
     ///
     /// # Errors
-    /// If the system gives no socket.
+    /// If no socket can be created.
     pub(super) fn open(path: &Path, fallback: W) -> io::Result<Self> {
         Ok(Journal { socket: UnixDatagram::unbound()?, path: path.to_owned(), fallback })
     }
@@ -35,7 +35,7 @@ impl<W: Write> Journal<W> {
 /// Whether a journal listens at `path`.
 ///
 /// # Errors
-/// Why none does.
+/// The error from connecting to it.
 pub(super) fn check(path: &Path) -> io::Result<()> {
     UnixDatagram::unbound()?.connect(path)
 }

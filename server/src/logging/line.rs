@@ -78,11 +78,11 @@ pub(super) fn level_of(line: &[u8]) -> &[u8] {
     level.unwrap_or_default()
 }
 
-/// File and line, the file without the directories of whoever built the program.
+/// The file and line of a log statement, without the build machine's directories.
 fn caller(metadata: &Metadata<'_>) -> String {
     let file = metadata.file().unwrap_or(metadata.target());
     let short = match file.split_once("/registry/src/") {
-        // Then comes the registry's own directory.
+        // Also skip the registry's own directory.
         Some((_, rest)) => rest.split_once('/').map_or(rest, |(_, path)| path),
         None => file,
     };
@@ -98,7 +98,7 @@ fn push_text(line: &mut String, text: &str) {
 struct Fields {
     message: String,
     json: String,
-    /// What stands between two fields, and between a name and its value.
+    /// The separators between two fields, and between a name and its value.
     comma: &'static str,
     colon: &'static str,
 }

@@ -48,7 +48,7 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct State {
     lines: VecDeque<String>,
-    /// Of `lines` and of the line that is being written.
+    /// Total size of `lines` and of the line that is being written.
     bytes: usize,
     /// Lines dropped since the last one that was queued.
     dropped: u64,

@@ -31,18 +31,18 @@ const MEGABYTE: u64 = 1024 * 1024;
 const DEFAULT_MAX_SIZE: u64 = 100;
 const COMPRESSED: &str = ".gz";
 
-/// When to put a file aside, and what to do with those put aside.
+/// When to rotate a log file, and how to keep the rotated files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rotation {
-    /// Bytes above which the file is put aside. Above 0.
+    /// The size above which the file is rotated, bytes. Positive.
     pub bytes_max: u64,
-    /// Days after which a file put aside is removed; 0 for never.
+    /// Days after which a rotated file is removed; 0 for never.
     pub age_days_max: u64,
-    /// Most files put aside that are kept; 0 for all.
+    /// Most rotated files to keep; 0 for all.
     pub backups_max: u64,
-    /// Compress files put aside.
+    /// Whether to compress rotated files.
     pub compress: bool,
-    /// The settings asked for names in local time, which stay in UTC.
+    /// The settings request file names in local time, which is not supported: names stay in UTC.
     pub wants_local_time: bool,
 }
 
@@ -50,7 +50,7 @@ impl Rotation {
     /// Reads the settings: a JSON object with keys in any case. Unknown keys are ignored, as etcd does.
     ///
     /// # Errors
-    /// A text in etcd's words.
+    /// etcd's error message.
     pub fn from_json(text: &str) -> Result<Rotation, ValueError> {
         let value: Value = serde_json::from_str(text)
             .map_err(|error| ValueError::new(format!("improperly formatted log rotation config: {error}")))?;
@@ -91,7 +91,7 @@ impl Rotation {
     }
 }
 
-/// Gives the time as `2026-12-01T02:03:04.567890Z`.
+/// Returns the current time, as in `2026-12-01T02:03:04.567890Z`.
 pub(super) type Clock = fn() -> String;
 
 /// A log file that is rotated by size.
@@ -102,28 +102,28 @@ pub(super) struct RotatingFile {
     file: File,
     /// Bytes in `file`.
     bytes: u64,
-    /// Wakes the thread that tidies; it ends with this.
+    /// Wakes the cleanup thread, which exits when this is dropped.
     tidy: Sender<()>,
 }
 
 impl RotatingFile {
-    /// Opens the file, or makes it with its directory.
+    /// Opens the file, creating it and its directory if necessary.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     pub(super) fn open(path: &Path, settings: Rotation, clock: Clock) -> io::Result<RotatingFile> {
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory)?;
         }
         let file = append_to(path)?;
         let bytes = file.metadata()?.len();
-        // One ring is enough for however many files were put aside.
+        // One pending wake-up covers any number of rotations.
         let (tidy, rung) = bounded(1);
         let backups = Backups { path: path.to_owned(), settings: settings.clone(), clock };
         std::thread::Builder::new()
             .name("keelson-log-files".to_owned())
             .spawn(move || backups.tidy_when(&rung))?;
-        // What is left of an earlier run.
+        // Clean up after an earlier run.
         let _ = tidy.try_send(());
         Ok(RotatingFile { path: path.to_owned(), settings, clock, file, bytes, tidy })
     }
@@ -133,7 +133,7 @@ impl RotatingFile {
         std::fs::rename(&self.path, &aside)?;
         self.file = append_to(&self.path)?;
         self.bytes = 0;
-        // Full: it will look anyway.
+        // If the channel is full, a cleanup is already pending.
         let _ = self.tidy.try_send(());
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Write for RotatingFile {
     fn write_all(&mut self, line: &[u8]) -> io::Result<()> {
         let len = line.len() as u64;
         if self.bytes > 0 && self.bytes.saturating_add(len) > self.settings.bytes_max {
-            // If it fails the file that is open takes the line.
+            // If the rotation fails, the line goes to the current file.
             let _ = self.put_aside();
         }
         self.file.write_all(line)?;
@@ -165,14 +165,14 @@ fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o600).open(path)
 }
 
-/// The name that a file put aside at `time` has.
+/// The path of a file that is rotated at `time`.
 fn backup_path(path: &Path, time: &str) -> PathBuf {
     let (stem, extension) = split_name(path);
     let time: String = time.chars().take(23).map(|c| if c == ':' { '-' } else { c }).collect();
     path.with_file_name(format!("{stem}-{time}{extension}"))
 }
 
-/// The name in front of its last point, and the rest with the point.
+/// Splits a file name before its last dot.
 fn split_name(path: &Path) -> (String, String) {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     match name.rfind('.') {
@@ -181,7 +181,7 @@ fn split_name(path: &Path) -> (String, String) {
     }
 }
 
-/// The files put aside.
+/// Prunes and compresses the rotated files.
 struct Backups {
     path: PathBuf,
     settings: Rotation,
@@ -191,12 +191,12 @@ struct Backups {
 impl Backups {
     fn tidy_when(&self, rung: &Receiver<()>) {
         while rung.recv().is_ok() {
-            // There is no log to say it in; the next file put aside tries again.
+            // The error cannot be logged from here; the next rotation retries.
             let _ = self.tidy();
         }
     }
 
-    /// Removes what is too old or too much, and compresses the rest.
+    /// Removes the files beyond the age and count limits, and compresses the rest if configured.
     fn tidy(&self) -> io::Result<()> {
         let mut kept = Vec::new();
         for (time, name) in self.list()? {
@@ -229,7 +229,7 @@ impl Backups {
         Ok(())
     }
 
-    /// Times and names of files put aside, newest first.
+    /// Times and names of the rotated files, newest first.
     fn list(&self) -> io::Result<Vec<(String, String)>> {
         let (stem, extension) = split_name(&self.path);
         let directory = match self.path.parent() {
@@ -254,7 +254,7 @@ impl Backups {
     }
 }
 
-/// Replaces a file by its compressed copy; a copy that is there already is of an earlier try that was cut off.
+/// Replaces a file by its compressed copy. An existing copy is from an interrupted attempt, and is overwritten.
 fn compress(path: &Path) -> io::Result<()> {
     let mut copy = path.as_os_str().to_owned();
     copy.push(COMPRESSED);

@@ -13,7 +13,7 @@ pub(crate) fn time_text(since_epoch: Duration) -> String {
     format!("{:.6}", Timestamp::UNIX_EPOCH.checked_add(since_epoch).unwrap_or(Timestamp::MAX))
 }
 
-/// Seconds since 1970 of a time like `2026-12-01T02-03-04.567`; colons for the later dashes will do.
+/// Parses a time like `2026-12-01T02-03-04.567` to Unix seconds. Colons are accepted in the time of day too.
 pub(super) fn seconds(time: &str) -> Option<i64> {
     if time.len() < 23 || !time.is_ascii() {
         return None;

@@ -17,40 +17,40 @@ use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span};
 use tokio::runtime::{Builder, Runtime};
 
-/// The instrumentation that etcd names.
+/// The instrumentation scope, as in etcd.
 const SCOPE: &str = "go.etcd.io/etcd";
 
-/// How long the program waits at its end for the last spans to be sent.
+/// How long shutdown waits for the last spans to be exported.
 const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where traces go, and what they say of this member.
+/// The trace collector, the sampling rate, and this member's identity in traces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceSettings {
     /// Host and port of the collector, which takes OTLP over gRPC.
     pub collector: String,
-    /// What the service is called.
+    /// The `service.name` attribute.
     pub service_name: String,
-    /// What this member is called; empty for nothing.
+    /// The `service.instance.id` attribute; empty for none.
     pub instance_id: String,
-    /// Calls of a million that are traced where the client did not decide.
+    /// Calls per million that are sampled if the client made no sampling decision.
     pub sampled_per_million: u32,
 }
 
-/// Begins the spans of calls.
+/// Creates and exports the spans of calls.
 #[derive(Debug)]
 pub struct Traces {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
     parents: TraceContextPropagator,
-    /// What the connection to the collector lives in.
+    /// Runs the connection to the collector.
     _runtime: Runtime,
 }
 
 impl Traces {
-    /// Begins to send. Whether the collector is there shows later.
+    /// Starts the exporter. It connects to the collector lazily.
     ///
     /// # Errors
-    /// Why not: the address is none, or the system gives no thread.
+    /// If the address is invalid, or the exporter's thread cannot start.
     pub fn open(settings: &TraceSettings) -> Result<Arc<Traces>, String> {
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("keelson-traces").enable_all().build();
@@ -76,7 +76,7 @@ impl Traces {
         Ok(Arc::new(Traces { provider, tracer, parents: TraceContextPropagator::new(), _runtime: runtime }))
     }
 
-    /// The span of a call that came just now; `None` if it is not traced.
+    /// Starts the span of a call that has just arrived; `None` if it is not sampled.
     pub(crate) fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Context> {
         let method = path.trim_start_matches('/').to_owned();
         let parent = self.parents.extract_with_context(&Context::new(), &Headers(headers));
@@ -87,7 +87,7 @@ impl Traces {
         call.span().is_recording().then_some(call)
     }
 
-    /// A step of the traced call `call`, which began some time ago.
+    /// Starts a child span of `call`, backdated to `began`.
     pub(crate) fn step(
         &self,
         call: &Context,
@@ -99,7 +99,7 @@ impl Traces {
         span.start_with_context(&self.tracer, call)
     }
 
-    /// Sends what is left. Blocks for some seconds at most.
+    /// Exports the remaining spans. Blocks for a few seconds at most.
     pub fn close(&self) {
         if let Err(error) = self.provider.shutdown_with_timeout(LAST_SPANS_TIMEOUT) {
             tracing::warn!(%error, "failed to flush traces at shutdown");
@@ -107,7 +107,7 @@ impl Traces {
     }
 }
 
-/// What a client sent about its own trace.
+/// Extracts the client's trace context from the request headers.
 struct Headers<'a>(&'a HeaderMap);
 
 impl Extractor for Headers<'_> {

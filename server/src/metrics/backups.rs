@@ -9,9 +9,9 @@ use crate::util::clock;
 /// One time for each kind of backup.
 #[derive(Debug)]
 pub(crate) struct LastBackup {
-    /// `keelson backup` has reported that it is stored.
+    /// When `keelson backup` last reported a stored backup.
     pub(crate) incremental: Timestamp,
-    /// A snapshot was sent to its end.
+    /// When a snapshot was last sent completely.
     pub(crate) snapshot: Timestamp,
 }
 

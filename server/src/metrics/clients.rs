@@ -8,13 +8,13 @@ use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 
 use super::register;
 
-/// Versions that are told apart; requests of more count under `other`.
+/// Most distinct version labels; further versions count as `other`.
 const VERSIONS_MAX: usize = 32;
-/// Bytes of a version; requests with a longer one count under `other`.
+/// Longest version label, bytes; longer versions count as `other`.
 const VERSION_BYTES_MAX: usize = 64;
 const OTHER: &str = "other";
 
-/// What is counted of one version: unary calls and streams.
+/// The counters of one version: unary calls and streams.
 #[derive(Debug, Clone)]
 struct Version {
     name: String,

@@ -11,17 +11,17 @@ use prometheus::{Histogram, IntCounter, IntGauge, Registry, exponential_buckets}
 
 use super::{counter, gauge, histogram, register};
 
-/// Histograms that the threads of the log and of upkeep observe.
+/// Disk metrics, updated by the log and maintenance threads.
 #[derive(Debug)]
 pub struct DiskMetrics {
     wal_fsync: Histogram,
     backend_commit: Histogram,
-    /// Damage that the scrub found.
+    /// Corruptions that the scrub found.
     pub damages: IntCounter,
-    /// As last measured.
+    /// Size of the data directory, as last measured.
     pub(crate) directory_bytes: IntGauge,
     pub(crate) diverged_bytes: IntGauge,
-    /// When the log's step under way began.
+    /// When the log write in progress started.
     writing_since: Mutex<Option<Instant>>,
 }
 
@@ -60,12 +60,12 @@ impl DiskMetrics {
         metrics
     }
 
-    /// The log's thread begins a step, or has ended it.
+    /// Records the start time of a log write, or its end with `None`.
     pub fn set_writing(&self, since: Option<Instant>) {
         *self.writing_since.lock() = since;
     }
 
-    /// How long the log has waited for the disk by now.
+    /// How long the log write in progress has taken so far; zero if there is none.
     #[must_use]
     pub fn waits_for(&self) -> Duration {
         self.writing_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
@@ -76,7 +76,7 @@ impl DiskMetrics {
         self.wal_fsync.observe(time.as_secs_f64());
     }
 
-    /// How long the log's frames took.
+    /// The histogram of log write and sync times.
     pub(crate) fn sync_durations(&self) -> &Histogram {
         &self.wal_fsync
     }

@@ -3,7 +3,7 @@
 use prometheus::core::Desc;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
 
-/// Names and helps of the families that a collector gives, each of one value without labels.
+/// The name, type and help text of each family of a collector. Each has one series, without labels.
 pub(crate) type Table = [(&'static str, MetricType, &'static str)];
 
 /// Descriptions for the registry, which keeps names unique.

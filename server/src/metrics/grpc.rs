@@ -135,13 +135,13 @@ methods! {
 }
 
 impl Method {
-    /// The method that is called at `path`.
+    /// The method with the request path `path`.
     #[must_use]
     pub fn at(path: &str) -> Option<Method> {
         PATHS.iter().find(|(known, _)| *known == path).map(|(_, method)| *method)
     }
 
-    /// Where it is called.
+    /// The method's request path.
     #[must_use]
     pub fn path(self) -> &'static str {
         PATHS[self as usize].0
@@ -152,24 +152,24 @@ impl Method {
         METHODS[self as usize].0
     }
 
-    /// The service of this full name, if it has a method.
+    /// The static name of the service `name`, if it is served.
     pub(crate) fn service_named(name: &str) -> Option<&'static str> {
         METHODS.iter().map(|(service, ..)| *service).find(|service| *service == name)
     }
 
-    /// Whether it is a plain request and answer.
+    /// Whether the method has one request and one response.
     #[must_use]
     pub fn is_unary(self) -> bool {
         METHODS[self as usize].2 == "unary"
     }
 
-    /// Whether it has one request; so many of the others come that each is counted when it does.
+    /// Whether the method has a single request. Otherwise, requests are counted as they arrive.
     #[must_use]
     pub fn has_one_request(self) -> bool {
         METHODS[self as usize].2 != "bidi_stream"
     }
 
-    /// What etcd calls a request whose time it tells apart.
+    /// The request type label in etcd's latency histograms, for the methods that have one.
     fn request_type(self) -> Option<&'static str> {
         Some(match self {
             Method::KvRange => "Range",
@@ -194,13 +194,13 @@ struct MethodCounters {
     sent: IntCounter,
     is_unary: bool,
     has_one_request: bool,
-    /// Whatever its end.
+    /// Latency histograms that are observed whatever the status code.
     times: Vec<Histogram>,
-    /// Of what failed, and of what ended well.
+    /// Latency histograms in pairs: failed calls, then successful ones.
     outcomes: Vec<[Histogram; 2]>,
-    /// 1 while one is under way.
+    /// Number of calls in progress.
     under_way: Option<IntGauge>,
-    /// When one last ended well, in seconds since 1970.
+    /// When a call last succeeded, in Unix seconds.
     ended: Option<IntGauge>,
 }
 
@@ -230,7 +230,7 @@ impl GrpcMetrics {
         GrpcMetrics { methods: PATHS.iter().map(resolve).collect(), compaction_last }
     }
 
-    /// A call of `method` begins.
+    /// Counts the start of a call of `method`.
     #[must_use]
     pub fn begin(&self, method: Method) -> Handling {
         let counters = Arc::clone(&self.methods[method as usize]);
@@ -262,13 +262,13 @@ impl GrpcMetrics {
     }
 }
 
-/// Families that methods have children of.
+/// The metric families from which each method's series are resolved.
 struct Families {
     started: IntCounterVec,
     handled: IntCounterVec,
     received: IntCounterVec,
     sent: IntCounterVec,
-    /// `None` if nobody asked for it.
+    /// `None` without `--metrics=extensive`.
     handling: Option<HistogramVec>,
     requests: HistogramVec,
     ranges: HistogramVec,
@@ -384,18 +384,17 @@ impl Families {
     }
 }
 
-/// A call under way; counted as handled when dropped.
+/// A call in progress; counted as handled when dropped.
 #[derive(Debug)]
 pub struct Handling {
     counters: Arc<MethodCounters>,
-    /// What is counted if it is dropped now. `Canceled` until told otherwise, since tonic drops what clients
-    /// give up.
+    /// The code to record on drop. It defaults to `Canceled`, since tonic drops the calls that clients abandon.
     code: Code,
     began: Instant,
 }
 
 impl Handling {
-    /// The call ends with `code`.
+    /// Ends the call with `code`.
     pub fn end(mut self, code: Code) {
         self.code = code;
     }
@@ -489,7 +488,7 @@ mod tests {
     #[test]
     fn methods_are_named_as_in_the_protocol() {
         let facts = include_str!("../../testdata/etcd-fields.txt");
-        // What is not etcd's is in no facts of it.
+        // Keelson's own methods are not in etcd's list.
         let etcds = METHODS.iter().filter(|(service, ..)| !service.starts_with("keelsonpb."));
         for (service, name, kind) in etcds {
             let line = facts.lines().find(|line| line.starts_with(&format!("method {service} {name} ")));

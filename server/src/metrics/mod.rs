@@ -71,38 +71,38 @@ use store::{Facts, StoreCollector};
 use versions::VersionCollector;
 use writes::WriteCollector;
 
-/// Everything that this member counts itself.
+/// The member's metrics and their registry.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
     detail: MetricsDetail,
-    /// Calls.
+    /// gRPC calls by method and status code.
     pub grpc: GrpcMetrics,
-    /// Clients.
+    /// Requests by client version.
     pub clients: ClientMetrics,
     /// Syncs and flushes.
     pub disk: Arc<DiskMetrics>,
-    /// Answers of `/health`.
+    /// Successful `/health` checks.
     pub health_success: IntCounter,
-    /// See `health_success`.
+    /// Failed `/health` checks.
     pub health_failures: IntCounter,
-    /// Results of the checks behind `/livez` and `/readyz`, as numbers of times: type, name, status.
+    /// Counts the results of the checks behind `/livez` and `/readyz`, by type, name and status.
     pub health_checks: IntCounterVec,
-    /// The same as 1 or 0: type, name.
+    /// The latest result of each check, 1 or 0, by type and name.
     pub health_check: IntGaugeVec,
     /// Requests that took too long to apply.
     pub slow_applies: IntCounter,
     /// Seconds that leases are granted for.
     pub lease_ttls: Histogram,
-    /// Seconds that hashes of the history take.
+    /// Duration of HashKV calls, seconds.
     pub hash_kv_times: Histogram,
-    /// Seconds that hashes over all took.
+    /// Duration of Hash calls, seconds.
     pub hash_times: Histogram,
-    /// Seconds that copies of the store took until clients had them.
+    /// Duration of completed snapshot streams, seconds.
     pub snapshot_times: Histogram,
     /// When this member was last backed up.
     pub(crate) last_backup: LastBackup,
-    /// Answers of `/metrics`.
+    /// Scrapes of `/metrics`.
     scrapes: IntCounter,
 }
 
@@ -113,7 +113,7 @@ impl Metrics {
         Metrics::with(MetricsDetail::Basic)
     }
 
-    /// The same in as much detail as `detail`.
+    /// Like `new`, with the given level of `detail`.
     #[must_use]
     pub fn with(detail: MetricsDetail) -> Arc<Metrics> {
         let registry = Registry::new();
@@ -123,7 +123,7 @@ impl Metrics {
             &["code"],
         );
         register(&registry, &scrapes);
-        // The scrape that reads it is the one that is under way.
+        // Always 1: the scrape that reads it is in flight.
         let scraping =
             gauge("promhttp_metric_handler_requests_in_flight", "Current number of scrapes being served.");
         scraping.set(1);
@@ -209,7 +209,7 @@ impl Metrics {
         Arc::new(metrics)
     }
 
-    /// Shows what `store` knows from now on.
+    /// Registers the collectors that read `store`.
     pub fn add_store(&self, store: raft::Store, facts: Facts) {
         let id = gauges(
             "etcd_server_id",
@@ -239,19 +239,19 @@ impl Metrics {
         register(&self.registry, &StoreCollector::new(store, facts));
     }
 
-    /// Shows when the certificates of the client port and the peer port expire.
+    /// Exports the certificate expiry times of the client port and the peer port.
     pub(crate) fn add_certificates(&self, client: Option<Arc<Tls>>, peer: Option<Arc<Tls>>) {
         register(&self.registry, &CertificateCollector::new(client, peer));
     }
 
-    /// Shows the space by resource, while the collector that it returns is run.
+    /// Exports space usage by resource. The caller must run the returned collector.
     pub(crate) fn add_space(&self) -> SpaceCollector {
         let collector = SpaceCollector::new();
         register(&self.registry, &collector);
         collector
     }
 
-    /// All of it as text.
+    /// All metrics in the Prometheus text format.
     #[must_use]
     pub fn text(&self) -> Vec<u8> {
         let mut text = Vec::with_capacity(128 * 1024);

@@ -37,7 +37,7 @@ const TABLE: &Table = &[
     ("os_fd_limit", MetricType::GAUGE, "The file descriptor limit."),
 ];
 
-/// The kernel's unit of CPU time in `/proc`, on every Linux that there is.
+/// The kernel's unit of CPU time in `/proc`, which is the same on all supported platforms.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Reads `/proc/self`.
@@ -68,7 +68,7 @@ impl Collector for ProcessCollector {
         };
         let open = std::fs::read_dir("/proc/self/fd").map(|files| files.count());
         families(TABLE, |name| match name {
-            // The directory that is being read is one of them.
+            // Exclude the descriptor that reads the directory.
             "process_open_fds" | "os_fd_used" => open.as_ref().ok().map(|&n| n.saturating_sub(1) as f64),
             "process_max_fds" | "os_fd_limit" => process.limit("Max open files"),
             "process_virtual_memory_max_bytes" => process.limit("Max address space"),
@@ -83,7 +83,7 @@ impl Collector for ProcessCollector {
     }
 }
 
-/// The kernel's texts.
+/// The contents of the `/proc` files.
 struct Process {
     stat: String,
     limits: String,
@@ -115,7 +115,7 @@ impl Process {
         Some(kib * 1024.0)
     }
 
-    /// A soft limit; what is not limited is as large as a number can be.
+    /// A soft limit; `u64::MAX` if unlimited.
     fn limit(&self, name: &str) -> Option<f64> {
         let line = self.limits.lines().find_map(|line| line.strip_prefix(name))?;
         match line.split_whitespace().next()? {

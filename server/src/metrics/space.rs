@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::family::{Family, described, filled, gauge};
 
-/// Between two measurements, at least.
+/// Minimum time between two measurements.
 const PAUSE: Duration = Duration::from_secs(60);
 /// The largest resources get a label of their own.
 const RESOURCES_MAX: usize = 64;
@@ -54,7 +54,7 @@ impl SpaceCollector {
         SpaceCollector { rows: Arc::default(), scraped: Arc::default(), descriptions: described(TABLE) }
     }
 
-    /// Measures after scrapes, for ever. After a failure there are no series, and the next scrape tries again.
+    /// Measures after scrapes, forever. After a failure there are no series, and the next scrape retries.
     pub(crate) async fn run<F: Future<Output = raft::Result<Usage>>>(
         self,
         measure: impl Fn(UsageQuery) -> F,
@@ -106,7 +106,7 @@ fn rows(usage: &Usage) -> Vec<Row> {
     rows.into_iter().chain([(OTHER.to_owned(), other)]).collect()
 }
 
-/// As kubectl names it. `None` for what Kubernetes would not write: `/metrics` needs no user.
+/// The resource's name, as in kubectl. `None` for a name that Kubernetes would not write, since `/metrics` is unauthenticated.
 fn label(path: &[u8]) -> Option<String> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
     String::from_utf8(Resource { path }.name())

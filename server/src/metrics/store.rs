@@ -20,7 +20,7 @@ const COMPACTED_KEYS: &Table = &[(
 const PENDING_EVENTS: &Table =
     &[("etcd_debugging_mvcc_pending_events_total", G, "Total number of pending events to be sent.")];
 
-/// etcd's types: what it counts up in a gauge is a gauge here.
+/// The types are etcd's, even where it uses a gauge as a counter.
 const TABLE: &Table = &[
     ("etcd_server_has_leader", G, "Whether or not a leader exists. 1 is existence, 0 is not."),
     ("etcd_server_is_leader", G, "Whether or not this member is a leader. 1 if is, 0 otherwise."),
@@ -90,15 +90,15 @@ const TABLE: &Table = &[
     ),
 ];
 
-/// The one with labels.
+/// The only family with labels.
 const PEERS: (&str, MetricType, &str) = ("etcd_network_known_peers", G, "The current number of known peers.");
 
-/// What the server was told and the store does not say.
+/// Configuration values that are exported as metrics, and that the store does not report.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts {
     /// Bytes that keys may use; 0 and below: no quota.
     pub quota_bytes: i64,
-    /// What is turned on and off.
+    /// The configured feature gates.
     pub feature_gates: FeatureGates,
 }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::{Context, Failure};
 use crate::protocol::space::printable;
 
-/// Quotas, ranges and moves that are listed: the fullest, the largest and the next.
+/// Most rows in a list. The fullest quotas, the largest ranges and the next moves are shown.
 const ROWS_MAX: usize = 50;
 /// Bytes of a key or name that are shown.
 const TEXT_BYTES_MAX: usize = 256;
@@ -151,7 +151,7 @@ async fn members(store: &Store) -> Value {
     let mut members = store.members();
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let row = |member: &raft::request::Member| {
-        // It was added while the others were asked.
+        // Skip a member that was added while the others were queried.
         let state = states.get(&member.id)?;
         let build = versions.iter().find(|version| version.id == member.id)?.build.as_ref();
         let role = match leader {

@@ -59,14 +59,14 @@ const FILES: [(&str, &str, &str); 7] = [
     ("/plot.js", SCRIPT, include_str!("assets/plot.js")),
 ];
 
-/// What the shards share of the page.
+/// The state of the status page that all shards share.
 pub(crate) struct StatusPage {
     hosts: Hosts,
     samples: Samples,
     space: SpaceCache,
 }
 
-/// What the handlers of one shard use.
+/// The state of one shard's handlers.
 #[derive(Clone)]
 struct Context {
     page: Arc<StatusPage>,

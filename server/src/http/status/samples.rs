@@ -30,7 +30,7 @@ pub(super) struct Samples(Mutex<VecDeque<Sample>>);
 /// One interval. Rates are per second; a latency is `None` if nothing was timed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(super) struct Sample {
-    /// Its end, since 1970.
+    /// The end of the interval, in Unix milliseconds.
     time_ms: u64,
     reads: f32,
     writes: f32,
@@ -173,7 +173,7 @@ impl Durations {
         sum
     }
 
-    /// The quantile of what was observed since `before`. Beyond the last bucket, it is that bucket's bound.
+    /// The quantile of the observations since `before`. Beyond the last bucket, it is that bucket's bound.
     #[expect(clippy::cast_possible_truncation, reason = "a chart needs no more digits")]
     fn quantile_ms(&self, before: &Durations, quantile: f64) -> Option<f32> {
         let count = self.count.checked_sub(before.count).filter(|count| *count > 0)?;
