@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use server::config::{self, Invocation};
 
-/// glibc grows the heap of every thread but the first page by page: a system call for each put. Set in the program
-/// alone, so that simulation keeps the system's allocator.
+/// glibc grows the heaps of all threads but the first page by page, which costs a system call per put. Set only in the binary, so that the
+/// simulator keeps the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -18,7 +18,7 @@ fn main() -> ExitCode {
         // SAFETY: no other thread exists yet.
         unsafe { platform::disable_nss_modules() };
     }
-    // mimalloc's `no_thp` only refrains from requesting them.
+    // mimalloc's `no_thp` only refrains from requesting huge pages.
     let huge_pages = platform::disable_huge_pages();
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
     if let Some(code) = commands::run(&args) {
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// mimalloc gives memory back when it is next asked for some, which an idle thread never does.
+/// mimalloc returns memory to the OS only on a thread's next allocation, which an idle thread never makes.
 fn release_memory() {
     // SAFETY: it may be called by any thread at any time.
     unsafe { libmimalloc_sys::mi_collect(true) }

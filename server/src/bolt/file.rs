@@ -4,10 +4,10 @@
 use super::layout::{fill, write_items};
 use super::{HEAD_BYTES, KEY_BYTES_MAX, Kind, Layout, PAGE_BYTES, Plan, head};
 
-/// What `meta` begins with.
+/// The magic number of a meta page.
 pub(super) const MAGIC: u32 = 0xED0C_DAED;
 pub(super) const VERSION: u32 = 2;
-/// The two copies of `meta`, then the free list.
+/// Page numbers: 0 and 1 are the meta pages, then come the free list and the trees.
 const FREE_LIST: u64 = 2;
 const FIRST_TREE: u64 = 3;
 /// The flag of an item that is a bucket.
@@ -27,21 +27,21 @@ impl Bucket {
     }
 }
 
-/// A file with one large bucket, which is written leaf by leaf, and what stands around it.
+/// A file with one large bucket, which is written leaf by leaf, and the pages before and after its leaves.
 #[derive(Debug)]
 pub(crate) struct Database {
-    /// What comes before the large bucket's leaves.
+    /// The pages before the large bucket's leaves.
     pub(crate) head: Vec<u8>,
     /// The large bucket.
     pub(crate) large: Layout,
-    /// What comes after its last leaf.
+    /// The pages after its last leaf.
     pub(crate) tail: Vec<u8>,
     /// Bytes of the whole file.
     pub(crate) len: u64,
 }
 
 impl Database {
-    /// Places the bucket `name` as planned, and all others behind it.
+    /// Lays out the bucket `name` as planned, followed by the other buckets.
     pub(crate) fn new(name: &'static str, plan: Plan, others: Vec<Bucket>) -> Self {
         let large = plan.place(FIRST_TREE);
         let mut tail = Vec::new();
@@ -81,14 +81,14 @@ impl Database {
     }
 }
 
-/// How a bucket stands in its leaf: its root, and a sequence that etcd does not use.
+/// Encodes a bucket header: its root page, and a sequence number that etcd does not use.
 fn bucket(root: u64) -> [u8; 16] {
     let mut value = [0; 16];
     value[..8].copy_from_slice(&root.to_le_bytes());
     value
 }
 
-/// The page that names everything: the leaf with the buckets, and how many pages there are.
+/// Encodes a meta page, which has the root leaf that lists the buckets, and the page count.
 fn meta(root: u64, pages: u64, transaction: u64) -> Vec<u8> {
     let mut meta = Vec::with_capacity(PAGE_BYTES - HEAD_BYTES);
     let page_bytes = u32::try_from(PAGE_BYTES).expect("4096");
@@ -104,7 +104,7 @@ fn meta(root: u64, pages: u64, transaction: u64) -> Vec<u8> {
     meta
 }
 
-/// FNV-1a of 64 bits, the sum that `meta` carries.
+/// 64-bit FNV-1a, the checksum of a meta page.
 pub(super) fn fnv(bytes: &[u8]) -> u64 {
     bytes
         .iter()

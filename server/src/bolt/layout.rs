@@ -10,11 +10,11 @@ use super::{HEAD_BYTES, ITEM_BYTES, Kind, PAGE_BYTES, head};
 
 const BRANCH_CHILDREN_MIN: usize = 2;
 
-/// The items of a tree, by their keys and lengths.
+/// Groups the items of a tree into leaves, given their keys and value lengths.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plan {
     leaves: Vec<Leaf>,
-    /// First keys of the leaves, one after the other.
+    /// The first key of each leaf, concatenated.
     keys: Vec<u8>,
     /// Bytes of the last leaf.
     filled: usize,
@@ -29,7 +29,7 @@ struct Leaf {
 }
 
 impl Plan {
-    /// Takes in the next item; keys ascend.
+    /// Adds the next item. Keys must ascend.
     pub(crate) fn add(&mut self, key: &[u8], value_len: usize) {
         let len = ITEM_BYTES + key.len() + value_len;
         if let Some(leaf) = self.leaves.last_mut()
@@ -45,7 +45,7 @@ impl Plan {
         self.leaves.push(Leaf { key_end: self.keys.len(), items: 1, pages });
     }
 
-    /// Places the tree from page `first` on.
+    /// Assigns page numbers, starting at `first`.
     pub(crate) fn place(mut self, first: u64) -> Layout {
         if self.leaves.is_empty() {
             self.leaves.push(Leaf { key_end: 0, items: 0, pages: 1 });
@@ -61,18 +61,18 @@ impl Plan {
     }
 }
 
-/// A tree whose pages have their places: first the leaves, then row by row what is above them, the root last.
+/// A tree with assigned page numbers: first the leaves, then each level of branches, the root last.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
     plan: Plan,
     first: u64,
-    /// The rows of branches, from the lowest.
+    /// The levels of branches, lowest first.
     branches: Vec<Vec<Branch>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Branch {
-    /// Where its children end in the row below.
+    /// The end index of its children in the level below.
     children_end: usize,
     /// Its pages, overflow included.
     pages: usize,
@@ -92,22 +92,22 @@ impl Layout {
         self.plan.leaves.len()
     }
 
-    /// Items of a leaf.
+    /// The number of items in a leaf.
     pub(crate) fn items(&self, leaf: usize) -> usize {
         usize::from(self.plan.leaves[leaf].items)
     }
 
-    /// The number behind its last page.
+    /// The page number after its last page.
     pub(crate) fn end(&self) -> u64 {
         self.leaves_end() + self.branches.iter().flatten().map(|branch| branch.pages as u64).sum::<u64>()
     }
 
-    /// The number of its root.
+    /// The page number of its root.
     pub(crate) fn root(&self) -> u64 {
         self.branches.last().map_or(self.first, |top| self.end() - top[0].pages as u64)
     }
 
-    /// Appends leaf `at`, which stands on page `page`; gives the number of the page behind it.
+    /// Appends leaf `at`, which starts at page `page`. Returns the next page number.
     ///
     /// # Panics
     /// If the items are not those that were planned.
@@ -127,7 +127,7 @@ impl Layout {
         page + u64::from(pages)
     }
 
-    /// All pages above the leaves.
+    /// Appends all branch pages.
     pub(crate) fn write_branches(&self, out: &mut Vec<u8>) {
         let mut page = self.leaves_end();
         for row in 0..self.branches.len() {
@@ -152,12 +152,12 @@ impl Layout {
         }
     }
 
-    /// The number behind the last page of its leaves.
+    /// The page number after the last leaf.
     fn leaves_end(&self) -> u64 {
         self.first + self.plan.leaves.iter().map(|leaf| u64::from(leaf.pages)).sum::<u64>()
     }
 
-    /// The next row of branches over the top row, which has at least two pages.
+    /// Builds the next level of branches above the top level, which has at least two pages.
     fn branch_row(&self) -> Vec<Branch> {
         let children = self.children(self.branches.len());
         let bytes = |(key, _): &Child<'_>| ITEM_BYTES + key.len();
@@ -181,7 +181,7 @@ impl Layout {
         row
     }
 
-    /// What the branches of `row` point to.
+    /// The children of the branches at level `row`.
     fn children(&self, row: usize) -> Vec<Child<'_>> {
         let mut page = self.first;
         let mut begin = 0;
@@ -222,7 +222,7 @@ pub(super) fn write_items<'a>(
     }
 }
 
-/// Fills what was written since `begin` up to `pages` whole pages.
+/// Pads the bytes written since `begin` with zeros to `pages` whole pages.
 ///
 /// # Panics
 /// If it is longer.

@@ -25,12 +25,12 @@ pub(crate) use reader::{Items, ReadError, Reader};
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Longest key that bbolt accepts, bytes.
 pub(crate) const KEY_BYTES_MAX: usize = 32_768;
-/// Bytes before the items of a page.
+/// Length of a page header.
 const HEAD_BYTES: usize = 16;
-/// Bytes that an item has beside its key and value.
+/// Length of an item's header.
 const ITEM_BYTES: usize = 16;
 
-/// What a page is.
+/// The type in a page header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Branch = 0x01,
@@ -39,7 +39,7 @@ enum Kind {
     FreeList = 0x10,
 }
 
-/// The head of page `id`, which goes on over `overflow` pages behind it.
+/// Encodes the header of page `id`, which is followed by `overflow` overflow pages.
 fn head(id: u64, kind: Kind, items: usize, overflow: usize) -> [u8; HEAD_BYTES] {
     let mut head = [0; HEAD_BYTES];
     head[..8].copy_from_slice(&id.to_le_bytes());

@@ -31,16 +31,16 @@ const META_BYTES: u64 = 80;
 /// Why a file cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadError {
-    /// The system's reason.
+    /// An I/O error.
     #[error("read failed: {0}")]
     Io(String),
-    /// What it begins with is not bbolt's.
+    /// The file has no valid bbolt meta page.
     #[error("not an etcd database: {0}")]
     Foreign(&'static str),
-    /// A page that is not what it should be.
+    /// A corrupt page.
     #[error("page {page} is corrupt: {reason}")]
     Damaged {
-        /// Its number.
+        /// The page number.
         page: u64,
         /// What is wrong.
         reason: &'static str,
@@ -49,7 +49,6 @@ pub(crate) enum ReadError {
 
 type Result<T> = std::result::Result<T, ReadError>;
 
-/// An open file.
 #[derive(Clone)]
 pub(crate) struct Reader {
     file: Arc<dyn File>,
@@ -62,7 +61,7 @@ impl Reader {
     /// Opens a database in the first `len` bytes of `file`.
     ///
     /// # Errors
-    /// [`ReadError::Foreign`] if neither copy of its head is whole.
+    /// [`ReadError::Foreign`] if neither meta page is intact.
     pub(crate) fn open(file: Arc<dyn File>, len: u64) -> Result<Reader> {
         let first = Meta::read(&file, len, 0)?;
         // The second copy is on page 1. Other offsets hold users' values, which may look like a meta page: they are tried only
@@ -98,7 +97,7 @@ impl Reader {
         Ok(names)
     }
 
-    /// The items of a bucket; `None` if there is no such one.
+    /// The items of a bucket; `None` if it does not exist.
     ///
     /// # Errors
     /// [`ReadError::Damaged`], [`ReadError::Io`].
@@ -112,7 +111,7 @@ impl Reader {
                 return Err(ReadError::Damaged { page: self.root, reason: "bucket has no root" });
             }
             let root = number::<8>(&value, 0);
-            // A small bucket lies in its leaf, as a page behind the root's number.
+            // A small bucket is inline: its page follows the bucket header in the value.
             return if root == 0 {
                 let page = Page::new(self.root, value[16..].to_vec())?;
                 if page.kind != Kind::Leaf {
@@ -161,7 +160,7 @@ impl Reader {
     }
 }
 
-/// One of the two copies of the page that describes the file.
+/// One of the file's two meta pages.
 #[derive(Clone, Copy)]
 struct Meta {
     page_bytes: u64,
@@ -171,7 +170,7 @@ struct Meta {
 }
 
 impl Meta {
-    /// The copy at byte `at` of a file of `len` bytes, or why there is none.
+    /// Reads the meta page at byte `at` of a file of `len` bytes. The inner error says why it is invalid.
     fn read(file: &Arc<dyn File>, len: u64, at: u64) -> Result<std::result::Result<Meta, &'static str>> {
         if at + META_BYTES > len {
             return Ok(Err("file is too short"));
@@ -193,7 +192,7 @@ impl Meta {
     }
 }
 
-/// A page on the way to the next item.
+/// A page on the path from the root to the next item.
 struct Page {
     number: u64,
     /// Branch or leaf.
@@ -201,7 +200,7 @@ struct Page {
     bytes: Vec<u8>,
     /// How many items it has. Their headers fit into `bytes`.
     items: usize,
-    /// The next of its items.
+    /// Index of the next item.
     at: usize,
     /// Bytes left for the keys and values from `at` on.
     room: usize,
@@ -246,7 +245,7 @@ impl Visited {
 /// The items of a bucket, in the order of their keys.
 pub(crate) struct Items {
     reader: Reader,
-    /// A page to be opened.
+    /// The next page to read.
     next: Option<u64>,
     /// From the root to the leaf.
     path: Vec<Page>,

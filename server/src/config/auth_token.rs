@@ -11,13 +11,13 @@ use crate::errors::ConfigError;
 use crate::values::GoDuration;
 
 const FLAG: &str = "auth-token";
-/// How long a token is good unless its options say so.
+/// Default lifetime of a token.
 const TTL: Duration = Duration::from_secs(300);
 
-/// How tokens are signed; `None` for simple ones, which are not.
+/// The JWT settings; `None` for simple tokens.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`]. No option is repeated in it: somebody may have written a key where its file was to stand.
+/// [`ConfigError::Invalid`]. The message quotes no option value, which may be a key that was given in place of its path.
 pub(super) fn jwt(
     token: &str,
     given: &[Given],

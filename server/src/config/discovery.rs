@@ -6,7 +6,7 @@ use crate::client::{ClientOptions, PemPaths};
 use crate::discovery::{Discovery, Records, Registry};
 use crate::errors::ConfigError;
 
-/// Whether members are to be discovered.
+/// Whether discovery is configured.
 pub(crate) fn is_asked(flags: &ClusteringFlags) -> bool {
     !flags.discovery_srv.is_empty() || endpoints(flags).next().is_some()
 }
@@ -18,7 +18,7 @@ fn endpoints(flags: &ClusteringFlags) -> impl Iterator<Item = &String> {
 /// How members are discovered; `None` if they are listed.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`] if there is more than one way to know them, or half a one.
+/// [`ConfigError::Invalid`] if several bootstrap methods are configured, or one is incomplete.
 pub(crate) fn discovery(flags: &ClusteringFlags, given: &[Given]) -> Result<Option<Discovery>, ConfigError> {
     if flags.discovery_fallback == DiscoveryFallback::Proxy {
         return Err(broken_rule(
@@ -57,7 +57,7 @@ pub(crate) fn discovery(flags: &ClusteringFlags, given: &[Given]) -> Result<Opti
     }))
 }
 
-/// The other store, and who asks it.
+/// The client options for the discovery service.
 fn store(flags: &ClusteringFlags) -> ClientOptions {
     let path = |text: &String| (!text.is_empty()).then(|| text.into());
     let (certificate, key) = (path(&flags.discovery_cert), path(&flags.discovery_key));

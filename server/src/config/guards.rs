@@ -8,11 +8,11 @@ use super::given::{Given, Origin, broken_rule, setting_of};
 use super::notice::Notice;
 use crate::errors::ConfigError;
 
-/// Each value of these forbids something more, so a later one must not replace an earlier one.
+/// Each value of these flags adds a restriction, so a later value must not replace an earlier one.
 pub(super) const DENY_LISTS: [&str; 3] = ["client-crl-file", "peer-crl-file", EXCLUSIONS];
 pub(super) const EXCLUSIONS: &str = "value-compression-exclude";
 
-/// The others, of which the last value counts.
+/// The other security flags, for which the last value wins.
 const OTHERS: [&str; 17] = [
     "auth-token",
     "cipher-suites",

@@ -7,43 +7,43 @@
 use std::fmt;
 use std::path::PathBuf;
 
-/// One thing to tell.
+/// A message about the configuration, to be logged once logging is set up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// `ETCD_VERSION`, which monitoring scripts like to set for their own ends, does not ask for the version.
+    /// `ETCD_VERSION` is set. It is ignored, since monitoring scripts often set it for their own use.
     SpecialVariable {
         /// Its name.
         name: String,
         /// Its value.
         value: String,
     },
-    /// A variable sets a flag.
+    /// An environment variable sets a flag.
     UsedVariable {
         /// Its name.
         name: String,
         /// Its value, unless that is a secret.
         value: String,
     },
-    /// A flag wins over its variable.
+    /// A command-line flag overrides its environment variable.
     ShadowedVariable {
         /// Its name.
         name: String,
     },
-    /// A variable means nothing, most likely because it is misspelt.
+    /// An unrecognized environment variable, most likely misspelled.
     UnknownVariable {
         /// `NAME=VALUE`.
         text: String,
     },
     /// The configuration comes from this file alone.
     LoadedFile(PathBuf),
-    /// No directory was named, so it is this one.
+    /// No data directory was configured, so this default is used.
     DefaultDataDir(String),
-    /// Anything else that an operator should look at.
+    /// Any other warning.
     Warning(String),
 }
 
 impl Notice {
-    /// Writes it to the log.
+    /// Logs the notice.
     pub fn log(&self) {
         let message = self.message();
         match self {
@@ -59,7 +59,7 @@ impl Notice {
         }
     }
 
-    /// Whether an operator should look at it, rather than may want to know it.
+    /// Whether the notice is a warning, as opposed to informational.
     pub fn is_warning(&self) -> bool {
         !matches!(self, Notice::UsedVariable { .. } | Notice::LoadedFile(_))
     }
@@ -84,7 +84,7 @@ impl Notice {
 }
 
 impl fmt::Display for Notice {
-    /// The message, and what it is about.
+    /// The message, followed by its subject.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(self.message())?;
         match self {

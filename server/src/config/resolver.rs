@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::values::url::Url;
 
-/// How long a first start waits for a name to appear, and the pause between attempts; as in etcd.
+/// How long a first start waits for a name to resolve, and the pause between attempts; as in etcd.
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 

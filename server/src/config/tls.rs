@@ -40,10 +40,11 @@ pub(super) fn protocol(flags: &Flags, given: &[Given]) -> Result<Protocol, Confi
         .map_err(|reason| broken_rule(given, culprit, format!("--{culprit}: {reason}")))
 }
 
-/// TLS for clients; `None` if no listener of theirs speaks it. `metrics` and `status` are the listeners for metrics and for the status page.
+/// The TLS settings for clients; `None` if no client listener uses TLS. `metrics` and `status` are the listeners for metrics and for the
+/// status page.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`] if a listener lacks a certificate, or two flags do not fit together.
+/// [`ConfigError::Invalid`] if a listener lacks a certificate, or two flags conflict.
 pub(super) fn for_clients(
     flags: &Flags,
     given: &[Given],
@@ -140,13 +141,13 @@ fn check_status(
     Ok(())
 }
 
-/// TLS between members; `None` if this member has no peer certificate. `others` are the URLs of all.
+/// TLS between members; `None` if this member has no peer certificate. `others` are the peer URLs of all members.
 ///
 /// A member with `http` URLs uses its certificate too: a peer's URL may change to `https` while it runs.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`] if there is no certificate for it, or two flags do not fit together;
-/// [`ConfigError::Unsupported`] if a restriction cannot be enforced.
+/// [`ConfigError::Invalid`] if a required certificate is missing, or two flags conflict; [`ConfigError::Unsupported`] if a restriction
+/// cannot be enforced.
 pub(super) fn for_peers<'a>(
     flags: &Flags,
     given: &[Given],
@@ -174,7 +175,7 @@ pub(super) fn for_peers<'a>(
         ));
     }
     match peer_settings(flags, given, listeners, data_dir, notices) {
-        // No URL needs TLS yet, so starting without it lets nobody in.
+        // No URL uses TLS yet, so starting without it weakens no check.
         Err(error @ ConfigError::Unsupported { .. }) if secure.is_none() => {
             notices.push(Notice::Warning(format!("cannot connect to peers with https URLs: {error}")));
             Ok(None)
@@ -231,7 +232,7 @@ fn peer_settings(
     Ok(settings)
 }
 
-/// Warns of listeners in the clear where certificates are given or demanded.
+/// Warns of plaintext listeners when certificates are configured or required.
 fn warn_of_clear<'a>(
     listeners: impl IntoIterator<Item = &'a ListenUrl>,
     has_certificate: bool,
@@ -270,12 +271,12 @@ fn warn_of_unenforced<'a>(
     }
 }
 
-/// What flags ask for of the TLS of one port, each with the flag's name.
+/// The TLS flags of one port, each with its flag name for error messages.
 struct Asked<'a> {
     audience: Audience,
     certificate: (&'static str, &'a str),
     key: (&'static str, &'a str),
-    /// Certificate and key, where the member connects to others as well.
+    /// The certificate and key for outgoing connections, if the port's member makes any.
     shown_to_servers: Option<(&'a str, &'a str)>,
     trusted_ca: (&'static str, &'a str),
     has_authentication: (&'static str, bool),
@@ -369,7 +370,7 @@ impl Asked<'_> {
         Ok(settings)
     }
 
-    /// Refuses demands on certificates that nobody could vouch for.
+    /// Rejects certificate restrictions that have no CA to verify against.
     fn check_trust(&self, settings: &TlsSettings, given: &[Given]) -> Result<(), ConfigError> {
         if settings.trusted_ca.is_some() {
             return Ok(());
@@ -414,7 +415,7 @@ fn years(flags: &Flags, given: &[Given]) -> Result<u32, ConfigError> {
     }
 }
 
-/// What a certificate for these listeners must be for.
+/// The hosts that a certificate for these listeners must name.
 fn hosts<'a>(listeners: impl Iterator<Item = &'a ListenUrl>) -> Vec<String> {
     let mut hosts: Vec<String> = listeners.filter_map(ListenUrl::host).map(str::to_owned).collect();
     hosts.sort();

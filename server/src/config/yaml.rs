@@ -99,7 +99,7 @@ fn merge<'a>(
     }
 }
 
-/// Names the first thing in `text` that copying from a web page leaves behind, and that a parser's message does not reveal.
+/// A hint about the first copy-and-paste artifact in `text`, such as a no-break space, that a parser's message would not reveal.
 #[must_use]
 pub fn pasted_text_hint(text: &str) -> Option<String> {
     text.lines().zip(1..).find_map(|(line, number)| {

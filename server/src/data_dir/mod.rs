@@ -16,13 +16,14 @@ use engine::disk::{DirDisk, Disk as _};
 
 use crate::errors::ServeError;
 
-/// The file that a store with data has.
+/// Exists in every store that has data.
 const MANIFEST_POINTER: &str = "CURRENT";
-/// The file that a member has which was started before.
+/// Exists once a member has been started on the directory.
 const IDENTITY: &str = "IDENTITY";
-/// The file that a running member holds the lock of.
+/// The file that a running member locks.
 const LOCK: &str = "LOCK";
-/// Marks a directory into which a store is being written from outside, until it has its identity: what is there may look like nothing yet.
+/// Marks a directory into which a tool is writing a store, until the store has its identity. A partial store may otherwise look like an
+/// unused directory.
 const UNFINISHED: &str = "UNFINISHED";
 /// Marks a store that is being copied from a peer.
 pub(crate) const JOINING: &str = "JOINING";
@@ -40,7 +41,7 @@ pub(crate) const ETCD_VOTE: &str = "ETCD-VOTE";
 pub(crate) const IMPORTED_STORE: &str = "keelson-store";
 /// The subdirectory with the checkpoint of a running backup. One that a killed process left is removed at the next start.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
-/// What a first start that was cut off leaves.
+/// Files that an interrupted first start may leave.
 const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", JOINING, "MANIFEST-", "LOG-END"];
 
 /// Why files other than the store's may hold its deleted values, and what to do about it.
@@ -81,10 +82,10 @@ fn is_ours(name: &str) -> bool {
     raft::is_store_file(name) || own.contains(&name) || name.strip_suffix(".new") == Some(ETCD_SOURCE)
 }
 
-/// Refuses a directory that is somebody else's.
+/// Rejects a directory that holds another program's data.
 ///
 /// # Errors
-/// [`ServeError::Config`] naming the directory and what is in it; [`ServeError::DataDir`] if it cannot be read.
+/// [`ServeError::Config`] naming the directory and its contents; [`ServeError::DataDir`] if it cannot be read.
 pub(crate) fn look(path: &Path) -> Result<(), ServeError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
@@ -114,7 +115,7 @@ pub(crate) fn look(path: &Path) -> Result<(), ServeError> {
     }
 }
 
-/// Why a directory with these names in it, sorted, is not one of ours.
+/// Why a directory with these sorted entry names cannot be used as a data directory; `None` if it can.
 fn strangers(names: &[String]) -> Option<String> {
     let has = |name: &str| names.iter().any(|other| other == name);
     let has_store = has(MANIFEST_POINTER) || has(IDENTITY);
@@ -181,7 +182,7 @@ pub(crate) async fn released(path: &Path) {
     let _ = lock.unlock();
 }
 
-/// Takes a directory that was used before for this process alone; `None` if it never was.
+/// Locks a previously used directory exclusively; `None` if it was never used.
 ///
 /// # Errors
 /// [`ServeError::Open`] if another process uses it, or it cannot be written.
@@ -192,21 +193,21 @@ pub(crate) fn take_existing(path: &Path) -> Result<Option<DirDisk>, ServeError> 
     DirDisk::open(path).map(Some).map_err(ServeError::Open)
 }
 
-/// Makes a directory if there is none, and takes it for this process alone.
+/// Creates the directory if necessary, and locks it exclusively.
 ///
 /// # Errors
-/// [`ServeError::DataDir`] if it cannot be made; else as [`take_existing`].
+/// [`ServeError::DataDir`] if it cannot be created; else as [`take_existing`].
 pub(crate) fn make(path: &Path) -> Result<DirDisk, ServeError> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(|error| failed(path, &error))?;
     DirDisk::open(path).map_err(ServeError::Open)
 }
 
-/// Makes a directory for a store that is written from outside, marks it until [`finish_new`], and takes it for this process alone. It must
-/// have none of Keelson's files but what a refused start leaves, or what another such store has left that was cut off: that goes.
+/// Creates and locks a directory for a store that a tool writes, and marks it as unfinished until [`finish_new`]. The remains of an earlier
+/// unfinished store are removed. Otherwise it must have none of Keelson's files, except the lock file of a rejected start.
 ///
 /// # Errors
-/// [`ServeError::Config`] if there is something; else as [`make`].
+/// [`ServeError::Config`] if the directory is in use; else as [`make`].
 pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
     if path.join(UNFINISHED).exists() && !path.join(IDENTITY).exists() {
         let held = DirDisk::open(path).map_err(ServeError::Open)?;
@@ -230,13 +231,13 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
     Ok(disk)
 }
 
-/// The store that was begun with [`make_new`] has its identity, and is a member's.
+/// Removes the mark of [`make_new`], once the store has its identity.
 pub(crate) fn finish_new(disk: &DirDisk) -> std::io::Result<()> {
     disk.remove(UNFINISHED)?;
     disk.sync_dir()
 }
 
-/// As [`finish_new`], if the process that gave the store its identity ended before that.
+/// Runs [`finish_new`] if the process that wrote the store's identity exited before doing so.
 pub(crate) fn finish_interrupted(path: &Path, disk: &DirDisk) -> Result<(), ServeError> {
     if has_member(path) && path.join(UNFINISHED).exists() {
         finish_new(disk).map_err(|error| failed(path, &error))?;
@@ -244,8 +245,8 @@ pub(crate) fn finish_interrupted(path: &Path, disk: &DirDisk) -> Result<(), Serv
     Ok(())
 }
 
-/// Removes Keelson's files from a directory that had none before. The mark goes last, since what is there until then may look
-/// like a first start that was cut off.
+/// Removes Keelson's files from a directory that had none before. The `UNFINISHED` mark is removed last, since without it the remaining
+/// files may look like an interrupted first start.
 pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;

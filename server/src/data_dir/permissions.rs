@@ -2,7 +2,7 @@
 
 use engine::disk::{DirDisk, PermissionWarning};
 
-/// What a member keeps in its data directory besides the engine's files. Small files are replaced through `NAME.new`.
+/// The files of a member's data directory other than the engine's. Small files are replaced through `NAME.new`.
 const MEMBER_FILES: [&str; 13] = [
     "IDENTITY",
     "PEERS",

@@ -30,7 +30,7 @@ pub(crate) struct Slot {
     shared: Arc<Shared>,
 }
 
-/// What a connection's task shares with the budget.
+/// The state that a connection's task shares with the budget.
 pub(super) struct Shared(Mutex<State>);
 
 struct State {
@@ -107,7 +107,7 @@ impl Accepted {
     ) -> Poll<io::Result<T>> {
         let mut state = self.slot.shared.0.lock();
         let Some(stream) = &mut state.stream else {
-            // As if the other end had gone, which is not logged: the budget warns once for all.
+            // Looks like a disconnect, which is not logged: the budget logs one warning for all evictions.
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
                 "closed to free a file descriptor",
@@ -161,7 +161,7 @@ impl AsyncWrite for Accepted {
         true
     }
 
-    /// A socket buffers nothing here.
+    /// Nothing is buffered at this layer.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

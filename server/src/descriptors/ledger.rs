@@ -27,7 +27,7 @@ const NOT_FOR_CLIENTS: usize = 150;
 const DISPLACEABLE_MAX: usize = 1024;
 const DISPLACEABLE: [Class; 2] = [Class::Unidentified, Class::Metrics];
 
-/// What a connection is for, in the order in which they are closed.
+/// The purpose of a connection. Earlier variants are closed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Class {
     /// On a peer port, before the peer handshake has succeeded.
@@ -38,7 +38,7 @@ pub(crate) enum Class {
     Peer,
 }
 
-/// How far a connection has come.
+/// A connection's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     Silent,
@@ -47,7 +47,7 @@ pub(super) enum Stage {
     SentRequest,
 }
 
-/// What the rules need to know of a connection.
+/// Reports a connection's progress, which decides which one is evicted.
 pub(super) trait Staged {
     fn stage(&self) -> Stage;
 }
@@ -115,14 +115,14 @@ impl<C: Staged> Ledger<C> {
         self.open.iter_mut().find_map(|open| open.remove(&id))
     }
 
-    /// Takes a new count. Returns the connections to close.
+    /// Records a new count of descriptors. Returns the connections to close.
     pub(super) fn update(&mut self, Usage { limit, open }: Usage) -> Vec<C> {
         self.limit = limit;
         self.files = open.map_or(limit / 2, |open| open.saturating_sub(self.counts().iter().sum()));
         self.shed()
     }
 
-    /// Time between two counts: storage is taken to gain less than a file per millisecond.
+    /// Time between two counts. Assumes that storage opens less than one file per millisecond.
     pub(super) fn count_interval(&self) -> Duration {
         Duration::from_millis(self.limit.saturating_sub(self.committed()).clamp(20, 60_000) as u64)
     }
@@ -184,7 +184,7 @@ impl<C: Staged> Ledger<C> {
         closed
     }
 
-    /// Removes the least advanced connection of the host that has most. Its newer half is spared: those had no time to advance.
+    /// Evicts the least advanced connection of the host with the most connections. The newer half is spared, having had no time to advance.
     fn displace(&mut self, class: Class) -> Option<C> {
         let hosts = self.hosts(class);
         let most = *hosts.values().max()?;

@@ -42,7 +42,7 @@ pub(crate) struct Budget {
     ledger: Mutex<Ledger<Arc<Shared>>>,
     /// Wakes the listeners that wait for a descriptor.
     freed: Notify,
-    /// Wakes the task that counts: its next count may be due sooner.
+    /// Wakes the counting task, whose next count may be due sooner.
     taken: Notify,
     warned_at: Mutex<Option<Instant>>,
 }
@@ -66,7 +66,7 @@ impl Budget {
         self.recount();
     }
 
-    /// Enters a connection from `host`, closing another if the rules say so. Only [`Class::Client`] ever waits.
+    /// Admits a connection from `host`, evicting another if necessary. Only [`Class::Client`] ever waits.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         stream: Stream,
@@ -114,7 +114,7 @@ impl Budget {
     }
 
     fn recount(&self) {
-        // Counted under the lock, so that connections that end meanwhile are not taken for files.
+        // Counted under the lock, so that connections that close meanwhile are not mistaken for files.
         let excess = self.ledger.lock().update(process::usage());
         self.close(excess);
         self.freed.notify_waiters();

@@ -7,7 +7,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const DIRECTORY: &str = "/proc/self/fd";
 
-/// How many descriptors the process may have, and has.
+/// The process's descriptor limit, and the number in use.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
     pub(super) limit: usize,
@@ -15,8 +15,8 @@ pub(super) struct Usage {
     pub(super) open: Option<usize>,
 }
 
-/// Lets the process open as many files as it may at all. The limit that it is started with is mostly 1024, for the sake of old programs;
-/// those in Go, etcd among them, raise it too.
+/// Raises the soft limit on open files to the hard limit. The soft limit usually defaults to 1024, for the sake of old programs; Go
+/// programs, including etcd, raise it too.
 pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit { current: limit.maximum, ..limit };

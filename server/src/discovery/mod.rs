@@ -14,38 +14,38 @@ use crate::values::members::InitialMember;
 pub use records::Records;
 pub use registry::Registry;
 
-/// Where the members of a new cluster are written down.
+/// The source of a new cluster's initial member list.
 #[derive(Debug, Clone)]
 pub enum Discovery {
-    /// Each one puts itself there, and waits for the others.
+    /// A discovery service, in which each member registers and waits for the others.
     Registry(Registry),
-    /// Somebody put them there.
+    /// DNS SRV records, created in advance.
     Records(Records),
 }
 
-/// Why it is not known who founds the cluster.
+/// Why the initial members could not be discovered.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DiscoveryError {
-    /// The other store cannot be asked in this way.
+    /// The client of the discovery service is misconfigured, or a request failed.
     #[error("discovery: {0}")]
     Client(#[from] ClientError),
-    /// Nobody wrote how many members the cluster begins with.
+    /// The key with the initial cluster size does not exist.
     #[error("discovery: size key not found; write the number of members at {0} first")]
     SizeMissing(String),
-    /// What stands there is no number above zero.
+    /// The initial cluster size is not a positive number.
     #[error("discovery: size key is bad: {0} must be a number above 0")]
     SizeMalformed(String),
-    /// As many members as the cluster begins with are there already. Do not use a token again.
+    /// The initial cluster is already full. A token must not be reused.
     #[error("discovery: cluster is full; use a new token for a new cluster")]
     Full,
-    /// Another member wrote something that is no list of its URLs.
+    /// Another member's registration is not a valid list of URLs.
     #[error("discovery: invalid peer URL in {0:?}")]
     MemberMalformed(String),
-    /// DNS cannot be asked, or has no such records.
+    /// The DNS query failed, or returned no records.
     #[error("error querying DNS SRV records: {0}")]
     Records(String),
-    /// The records do not have this member, by the addresses that it advertises.
+    /// No record matches an address that this member advertises.
     #[error(
         "cannot find local etcd member {0:?} in SRV records; they must name a host and port that it advertises to peers"
     )]
@@ -53,10 +53,10 @@ pub enum DiscoveryError {
 }
 
 impl Discovery {
-    /// The members that the cluster begins with. Waits for them, for ever if they do not come.
+    /// Discovers the initial members. Waits indefinitely until all have registered.
     ///
     /// # Errors
-    /// [`DiscoveryError`]. Nothing has been stored here.
+    /// [`DiscoveryError`]. Nothing has been stored locally.
     pub async fn members(
         &self,
         myself: &InitialMember,

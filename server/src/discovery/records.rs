@@ -21,13 +21,13 @@ use crate::values::url::Url;
 /// Discovery by DNS SRV records.
 #[derive(Debug, Clone)]
 pub struct Records {
-    /// Where the records are.
+    /// The domain of the records.
     pub domain: String,
-    /// What follows `etcd-server` in their names, after a dash; empty for nothing.
+    /// A suffix for the service name, which follows `etcd-server` or `etcd-server-ssl` after a dash; empty for none.
     pub service: String,
 }
 
-/// Where a record says that a member is.
+/// A member's address from an SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Target {
     scheme: &'static str,
@@ -40,7 +40,7 @@ impl Records {
         self.members_by(dns::system_configuration(), myself).await
     }
 
-    /// The members that the servers in `servers` know.
+    /// Looks up the members on the name servers in `servers`.
     async fn members_by(
         &self,
         servers: ResolvConf,
@@ -122,7 +122,7 @@ async fn addresses_of(urls: &[Url]) -> BTreeSet<SocketAddr> {
     all
 }
 
-/// Where a host is; none if nobody knows.
+/// The addresses of a host; empty if it does not resolve.
 async fn addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     match dns::addresses(host, port).await {
         Ok(found) => found,

@@ -18,21 +18,21 @@ use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::values::members::{InitialMember, parse_members};
 
-/// Pauses between attempts double up to this power of two, in seconds.
+/// The backoff doubles this many times at most, starting from one second.
 const PAUSE_DOUBLINGS_MAX: u32 = 8;
 
 /// Discovery by keys in another store, where each member registers itself.
 #[derive(Debug, Clone)]
 pub struct Registry {
-    /// What the cluster is called there.
+    /// The discovery token, which identifies the cluster.
     pub token: String,
-    /// The store, and who asks it.
+    /// The endpoints and credentials of the discovery service.
     pub store: ClientOptions,
     /// How long one request may take.
     pub request_timeout: Duration,
 }
 
-/// A member as it stands in the registry.
+/// A member's registration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Entry {
     created: i64,
@@ -41,7 +41,7 @@ struct Entry {
 }
 
 impl Registry {
-    /// Puts this member there, and waits until there are as many as the cluster begins with.
+    /// Registers this member, and waits until the initial cluster is complete.
     pub(super) async fn join(
         &self,
         myself: &InitialMember,
@@ -70,7 +70,7 @@ impl Registry {
         let client = Client::reconnect(&self.store, failures).await?;
         let size = self.size(&client).await?;
         let key = Bytes::from(format!("{}/{id:x}", self.folder()));
-        // Nobody may come to a cluster that has all its members.
+        // Do not register in a cluster that is already full.
         first(self.entries(&client).await?.0, size, &key)?;
         let put =
             pb::PutRequest { key: key.clone(), value: text(myself).into(), ..pb::PutRequest::default() };
@@ -108,7 +108,7 @@ impl Registry {
         size.filter(|size| *size > 0).ok_or(DiscoveryError::SizeMalformed(key))
     }
 
-    /// The members that are there, the first to come first, and the revision that says so.
+    /// The registered members in order of registration, and the revision of the read.
     async fn entries(&self, client: &Client) -> Result<(Vec<Entry>, i64), DiscoveryError> {
         let (key, range_end) = interval(self.folder().as_bytes());
         let request = pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() };
@@ -118,14 +118,14 @@ impl Registry {
         Ok((entries, answer.header.map_or(0, |header| header.revision)))
     }
 
-    /// Waits until something has been written there after `revision`.
+    /// Waits for a change to the registrations after `revision`.
     async fn wait(&self, client: &Client, revision: i64) -> Result<(), ClientError> {
         let (key, range_end) = interval(self.folder().as_bytes());
         let create =
             pb::WatchCreateRequest { key, range_end, start_revision: revision + 1, ..Default::default() };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let request = pb::WatchRequest { request_union: Some(create) };
-        // A watch ends with the stream of its requests.
+        // Keep the request stream open, since closing it may end the watch.
         let requests = stream::iter([request]).chain(stream::pending());
         let mut answers = client.watch().watch(requests).await?.into_inner();
         loop {
@@ -148,7 +148,7 @@ impl Registry {
 }
 
 impl Entry {
-    /// A row of the registry; `None` if it does not name URLs.
+    /// Parses a registration; `None` if it has no `NAME=URL` pair.
     fn read(row: KeyValue) -> Option<Entry> {
         let urls = String::from_utf8_lossy(&row.value).trim().to_owned();
         if !urls.contains('=') {
@@ -159,7 +159,7 @@ impl Entry {
     }
 }
 
-/// The first `size` of those that came, if the member at `key` is one of them or there is room for it.
+/// The first `size` registrations. Fails if the cluster is full without the member at `key`.
 fn first(mut entries: Vec<Entry>, size: usize, key: &[u8]) -> Result<Vec<Entry>, DiscoveryError> {
     entries.truncate(size);
     if entries.len() == size && entries.iter().all(|entry| entry.key != key) {

@@ -3,25 +3,25 @@
 
 use super::FileError;
 
-/// Why the server does not start, or ended by itself.
+/// Why the server failed to start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// The configuration does not fit what is stored, or a first start.
+    /// The configuration conflicts with the stored state, or is invalid for a first start.
     #[error("{0}")]
     Config(String),
-    /// The data directory cannot be made.
+    /// The data directory cannot be created or read.
     #[error("data directory {path}: {reason}")]
     DataDir {
         /// The directory.
         path: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// What is in the data directory cannot be used.
+    /// The store in the data directory cannot be opened.
     #[error("{0}{remedy}", remedy = remedy(.0))]
     Open(engine::Error),
-    /// A file of TLS is not what it should be.
+    /// A certificate, key or revocation list is invalid or unreadable.
     #[error("TLS: {0}")]
     Tls(#[from] FileError),
     /// An address cannot be listened on.
@@ -29,26 +29,26 @@ pub enum ServeError {
     Listen {
         /// The address.
         address: String,
-        /// The system's reason.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// The system gives no thread or no runtime.
+    /// A thread or runtime cannot be created.
     #[error("cannot start {what}: {source}")]
     Thread {
-        /// What was to start.
+        /// The thread or runtime that failed to start.
         what: String,
-        /// The system's reason.
+        /// The OS error.
         source: std::io::Error,
     },
     /// The store cannot open, or failed while it served.
     #[error("{0}")]
     Store(#[from] raft::Error),
-    /// The disk failed while the server ran; nothing more can be promised.
+    /// The disk failed while the server ran, so durability can no longer be guaranteed.
     #[error("storage failed: {0}")]
     Storage(#[from] engine::Error),
 }
 
-/// What to do about a store that does not open. The engine's other errors say so themselves.
+/// Advice for a store that does not open. The engine's other errors include their own.
 fn remedy(error: &engine::Error) -> &'static str {
     match error {
         engine::Error::Corrupt { .. } => {

@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Time that an attempt has before the next one is made beside it.
+/// How long an attempt runs before the next one starts in parallel.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 
 /// Connects to the first address of `host` that responds.
@@ -17,7 +17,7 @@ pub(crate) async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     tcp_from(None, host, port).await
 }
 
-/// As [`tcp`]; connections to addresses of its family come from `source`.
+/// Like [`tcp`], but binds connections to `source` if the destination has the same address family.
 pub(crate) async fn tcp_from(source: Option<IpAddr>, host: &str, port: u16) -> io::Result<TcpStream> {
     let connect = |address: SocketAddr| async move {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
@@ -32,8 +32,8 @@ pub(crate) async fn tcp_from(source: Option<IpAddr>, host: &str, port: u16) -> i
     Ok(stream)
 }
 
-/// What the first of `ways` gives that leads anywhere. Each begins once one before it has failed, or has taken a while: a network that
-/// is down drops packets without an error.
+/// Returns the result of the first of `ways` to succeed. Each starts when an earlier one fails, or after a delay, since a network that is
+/// down drops packets without an error.
 pub(crate) async fn first<T>(
     ways: impl Iterator<Item = impl Future<Output = io::Result<T>>>,
 ) -> io::Result<T> {

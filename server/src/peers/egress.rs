@@ -46,7 +46,7 @@ pub(crate) fn set_source(advertised: &[String]) {
     }
 }
 
-/// Connects to the peer at `url`. The deadline is the caller's.
+/// Connects to the peer at `url`. The caller must apply its own timeout.
 pub(crate) async fn connect(url: &Url) -> io::Result<TcpStream> {
     connect_with(url, SOURCE.get().copied(), proxy_for(url, |name| std::env::var(name).ok())).await
 }
@@ -124,7 +124,7 @@ fn proxy_for(url: &Url, environment: impl Fn(&str) -> Option<String>) -> Option<
         entry if entry.parse::<IpAddr>().is_ok() => entry,
         entry => entry.strip_suffix(&port).unwrap_or(entry).trim_matches(['*', '[', ']']),
     });
-    // It takes what follows the first `@` for the host, where Go takes what follows the last.
+    // The matcher starts the host after the first `@`, but Go after the last.
     let proxy = proxy.replacen('@', "%40", proxy.matches('@').count().saturating_sub(1));
     let matcher = Matcher::builder().all(proxy).no(exceptions.collect::<Vec<_>>().join(",")).build();
     matcher.intercept(&url.as_str().parse().ok()?)

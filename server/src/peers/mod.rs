@@ -34,9 +34,9 @@ use crate::runtime::stream::Stream;
 use crate::runtime::thread;
 use crate::tls::Tls;
 
-/// Where raft's stream begins.
+/// The HTTP path that is upgraded to raft's stream.
 pub(crate) const PATH: &str = "/keelson/raft";
-/// What the connection is upgraded to.
+/// The protocol name in the `Upgrade` header.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("keelson-raft");
 /// Time to resolve a name, connect and complete TLS, for a single request. Raft's connections have their own deadline.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,16 +44,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a founder waits for the others, which need not exist yet; as in etcd. The peer handshake repeats its checks.
 const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The way out if a proxy is in front of a peer.
+/// Advice for when a proxy in front of a peer blocks the upgrade.
 const PASS_UPGRADE: &str = "forward TCP, or pass the upgrade to keelson-raft on; for nginx add `proxy_http_version 1.1; \
      proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;`";
-/// Longest list of members.
+/// Largest member list response, bytes.
 const MEMBERS_BYTES_MAX: usize = 1024 * 1024;
-/// The way out for a member whose peer is an etcd.
+/// Advice for a member whose peer is an etcd.
 const NO_MIXED_CLUSTER: &str = "Keelson and etcd cannot be members of one cluster. Move the data with `keelson migrate`, and if this member was added to etcd, \
      undo that with `etcdctl member remove`";
 
-/// Reaches other members over TCP and Unix sockets, and with `tls` those that ask for it.
+/// A dialer for peers over TCP and Unix sockets. It uses `tls` for URLs that require it.
 pub(crate) fn dialer(tls: Option<Arc<Tls>>) -> Dialer {
     dialer_over(move |url| {
         let tls = tls.clone();
@@ -61,7 +61,7 @@ pub(crate) fn dialer(tls: Option<Arc<Tls>>) -> Dialer {
     })
 }
 
-/// Reaches other members over whatever `connect` makes to a URL of theirs.
+/// A dialer for peers that opens each connection with `connect`, given a peer URL.
 pub fn dialer_over<C, S>(connect: C) -> Dialer
 where
     C: Fn(String) -> S + Clone + Send + Sync + 'static,
@@ -70,7 +70,7 @@ where
     Dialer::new(move |urls| Box::pin(dial(urls, connect.clone())))
 }
 
-/// Connects to the first URL that answers.
+/// Connects to the first URL that responds.
 async fn dial<S>(urls: Vec<String>, connect: impl Fn(String) -> S) -> io::Result<Box<dyn Connection>>
 where
     S: Future<Output = io::Result<Box<dyn Connection>>>,
@@ -173,7 +173,7 @@ where
     tokio::time::timeout(timeout, exchange).await.map_err(|_| late("response", timeout))?
 }
 
-/// Sends one request over a connection to `url` that is for it alone.
+/// Sends one request over a dedicated connection to `url`.
 async fn ask<B>(
     url: &str,
     stream: Box<dyn Connection>,
@@ -188,7 +188,7 @@ where
     sender.send_request(request).await.map_err(io::Error::other)
 }
 
-/// Answers a request at [`PATH`], and serves the stream that follows. To be called on the home shard.
+/// Upgrades a request at [`PATH`], and serves the stream that follows. Must be called on the home shard.
 pub(crate) fn upgrade<F: Future<Output = ()> + Send>(
     request: &mut Request<Incoming>,
     serve: impl FnOnce(TokioIo<hyper::upgrade::Upgraded>, Box<dyn FnOnce() + Send>) -> F + Send + 'static,
@@ -228,17 +228,18 @@ struct Shown {
     is_learner: bool,
 }
 
-/// A cluster as one of its members tells it.
+/// A cluster as one of its members reports it.
 #[derive(Debug, Clone)]
 struct Told {
     cluster_id: u64,
     members: Vec<Shown>,
 }
 
-/// Asks the other members whether a member without data may start as it was told. Gives what it is then.
+/// Checks with the other members whether a member without data may start as configured. Returns its origin, which for a joining member
+/// comes from the cluster.
 ///
 /// # Errors
-/// Why not, in etcd's words where etcd has any.
+/// The reason for the rejection, with etcd's message where etcd has one.
 pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, String> {
     let others = origin.members.iter().filter(|member| member.id != origin.member_id);
     let urls = others.flat_map(|member| &member.peer_urls);
@@ -277,7 +278,7 @@ pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Orig
         }
     }
     drop(responses);
-    // One Keelson member is enough to join by: the address of a lost member may have gone to an etcd.
+    // One Keelson member is enough to join: a lost member's address may have been reused by an etcd.
     if let Some(url) = etcd.filter(|_| founds || all_told.is_empty()) {
         return Err(format!("{url} is a member of an etcd cluster; {NO_MIXED_CLUSTER}"));
     }
@@ -291,8 +292,8 @@ pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Orig
     result.await.expect("the thread sends a result").map_err(|reason| reason + &failures)
 }
 
-/// Whether a member that has served `/members` is an etcd: it does not know [`PATH`], where Keelson demands an upgrade. The
-/// wait goes by how long `/members` `took`: this only improves an error message.
+/// Whether a member that has served `/members` is an etcd: it does not know [`PATH`], where Keelson demands an upgrade. The timeout is
+/// short, scaled by how long `/members` `took`, since the result only improves an error message.
 async fn is_etcd(url: &str, tls: Option<&Arc<Tls>>, took: Duration) -> bool {
     let response = call(url, tls, get(PATH), Duration::from_secs(1) + 2 * took, MEMBERS_BYTES_MAX).await;
     response.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
@@ -319,7 +320,7 @@ fn is_unrelated(origin: &Origin, told: &Told) -> bool {
         && !origin.members.iter().any(|ours| told.members.iter().any(|theirs| is_related(ours, theirs)))
 }
 
-/// Judges a founder without data by what one of the others tells.
+/// Checks a founder without data against the cluster that one of its peers reports.
 fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
     if !has_same_flags(told.cluster_id, origin.cluster_id) {
         let why = set_disagreement(told.cluster_id, origin.cluster_id)
@@ -344,7 +345,7 @@ fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses a member that has been there: it comes back without what it has promised.
+/// Rejects a member that was started before: it has lost its data, including its votes and acknowledged entries.
 fn not_started(member: &Shown) -> Result<(), String> {
     if member.client_urls.is_empty() {
         return Ok(());
@@ -352,7 +353,7 @@ fn not_started(member: &Shown) -> Result<(), String> {
     Err(format!("member {:x} has already been bootstrapped", member.id))
 }
 
-/// What a member is in a cluster that exists. Some of those who told of it may not have heard of the newest member.
+/// The origin of a member that joins an existing cluster. Tries each report, since some peers may not know the newest member yet.
 fn joined(origin: &Origin, told: &[Told], resolver: Resolver) -> Result<Origin, String> {
     let mut reason =
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
@@ -412,7 +413,7 @@ mod tests {
         Told { cluster_id, members: ids.iter().map(shown).collect() }
     }
 
-    /// A host has several addresses so that one may go.
+    /// A host with several addresses stays reachable if one of them fails.
     #[tokio::test(start_paused = true)]
     async fn an_address_that_swallows_everything_hides_no_other() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -436,7 +437,7 @@ mod tests {
             (&["swallows"], None, "none is"),
         ] {
             let urls = urls.iter().map(|url| (*url).to_owned()).collect();
-            // The time that there is to connect in.
+            // The connect timeout.
             let dialled = tokio::time::timeout(Duration::from_secs(1), dial(urls, connect)).await;
             let mut found = [0; 4];
             match dialled {

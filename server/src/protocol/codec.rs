@@ -13,11 +13,11 @@ use tonic::server::Grpc;
 use super::traffic::wire_bytes;
 use crate::protocol::error::Refusal;
 
-/// What a call sets aside for what it receives, and again for what it sends, before it knows how much that is. tonic would take 8 KiB
-/// for each; so much is slow to get, and a thousand calls at once would have it all over the processor's caches.
+/// Initial size of a call's receive buffer, and of its send buffer. tonic's default of 8 KiB each is slow to allocate, and with a thousand
+/// concurrent calls it thrashes the CPU caches.
 const FIRST_BYTES: usize = 256;
 
-/// Whoever streams many messages at once hands them on when they are so long together, bytes.
+/// A stream's encoded messages are batched until they reach this many bytes.
 const TOGETHER_BYTES: usize = 32 * 1024;
 
 /// tonic's server for one call, with gzip, for requests of at most `largest` bytes.

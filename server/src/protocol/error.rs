@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use raft::Error;
 use tonic::{Code, Status};
 
-/// The code and the text with which a client hears of `error`.
+/// The gRPC status code and message for `error`.
 #[must_use]
 pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
     let (code, text) = match error {
@@ -114,9 +114,10 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::LeaderChanged => {
             (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure")
         }
-        // etcd has no text for it: it dies. A code that clients do not retry until their deadline hides the reason.
+        // etcd has no message for this, since it exits. The code is one that clients do not retry: retries until the deadline would hide
+        // the cause.
         Error::Storage(_) => return (Code::DataLoss, Cow::Owned(format!("etcdserver: {error}"))),
-        // The enum may grow; a client can do nothing with what it does not know.
+        // The enum is non-exhaustive; clients cannot act on an error that they do not know.
         _ => return (Code::Unknown, Cow::Owned(format!("etcdserver: {error}"))),
     };
     (code, Cow::Borrowed(text))
@@ -145,110 +146,110 @@ pub(crate) fn left_behind() -> Status {
     Status::unavailable("keelson: member cannot keep up with the cluster; use another endpoint")
 }
 
-/// What the server refuses before, or beside, the store.
+/// An error that the server raises itself, as opposed to one from the store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The client's version in the metadata is not text.
+    /// The `client-api-version` metadata is not valid UTF-8.
     #[error("etcdserver: invalid client api version")]
     InvalidClientApiVersion,
-    /// The client asked for a member that knows a leader.
+    /// The client requires a leader, and this member knows none.
     #[error("etcdserver: no leader")]
     NoLeader,
-    /// The server is on its way down.
+    /// The server is shutting down.
     #[error("etcdserver: server stopped")]
     Stopped,
-    /// The client left a watch stream.
+    /// The client cancelled a watch stream.
     #[error("etcdserver: watch canceled")]
     WatchCanceled,
-    /// A version to go down to that is not one.
+    /// The downgrade target is not a valid version.
     #[error("etcdserver: wrong downgrade target version format")]
     DowngradeVersionFormat,
-    /// A version to go down to that is not the one below.
+    /// The downgrade target is not the previous minor version.
     #[error("etcdserver: invalid downgrade target version")]
     DowngradeTarget,
-    /// An action with a number that there is not.
+    /// An unknown action.
     #[error("etcdserver: unknown method")]
     UnknownAction,
-    /// A member to lead that is none, or cannot.
+    /// The target of a leadership transfer is not a voting member.
     #[error("etcdserver: bad leader transferee")]
     BadLeaderTransferee,
-    /// The member that was to lead does not.
+    /// The leadership transfer did not complete.
     #[error("etcdserver: request timed out, leader transfer took too long")]
     LeaderTransfer,
-    /// This member does not lead.
+    /// This member is not the leader.
     #[error("etcdserver: not leader")]
     NotLeader,
-    /// Peer URLs of a new member that are none.
+    /// A new member's peer URLs are missing or invalid.
     #[error("etcdserver: given member URLs are invalid")]
     MemberUrls,
-    /// A call that a learner does not answer.
+    /// A call that a learner does not serve.
     #[error("etcdserver: rpc not supported for learner")]
     NotForLearner,
-    /// The lease of somebody who waited for a lock has run out.
+    /// A client's lease expired while it waited for a lock.
     #[error("mutex: session is expired")]
     SessionExpired,
-    /// A leader that is none any more, or a candidate whose lease has run out.
+    /// The caller is no longer the election's leader, or its lease expired while it campaigned.
     #[error("election: not leader")]
     NotElected,
     /// An election without candidates.
     #[error("election: no leader")]
     NoneElected,
-    /// A request of a leader that does not say which.
+    /// An election request lacks the `leader` field.
     #[error("\"leader\" field must be provided")]
     MissingLeader,
-    /// A permission to grant that there is none of.
+    /// A grant request has no valid permission.
     #[error("etcdserver: permission not given")]
     PermissionNotGiven,
-    /// A login where tokens are given by somebody else.
+    /// A login at a member that can verify JWTs, but has no key to sign them.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
-    /// A password of which bcrypt would only take the beginning.
+    /// A password that bcrypt would truncate.
     #[error("bcrypt: password length exceeds 72 bytes")]
     PasswordTooLong,
     /// A request that is longer than `--max-request-bytes` in etcd's log.
     #[error("etcdserver: request is too large")]
     TooLarge,
-    /// A message larger than the server takes.
+    /// A message exceeds the server's size limit.
     #[error("grpc: received message larger than max ({found} vs. {limit})")]
     MessageTooLarge {
         /// Bytes of the message.
         found: u64,
-        /// Bytes that the server takes.
+        /// The limit, bytes.
         limit: u64,
     },
-    /// A compressed message larger than the server takes; with that, bytes.
+    /// A message exceeds the size limit after decompression. Holds the limit, bytes.
     #[error("grpc: received message after decompression larger than max {0}")]
     UnpackedTooLarge(u64),
-    /// A time that a client gives a call, and that is none; with its text.
+    /// A malformed `grpc-timeout` header. Holds its value.
     #[error("malformed grpc-timeout: {0:?}")]
     Timeout(String),
-    /// The client's time for the call is over.
+    /// The call's deadline has passed.
     #[error("context deadline exceeded")]
     DeadlineExceeded,
-    /// An answer larger than gRPC sends.
+    /// A response exceeds gRPC's size limit.
     #[error("trying to send message larger than max ({len} vs. {limit})")]
     AnswerTooLarge {
         /// Bytes of the message.
         len: u64,
-        /// Bytes that can be sent.
+        /// The limit, bytes.
         limit: u64,
     },
-    /// A request whose compression is not known; with its name.
+    /// A request uses an unsupported compression. Holds its name.
     #[error("grpc: Decompressor is not installed for grpc-encoding \"{0}\"")]
     UnknownCompression(String),
-    /// A message that is not protobuf; with the reason.
+    /// A message is not valid protobuf. Holds the reason.
     #[error("grpc: error unmarshalling request: {0}")]
     Undecodable(String),
-    /// A method of etcd that there is none of here; with its name.
+    /// A method of etcd that Keelson does not implement. Holds its name.
     #[error("keelson does not implement {0}")]
     NotImplemented(&'static str),
-    /// A service that is not served; with its name.
+    /// An unknown service. Holds its name.
     #[error("unknown service {0}")]
     UnknownService(String),
-    /// A method that its service does not have; with the service's name.
+    /// An unknown method of a known service. Holds the service's name.
     #[error("unknown method for service {0}")]
     UnknownMethod(&'static str),
-    /// A checkpoint while another one is sent.
+    /// A checkpoint is requested while another is being sent.
     #[error("keelson: another backup of this member is in progress")]
     CheckpointUnderWay,
     /// A request that is not gRPC where only gRPC is served.
@@ -257,7 +258,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The code that goes with the text.
+    /// The gRPC status code of this error.
     #[must_use]
     pub fn code(&self) -> Code {
         match self {
@@ -278,7 +279,7 @@ impl Refusal {
             | Refusal::AnswerTooLarge { .. } => Code::ResourceExhausted,
             Refusal::DeadlineExceeded => Code::DeadlineExceeded,
             Refusal::Undecodable(_) | Refusal::Timeout(_) => Code::Internal,
-            // etcd maps all but the first to no code.
+            // etcd maps all of these, except the first, to no specific code.
             Refusal::NotGrpc
             | Refusal::SessionExpired
             | Refusal::NotElected
@@ -302,14 +303,14 @@ impl From<Refusal> for Status {
     }
 }
 
-/// What tonic says of a message beyond the limit, before the numbers.
+/// The start of tonic's error for a message that exceeds the limit. The sizes follow.
 const TOO_LARGE: &str = "Error, decoded message length too large: found ";
-/// What it says of one that is too large once it is unpacked, before the limit.
+/// The start of its error for a message that exceeds the limit after decompression. The limit follows.
 const UNPACKED_TOO_LARGE: &str = "Error decompressing: size limit, of ";
-/// What it says of an unknown compression, before its name.
+/// The start of its error for an unknown compression. The name follows.
 const UNKNOWN_COMPRESSION: &str = "Content is compressed with `";
 
-/// What `status` is in the words of etcd's gRPC, if tonic has refused a message by itself.
+/// If `status` is tonic's own rejection of a message, the equivalent error with grpc-go's wording.
 #[must_use]
 pub fn worded_by_tonic(status: &Status) -> Option<Refusal> {
     let text = status.message();

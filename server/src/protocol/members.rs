@@ -3,7 +3,7 @@
 use raft::request::Member;
 use serde::Serialize;
 
-/// A member in etcd's JSON: what is empty is left out.
+/// A member in etcd's JSON format, which omits empty fields.
 #[derive(Serialize)]
 struct Shown<'a> {
     id: u64,
@@ -24,7 +24,7 @@ impl<'a> Shown<'a> {
     }
 }
 
-/// A member as etcd's database has it.
+/// A member as etcd's database stores it.
 pub(crate) fn stored(member: &Member) -> Vec<u8> {
     serde_json::to_vec(&Shown::new(member)).expect("plain data")
 }

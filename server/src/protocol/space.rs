@@ -66,7 +66,7 @@ pub async fn history(store: &Store, request: &pb::KeyHistoryRequest) -> raft::Re
     })
 }
 
-/// What `keelson du --json` prints. Names are [`printable`], but not escaped for HTML.
+/// The output of `keelson du --json`. Names are [`printable`], but not escaped for HTML.
 #[must_use]
 pub fn usage_json(response: &pb::SpaceUsageResponse) -> Value {
     let row = |row: &pb::SpaceUsageRow| {

@@ -13,7 +13,7 @@ pub struct WireBytes {
     pub received: IntCounter,
 }
 
-/// The process's [`WireBytes`]. They are global because tonic makes codecs out of nothing.
+/// The process's [`WireBytes`]. They are global because tonic constructs codecs without arguments.
 pub fn wire_bytes() -> &'static WireBytes {
     static BYTES: OnceLock<WireBytes> = OnceLock::new();
     let counter = |name, help| IntCounter::new(name, help).expect("a valid name");

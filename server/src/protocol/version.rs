@@ -3,9 +3,9 @@
 
 /// The version of etcd whose API this is.
 pub const ETCD: &str = "3.7.3";
-/// The version that all members of the cluster speak.
+/// The etcd cluster version that is reported to clients.
 pub const CLUSTER: &str = "3.7.0";
 /// [`CLUSTER`] as `Downgrade` and a metric show it.
 pub const CLUSTER_SHORT: &str = "3.7";
-/// The version of what is stored, in etcd's count.
+/// The etcd storage version that is reported to clients.
 pub const STORAGE: &str = "3.7.0";

@@ -24,7 +24,8 @@ use super::placement::Placement;
 /// How long a task waits for another of its shard that still runs on the other thread.
 const PATIENCE: Duration = Duration::from_millis(1);
 
-/// See the module's text. By default it is that of a home shard, whose tasks stay in the runtime that starts them. Cheap to clone.
+/// Spawns the tasks of one shard. The default is the home shard's executor, whose tasks stay in the runtime that spawns them. Cheap to
+/// clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Executor(Option<Arc<Movable>>);
 
@@ -38,7 +39,7 @@ struct Movable {
 }
 
 impl Executor {
-    /// That of a shard with its `own` runtime.
+    /// The executor of a shard that has its `own` runtime.
     pub(crate) fn movable(placement: Arc<Placement>, home: Handle, own: Handle) -> Self {
         Executor(Some(Arc::new(Movable { placement, home, own, has_ended: Mutex::new(false) })))
     }
@@ -51,7 +52,8 @@ impl Executor {
         }
     }
 
-    /// Before the shard's own runtime ends: tasks that are left elsewhere are dropped when they are woken.
+    /// Stops polling the shard's tasks. Call it before the shard's own runtime shuts down; tasks on the other runtime are dropped when
+    /// woken.
     pub(crate) fn end(&self) {
         if let Some(shard) = &self.0 {
             *shard.has_ended.lock() = true;
@@ -69,7 +71,7 @@ impl Movable {
                 return Poll::Ready(());
             }
             let Some(has_ended) = shard.has_ended.try_lock_for(PATIENCE) else {
-                // Such work is not for the thread that raft needs, nor is waiting for it.
+                // A task this slow must not run on raft's thread, nor make that thread wait.
                 shard.placement.spread();
                 context.waker().wake_by_ref();
                 return Poll::Pending;
@@ -77,7 +79,7 @@ impl Movable {
             if let Some(task) = task.as_mut().filter(|_| !*has_ended) {
                 ready!(task.as_mut().poll(context));
             }
-            // What it does as it is dropped is part of its turn.
+            // Drop the task under the lock: its destructors must not run concurrently with other tasks either.
             task = None;
             Poll::Ready(())
         }));

@@ -18,52 +18,52 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// Packed shards are spread once their thread was busy for this share of this time. Waiting for the disk counts as busy.
+/// Packed shards are spread once their thread has been busy for this fraction of this period. Waiting for the disk counts as busy.
 const SPREAD: (f64, Duration) = (0.85, Duration::from_millis(25));
-/// They are packed again once all their threads together were busy for less than this share of this time.
+/// Spread shards are packed again once all their threads together have been busy for less than this fraction of this period.
 const PACK: (f64, Duration) = (0.6, Duration::from_millis(250));
 
-/// See the module's text. One for all shards.
+/// Decides whether the shards are packed on one thread or spread over their own. Shared by all shards.
 #[derive(Debug)]
 pub(crate) struct Placement {
-    /// Those of all shards.
+    /// The runtimes of all shards.
     runtimes: Vec<Handle>,
     is_spread: AtomicBool,
     began: Instant,
-    /// When the load is next looked at, milliseconds since `began`.
+    /// When the load is next sampled, in milliseconds since `began`.
     due_ms: AtomicU64,
     last: Mutex<Look>,
 }
 
-/// What the threads had done at some time since the beginning.
+/// A sample of all threads' cumulative work, taken `at` some time after the start.
 #[derive(Debug)]
 struct Look {
     at: Duration,
     threads: Vec<Worked>,
 }
 
-/// What a thread has done so far.
+/// A thread's cumulative work.
 #[derive(Debug, Clone, Copy)]
 struct Worked {
-    /// Without the last few dozen polls, however long they took, unless it sleeps.
+    /// Unless the thread is parked, this omits the last few dozen polls, however long they took.
     busy: Duration,
-    /// How often it fell asleep or woke: even while it is awake.
+    /// How often the thread has parked or unparked. An even number means that it is running.
     turns: u64,
 }
 
 impl Placement {
-    /// For shards with these runtimes.
+    /// Creates the placement for the shards with these runtimes. They start packed.
     pub(crate) fn new(runtimes: Vec<Handle>) -> Self {
         let last = Mutex::new(Look::new(Duration::ZERO, &runtimes));
         let (is_spread, due_ms) = (AtomicBool::new(false), AtomicU64::new(0));
         Placement { runtimes, is_spread, began: Instant::now(), due_ms, last }
     }
 
-    /// Whether shards are to run on their own threads now. Costs a look at the clock.
+    /// Whether shards should run on their own threads now. Costs one clock read.
     pub(super) fn is_spread(&self) -> bool {
         let at = self.began.elapsed();
         if at >= Duration::from_millis(self.due_ms.load(Ordering::Relaxed))
-            // Another thread may be looking.
+            // Another thread may be sampling.
             && let Some(mut last) = self.last.try_lock()
         {
             let look = Look::new(at, &self.runtimes);
@@ -75,7 +75,7 @@ impl Placement {
         self.is_spread.load(Ordering::Relaxed)
     }
 
-    /// Spreads them for a while, whatever the load was.
+    /// Spreads the shards for a while, regardless of the load.
     pub(crate) fn spread(&self) {
         self.set(true, self.began.elapsed());
     }
@@ -101,7 +101,7 @@ fn rule(is_spread: bool) -> (f64, Duration) {
     if is_spread { PACK } else { SPREAD }
 }
 
-/// Whether shards are to be spread; `None` if the two looks are too close to tell.
+/// Whether shards should be spread; `None` if the two samples are too close in time to decide.
 fn decide(is_spread: bool, before: &Look, now: &Look) -> Option<bool> {
     let ((share, time), passed) = (rule(is_spread), now.at.saturating_sub(before.at));
     let busy = before.threads.iter().zip(&now.threads).map(|(before, now)| {

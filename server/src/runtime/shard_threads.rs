@@ -16,7 +16,7 @@ use super::placement::Placement;
 use super::thread;
 use crate::errors::ServeError;
 
-/// See the module's text. Dropping it drops their tasks, and waits for the threads.
+/// The threads of all shards but the home shard. Dropping it drops their tasks, and joins the threads.
 #[derive(Debug)]
 pub(crate) struct ShardThreads {
     shards: Vec<Shard>,

@@ -9,10 +9,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{self, Handle};
 
-/// A connection in a runtime: in that of the task that used it last, so that no other thread is woken for it. One task at a time uses it.
+/// A socket that is registered with the runtime of the task that last used it, so that it wakes no other thread. Only one task may use it
+/// at a time.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    /// `None` once a runtime could not take it.
+    /// `None` after a failed registration.
     registered: Option<Registered>,
     runtime: runtime::Id,
 }
@@ -24,17 +25,17 @@ enum Registered {
 }
 
 impl Stream {
-    /// `stream` is registered with the runtime of the calling task.
+    /// Wraps a TCP stream, which must be registered with the runtime of the calling task.
     pub(crate) fn tcp(stream: TcpStream) -> Stream {
         Stream { registered: Some(Registered::Tcp(stream)), runtime: Handle::current().id() }
     }
 
-    /// Likewise.
+    /// Wraps a Unix stream, with the same requirement.
     pub(crate) fn unix(stream: UnixStream) -> Stream {
         Stream { registered: Some(Registered::Unix(stream)), runtime: Handle::current().id() }
     }
 
-    /// The connection in the runtime of the calling task.
+    /// Returns the socket, after moving it to the calling task's runtime if necessary.
     fn here(&mut self) -> io::Result<Pin<&mut dyn Connection>> {
         match self.registered.take_if(|_| self.runtime != Handle::current().id()) {
             Some(Registered::Tcp(stream)) => *self = Stream::tcp(TcpStream::from_std(stream.into_std()?)?),
@@ -79,7 +80,7 @@ impl AsyncWrite for Stream {
         true
     }
 
-    /// A socket keeps nothing back.
+    /// Nothing is buffered at this layer.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

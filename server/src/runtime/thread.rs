@@ -4,7 +4,7 @@ use std::thread::JoinHandle;
 
 use crate::errors::ServeError;
 
-/// Stack of each thread, bytes; only what is used takes memory. The deepest transaction needs nearly all of Rust's default of 2 MiB in a
+/// Stack of each thread, bytes; only the used part takes memory. The deepest transaction needs nearly all of Rust's default of 2 MiB in a
 /// build without optimization.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
 

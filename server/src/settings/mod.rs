@@ -21,30 +21,30 @@ use crate::peers;
 use crate::tls::{Tls, TlsSettings};
 use crate::util::clock;
 
-/// Keys that one entry of the log deletes at most: some milliseconds of work.
+/// Most keys that one log entry deletes: a few milliseconds of work.
 const PART_KEYS: usize = 4096;
 
-/// Everything that a server needs to know.
+/// The validated settings of a server.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Human-readable name of the member.
     pub name: String,
-    /// Where its data is.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// Where it listens.
+    /// The listeners and their options.
     pub listen: ListenSettings,
-    /// What a member without data is and becomes part of, or why it cannot start.
+    /// The identity and cluster of a member that starts without data, or why it cannot start without data.
     pub bootstrap: Result<Origin, String>,
-    /// How it reaches other members, and what it announces to them: its build, and the replication factor of a new cluster. It also has
-    /// the compression of values.
+    /// Connects to other members, and announces this member's build and a new cluster's replication factor. It also carries the value
+    /// compression settings.
     pub dialer: Dialer,
-    /// Which changes of members are refused.
+    /// The rules by which membership changes are rejected.
     pub member_rules: MemberRules,
-    /// Make it the only member, whoever else there was.
+    /// Whether to remove all other members, and start as a single-member cluster.
     pub force_new_cluster: bool,
-    /// Where other members reach it.
+    /// The advertised peer URLs.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// The advertised client URLs.
     pub client_urls: Vec<String>,
     /// Interval of the leader's heartbeats, milliseconds.
     pub heartbeat_ms: u64,
@@ -54,33 +54,33 @@ pub struct Settings {
     pub max_txn_ops: usize,
     /// Largest request, bytes.
     pub max_request_bytes: usize,
-    /// Keys that one entry of the log deletes at most; a larger deletion goes in parts.
+    /// Most keys that one log entry deletes; a larger deletion is split.
     pub part_keys: usize,
     /// Space that keys may use, bytes; below 0: no limit.
     pub quota_bytes: i64,
-    /// Bytes of the log kept only for members that are away.
+    /// Bytes of the log that are retained only for unavailable members.
     pub kept_log_bytes: u64,
-    /// Interval of the leader's comparisons of what members have, milliseconds; 0: never.
+    /// Interval at which the leader compares the members' data, milliseconds; 0: never.
     pub compare_ms: u64,
     /// Whether the NOSPACE alarm ends by itself, and class system may write within the reserve meanwhile.
     pub clears_alarms: bool,
     /// Raft groups that the cluster must have; 0: as many as it has.
     pub raft_groups: u32,
-    /// How often all that is stored is read again; zero: never.
+    /// Interval between scrubs of all stored data; zero: never.
     pub scrub_interval: Duration,
-    /// The calendar, milliseconds since 1970.
+    /// Returns the wall time, in Unix milliseconds.
     pub wall_clock: fn() -> u64,
-    /// Memory for answers that clients are slow to read, bytes.
+    /// Memory budget for responses that clients are slow to read, bytes.
     pub answer_bytes: usize,
-    /// Gives the system back what the calling thread's allocator keeps for later.
+    /// Returns the unused memory of the calling thread's allocator to the OS.
     pub release_memory: fn(),
-    /// Interval of progress notes, milliseconds.
+    /// Interval of watch progress notifications, milliseconds.
     pub progress_interval_ms: u64,
-    /// Compaction that the member does by itself.
+    /// The auto-compaction mode.
     pub auto_compaction: AutoCompaction,
     /// Passwords and tokens.
     pub auth: AuthSettings,
-    /// What is told of what goes on.
+    /// The settings of metrics and of the slow request log.
     pub observation: Observation,
     /// Where traces of calls are sent.
     pub traces: Option<Arc<Traces>>,
@@ -88,23 +88,23 @@ pub struct Settings {
     pub engine: Options,
     /// Most shards, at least 1; there are never more than cores.
     pub shards_max: usize,
-    /// End on SIGTERM and SIGINT.
+    /// Whether to shut down on SIGTERM and SIGINT.
     pub signals: bool,
 }
 
-/// What is told of what goes on, in metrics and in the log.
+/// The settings of metrics and of the slow request log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Observation {
     /// Detail of the metrics.
     pub metrics: MetricsDetail,
-    /// How long requests may take before they are told of.
+    /// The thresholds for logging slow requests.
     pub slow: SlowLimits,
-    /// Features turned on or off, which are shown.
+    /// The feature gates, which are exported as metrics.
     pub feature_gates: FeatureGates,
 }
 
 impl Default for Observation {
-    /// etcd's.
+    /// etcd's defaults.
     fn default() -> Self {
         Observation {
             metrics: MetricsDetail::Basic,
@@ -114,16 +114,16 @@ impl Default for Observation {
     }
 }
 
-/// How long a call may take before it is told of.
+/// The durations above which a call is logged as slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlowLimits {
-    /// For what is applied or read.
+    /// For calls that apply an entry or read keys.
     pub apply: Duration,
     /// For any unary call.
     pub unary: Duration,
 }
 
-/// Where a server listens, and how it speaks there.
+/// A server's listeners, and their TLS and HTTP options.
 #[derive(Debug, Clone)]
 pub struct ListenSettings {
     /// For gRPC, and for HTTP unless `client_http` has any.
@@ -134,15 +134,15 @@ pub struct ListenSettings {
     pub metrics: Vec<ListenUrl>,
     /// For other members.
     pub peer: Vec<ListenUrl>,
-    /// What clients' connections, and those to metrics, are encrypted with where that is asked for.
+    /// TLS for the client and metrics listeners that require it.
     pub tls: Option<Arc<Tls>>,
-    /// The same for those of other members.
+    /// TLS for peer connections.
     pub peer_tls: Option<Arc<Tls>>,
-    /// Who may ask for pages at `client` and `client_http`.
+    /// The host and origin allow-lists for HTTP requests at `client` and `client_http`.
     pub access: Access,
-    /// Whether the JSON gateway is there.
+    /// Whether the JSON gateway is served.
     pub has_gateway: bool,
-    /// Whether profiles of the program are served.
+    /// Whether CPU profiles are served.
     pub has_profiles: bool,
     /// Set SO_REUSEPORT.
     pub reuse_port: bool,
@@ -150,9 +150,9 @@ pub struct ListenSettings {
     pub max_concurrent_streams: u32,
     /// Idle time after which a client is pinged; `None` for never.
     pub keepalive_interval: Option<Duration>,
-    /// Time to wait for the answer to a ping; `None` for ever.
+    /// Time to wait for a ping's acknowledgement; `None` for no limit.
     pub keepalive_timeout: Option<Duration>,
-    /// Least time that a client must let pass between its pings; zero for gRPC's default.
+    /// Minimum time between a client's pings; zero for gRPC's default.
     pub keepalive_min_time: Duration,
 }
 
@@ -170,7 +170,7 @@ impl Settings {
             .map_err(|error| ServeError::Config(format!("--replication-factor: {error}")))
     }
 
-    /// As [`Settings::new_identity`], for data that a member can take in only if it gets all keys.
+    /// As [`Settings::new_identity`], for data that can be imported only into a single replica set.
     ///
     /// # Errors
     /// [`ServeError::Config`] if the flags describe several replica sets.
@@ -190,11 +190,11 @@ impl Settings {
         ))
     }
 
-    /// The settings that `config` asks for. Reads the files of TLS. Before a first start it resolves names if this member is
+    /// Builds the settings from `config`, and reads the TLS files. Before a first start it resolves host names, if this member is
     /// advertised and listed under different ones.
     ///
     /// # Errors
-    /// [`ServeError::Config`] if numbers or the keys of tokens do not fit, [`ServeError::Tls`] if a file does not.
+    /// [`ServeError::Config`] for an out-of-range number or invalid JWT keys; [`ServeError::Tls`] for an invalid TLS file.
     pub fn from_config(config: &Config) -> Result<Settings, ServeError> {
         let quota_bytes = match config.quota_bytes() {
             Some(bytes) => i64::try_from(bytes)
@@ -300,7 +300,7 @@ impl Settings {
         })
     }
 
-    /// How long a request may take before it is given up: etcd's 5 s and two election timeouts.
+    /// The request timeout: as in etcd, 5 s plus two election timeouts.
     pub(crate) fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + Duration::from_millis(self.election_ms.saturating_mul(2))
     }

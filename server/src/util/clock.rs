@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// Now, for durations of what threads of the real process do.
+/// The monotonic time, for measuring durations on the threads of the real process.
 #[allow(
     clippy::disallowed_methods,
     reason = "threads of the real process; a simulation runs their steps itself"
@@ -12,7 +12,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Time since 1970, for people and what they read.
+/// The wall time since the Unix epoch, for timestamps.
 #[allow(
     clippy::disallowed_methods,
     reason = "the one place where the calendar is looked at; nothing is decided by it but when a login ends"
@@ -21,7 +21,7 @@ pub(crate) fn since_epoch() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The calendar as the store writes it down, milliseconds since 1970.
+/// The wall time as the store records it, in Unix milliseconds.
 pub(crate) fn wall_time_ms() -> u64 {
     u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX)
 }

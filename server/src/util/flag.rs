@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Raises and lowers a flag. Clones move the same flag.
+/// Raises and lowers a flag. Clones control the same flag.
 #[derive(Debug, Clone)]
 pub struct FlagPole(Arc<watch::Sender<bool>>);
 
@@ -19,7 +19,7 @@ impl FlagPole {
         FlagPole(Arc::new(watch::Sender::new(false)))
     }
 
-    /// Raises or lowers the flag; wakes who waits only if that changes it.
+    /// Raises or lowers the flag. Waiters are woken only if the value changes.
     pub fn set(&self, up: bool) {
         self.0.send_if_modified(|set| std::mem::replace(set, up) != up);
     }
@@ -38,9 +38,9 @@ impl Default for FlagPole {
 }
 
 impl Flag {
-    /// Waits until the flag is up, or nobody is left who could raise it. Safe to drop and call again.
+    /// Waits until the flag is raised, or all its poles are dropped. Cancel-safe.
     pub async fn raised(&mut self) {
-        // Whoever could raise it is gone, and the server with them.
+        // An error means that all poles are dropped, so the server has stopped.
         let _ = self.0.wait_for(|up| *up).await;
     }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// What stands in a credential's place.
+/// The replacement for a redacted credential.
 pub(crate) const MASK: &str = "***";
 
 /// Masks the passwords of URLs, web identity tokens in their queries, and age's private keys. If all of `text` is a variable
