@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::cached;
 use crate::error::{Error, Result};
 
-/// What was found damaged and not told yet, the first of each file.
+/// Corruption that has not been reported yet: the first error of each file.
 #[derive(Debug, Default)]
 pub(crate) struct Damages(Mutex<BTreeMap<String, Error>>);
 
@@ -24,7 +24,7 @@ impl Damages {
         result
     }
 
-    /// What was found since the last call.
+    /// Returns and clears the errors recorded since the last call.
     pub(crate) fn take(&self) -> BTreeMap<String, Error> {
         std::mem::take(&mut *self.0.lock())
     }

@@ -76,9 +76,9 @@ pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
 pub(crate) use tombstones::TombstoneHold;
 pub(crate) use value_batch::ValueBatch;
 
-/// Memtables that wait for their flush, at most: every read looks into each.
+/// Maximum number of memtables that await a flush. Every read searches each of them.
 const WAITING_MAX: usize = 8;
-/// By so many bytes a memtable outgrows its size before a flush is overdue: some seconds of writing at full speed.
+/// A flush is overdue once a memtable exceeds its size by this many bytes: a few seconds of writes at full speed.
 const OVERDUE_BYTES: u64 = 64 << 20;
 
 /// Sizes of an engine.
@@ -92,9 +92,9 @@ pub struct Options {
     pub log_bytes_max_since_flush: u64,
     /// Bytes of table blocks kept in memory. A [`Db`](crate::Db) also caches short values within this budget.
     pub block_cache_bytes: u64,
-    /// Length of a table below those that were flushed, about, bytes: what one merge rewrites at least.
+    /// Target size of a table below level 0, bytes. This is the least that one merge rewrites.
     pub table_bytes: u64,
-    /// Bytes of memory that a history read oldest first may take; what does not fit is sorted in a file, some 70 bytes a version.
+    /// Memory for sorting the history by revision, bytes. The excess is sorted in a file, at about 70 bytes per version.
     pub sort_bytes: usize,
 }
 
@@ -122,7 +122,7 @@ pub struct Opened {
     pub applied: Applied,
 }
 
-/// What is left of a store whose index is damaged.
+/// The usable parts of a store whose index is corrupt.
 #[derive(Debug)]
 pub struct Remains {
     /// The caller's state as of the last flush; `None` if there never was one.
@@ -140,8 +140,7 @@ pub enum Work {
     More,
     /// A flush ended: a start would now begin behind this boundary. There may be more to do.
     Flushed(Applied),
-    /// A table cannot be read. It is left as it is from now on; reads that need the damaged part fail. There may be more to
-    /// do.
+    /// A table is corrupt, and is skipped from now on. Reads that need the corrupt part fail. There may be more to do.
     Damaged(Error),
 }
 
@@ -152,7 +151,7 @@ pub struct Stats {
     pub db_size_bytes: u64,
     /// Of these, bytes of the index and of the values that it points to.
     pub db_size_in_use_bytes: u64,
-    /// Bytes of the log that are kept only because another node may lack them. As of the last flush, merge or rest.
+    /// Bytes of the log that are kept only because another member may lack them. Updated at each flush, merge and reclamation.
     pub log_held_bytes: u64,
     /// Bytes of the memtables.
     pub memtable_bytes: u64,
@@ -184,7 +183,7 @@ pub struct Stats {
     pub segments_released: u64,
 }
 
-/// While it lives, background work gives back every byte that it can, however little there is to gain.
+/// While this guard exists, maintenance reclaims all the space that it can, however small the gain.
 #[derive(Debug, Clone)]
 pub struct Saving(#[expect(dead_code, reason = "counted")] Arc<()>);
 
@@ -204,11 +203,11 @@ pub struct Engine {
     compacted: AtomicI64,
     /// Held over a batch and over a freeze: a memtable gets no write once it is frozen.
     applying: Mutex<()>,
-    /// Parts of a transaction whose end is still to come: in no view.
+    /// Staged parts of an incomplete transaction. No view includes them.
     staged: Mutex<Option<Arc<Memtable>>>,
     /// The frozen memtables and their boundary, until their flush has ended.
     frozen: Mutex<Option<Frozen>>,
-    /// Bytes appended to the log with which the next flush is due.
+    /// The count of appended log bytes at which the next flush is due.
     flush_due_at: AtomicU64,
     /// Compaction revision when the memtable was last frozen.
     compacted_at_freeze: AtomicI64,
@@ -219,13 +218,13 @@ pub struct Engine {
     maintenance: Mutex<Maintenance>,
     idle: Mutex<idle::Idle>,
     readers: readers::Readers,
-    /// Where the scrub is.
+    /// The scrub's position.
     scrub: Mutex<Scrub>,
-    /// Whether a flush is to begin whatever there is.
+    /// Whether a flush was requested, regardless of the memtable's size.
     flush_asked: AtomicBool,
-    /// Whether the disk has hardly any room left.
+    /// Whether the disk is nearly full.
     is_short: AtomicBool,
-    /// Counts those who want every byte back.
+    /// Its reference count tracks the live `Saving` guards.
     savers: Arc<()>,
     /// Set while an [`Erasure`] lives.
     erasure: Mutex<Option<ErasureProgress>>,
@@ -237,11 +236,11 @@ pub struct Engine {
     pointed_to: AtomicU64,
     /// See [`Stats::log_held_bytes`].
     held_bytes: AtomicU64,
-    /// Damage that background work or a reader met and went past; the log knows of its own.
+    /// Corruption that maintenance or a reader has found. The log records its own.
     damages: Damages,
-    /// Files of values that can be read again.
+    /// Value files that were repaired and are readable again.
     mended: Mutex<Vec<FileId>>,
-    /// Whether a scrub found weights that do not add up: counts go through the keys then.
+    /// Whether a scrub found wrong sums of weights. Counts then scan the keys.
     sums_wrong: AtomicBool,
     counters: Counters,
 }
@@ -281,10 +280,10 @@ impl Engine {
         open::open(disk, options)
     }
 
-    /// Opens what is left of a store that [`Engine::open`] refuses because of a damaged table or run.
+    /// Opens the usable parts of a store that [`Engine::open`] rejects because of a corrupt table or run.
     ///
     /// # Errors
-    /// Those of [`Engine::open`], if that is damaged too.
+    /// Those of [`Engine::open`], if the manifest or the log is corrupt too.
     pub fn salvage(disk: &Arc<dyn Disk>, options: &Options) -> Result<Remains> {
         open::salvage(disk, options)
     }
@@ -323,8 +322,8 @@ impl Engine {
         self.revision.store(revision, Ordering::Release);
     }
 
-    /// Takes in a part of a transaction. Nobody sees it before [`Engine::join`]; until then nothing is frozen, since the
-    /// boundary of a flush says that everything before it is in the tables.
+    /// Stages a part of a transaction, which is invisible until [`Engine::join`]. No memtable is frozen meanwhile, because a flush boundary
+    /// promises that all earlier entries are in the tables.
     ///
     /// # Panics
     /// If a write has a main revision other than 0: it is not known yet.
@@ -334,8 +333,8 @@ impl Engine {
         self.staged.lock().get_or_insert_default().apply(writes);
     }
 
-    /// Shows all that was staged, at once, as `revision`, which is then the latest. The writes applied since the first part
-    /// have other keys.
+    /// Publishes all staged writes atomically as `revision`, which becomes the latest. Writes applied since the first part must be to other
+    /// keys.
     ///
     /// # Panics
     /// If nothing is staged, or `revision` is not new.
@@ -355,7 +354,7 @@ impl Engine {
         self.revision.store(revision, Ordering::Release);
     }
 
-    /// Forgets what was staged: its transaction does not end.
+    /// Discards the staged writes of an aborted transaction.
     pub fn unstage(&self) {
         *self.staged.lock() = None;
     }
@@ -383,8 +382,8 @@ impl Engine {
         self.history.lock().set_floor(group, index);
     }
 
-    /// Whether memtables, log or a compaction ask for a flush, and one can begin. After a compaction the
-    /// deletions before it must reach the tables, for until then what they hide keeps its space.
+    /// Whether a flush can begin and is due, because of the memtables' size, the log's size or a compaction. After a compaction, earlier
+    /// tombstones must reach the tables before the versions that they hide can be reclaimed.
     #[must_use]
     pub fn wants_flush(&self) -> bool {
         let view = self.view();
@@ -398,19 +397,18 @@ impl Engine {
                 || self.compacted() > self.compacted_at_freeze.load(Ordering::Acquire))
     }
 
-    /// Whether the memtable is far beyond its size because the flush before has not ended: the owner should add nothing that can wait.
-    /// It ends with that flush, without another write.
+    /// Whether the memtable is far over its size because the previous flush is still running. The owner should then hold back writes that
+    /// can wait. The condition clears when that flush ends, without another write.
     #[must_use]
     pub fn is_flush_overdue(&self) -> bool {
         let bytes_max = self.options.memtable_bytes_max.saturating_add(OVERDUE_BYTES);
         self.view().active.bytes() >= bytes_max && self.frozen.lock().is_some()
     }
 
-    /// Ends the memtable and starts a new one; the maintaining thread flushes what is there.
+    /// Freezes the memtable and starts a new one. The maintenance thread flushes the frozen one.
     ///
-    /// `applied` is the exact boundary of what was applied, `state` what the caller wants back with it.
-    /// `false`, and nothing done, while another flush is under way or a part is staged, or if the log is poisoned. Also good for a memtable without
-    /// writes: it moves the boundary.
+    /// `applied` is the exact applied position, and `state` is the caller's state to store with it. Returns `false` and does nothing if
+    /// another flush is running, a part is staged, or the log is poisoned. Freezing an empty memtable still advances the boundary.
     ///
     /// # Panics
     /// If `applied` has another revision than [`Engine::revision`].
@@ -438,7 +436,7 @@ impl Engine {
             tables: view.tables.clone(),
         });
         self.flush_asked.store(false, Ordering::Release);
-        // A start may have applied only a part yet of what earlier ones have left.
+        // After a restart, only a part of the unflushed log may have been applied yet.
         let behind = open::sealed_bytes_behind(&self.log, &applied.groups);
         let due_at =
             self.log.appended_bytes() + self.options.log_bytes_max_since_flush.saturating_sub(behind);
@@ -462,8 +460,8 @@ impl Engine {
         manifest.commit(&Edit { boundary, ..Edit::default() })
     }
 
-    /// Ends the log's segment and the memtable before they are full, so that what is dead in them can go: the next entry
-    /// begins a new segment, and [`Engine::wants_flush`] is true.
+    /// Ends the log segment and the memtable before they are full, so that their dead data can be reclaimed. The next entry starts a new
+    /// segment, and [`Engine::wants_flush`] becomes true.
     pub fn end_early(&self) {
         self.log.end_segment();
         self.request_flush();
@@ -485,13 +483,12 @@ impl Engine {
         Saving(Arc::clone(&self.savers))
     }
 
-    /// Whether every byte is wanted back.
+    /// Whether maintenance should reclaim all the space that it can.
     fn is_saving(&self) -> bool {
         Arc::strong_count(&self.savers) > 1 || self.is_short_of_space()
     }
 
-    /// Whether the disk has hardly any room left: what is written now should be what frees space. As of the last
-    /// step of background work.
+    /// Whether the disk was nearly full at the last maintenance step. Only writes that free space should then be accepted.
     #[must_use]
     pub fn is_short_of_space(&self) -> bool {
         self.is_short.load(Ordering::Acquire)
@@ -507,16 +504,16 @@ impl Engine {
         maintenance::step(self, budget_bytes)
     }
 
-    /// Damage that background work or a reader has met since this was last asked, one of each file. It stays as it is, and
-    /// reads of it fail.
+    /// Returns and clears the corruption that maintenance or readers have found, one error per file. The data is not repaired, and reads of
+    /// it fail.
     pub fn take_damages(&self) -> Vec<Error> {
         let mut damages = self.log.take_damages();
         damages.extend(self.damages.take());
         damages.into_values().collect()
     }
 
-    /// Share of a core that background work should have beside requests: a quarter, and more the further it is behind:
-    /// memtables that wait for their flush, tables that wait for their merge, and space beyond twice what is alive.
+    /// The share of a core that maintenance should get. It is a quarter, and grows with the backlog: memtables that await a flush, tables
+    /// that await a merge, and space beyond twice the live data.
     #[must_use]
     pub fn upkeep_share(&self) -> f64 {
         const LEAST: f64 = 0.25;
@@ -533,8 +530,8 @@ impl Engine {
         share.min(1.0)
     }
 
-    /// To be called at a clean stop, once everything appended is committed: a later start then tells a damaged
-    /// end of the log from the torn one that a power cut leaves.
+    /// Records the end of the log at a clean shutdown; call it once all appends are committed. Recovery can then distinguish a corrupt tail
+    /// from a write torn by a power failure.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -614,7 +611,7 @@ impl Engine {
         Ok(count.cast_unsigned())
     }
 
-    /// The count where sums cannot be trusted.
+    /// Counts by scanning the keys, for when the stored sums are wrong.
     fn count_one_by_one(&self, view: &View, space: Space, range: &KeyRange, revision: i64) -> Result<u64> {
         let (mut rest, mut count, mut keys) = (range.clone(), 0, Vec::new());
         loop {
@@ -652,8 +649,8 @@ impl Engine {
         self.damages.noted(LiveKeys::new(view, question, 1, !self.sums_wrong.load(Ordering::Acquire)))
     }
 
-    /// All versions in `range` with `from <= main revision <= to`, tombstones too, sorted by revision. Those
-    /// that the compaction revision gives up are left out, merged away or not; so are transfers.
+    /// All versions in `range` with `from <= main revision <= to`, including tombstones, sorted by revision. Omits transfers and compacted
+    /// versions, even those that no merge has dropped yet.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`] from a table.
@@ -664,14 +661,14 @@ impl Engine {
         self.damages.noted(view.history(space, range, (from, to), compacted))
     }
 
-    /// As [`Engine::history`] of all users' keys from the first revision on, oldest first and page by page; the caller holds a
-    /// [`Pin`] since before. Tables and memtables of this moment stay until all is sorted.
+    /// As [`Engine::history`] for all user keys from the first revision on, oldest first and in pages. The caller must already hold a
+    /// [`Pin`]. The current tables and memtables are retained until the sort is complete.
     ///
     /// # Errors
     /// [`Error::Compacted`] if `to` is below the compaction revision; [`Error::Corrupt`] and [`Error::Io`] from a table.
     pub fn history_pages(&self, to: i64) -> Result<HistoryPages> {
         let view = self.view();
-        // Taken after the view, as in a history.
+        // Read after the view, so that no merge in the view has applied a later compaction.
         let compacted = self.compacted();
         if to < compacted {
             return Err(Error::Compacted { oldest: compacted });
@@ -686,14 +683,14 @@ impl Engine {
         self.damages.noted(HistoryPages::new(&view, compacted, to, scratch))
     }
 
-    /// A sum over the history up to main revision `to`, to compare stores by. Nothing is read yet; as with
-    /// [`Engine::history_pages`], the tables of this moment stay until it is dropped.
+    /// Starts a checksum of the history up to main revision `to`, for comparing stores. Nothing is read yet. As with
+    /// [`Engine::history_pages`], the current tables are retained until it is dropped.
     ///
     /// # Errors
     /// [`Error::Compacted`] if `to` is below the compaction revision; [`Error::Corrupt`] and [`Error::Io`] from a table.
     pub fn digest(&self, to: i64) -> Result<Digest> {
         let view = self.view();
-        // Taken after the view, as in a history.
+        // Read after the view, so that no merge in the view has applied a later compaction.
         let compacted = self.compacted();
         if to < compacted {
             return Err(Error::Compacted { oldest: compacted });
@@ -742,13 +739,13 @@ impl Engine {
         }
     }
 
-    /// [`Stats::log_held_bytes`] alone, for whoever asks often.
+    /// Returns only [`Stats::log_held_bytes`]; cheap enough for frequent calls.
     #[must_use]
     pub fn log_held_bytes(&self) -> u64 {
         self.held_bytes.load(Ordering::Relaxed)
     }
 
-    /// [`Stats::db_size_bytes`] alone, for whoever asks often.
+    /// Returns only [`Stats::db_size_bytes`]; cheap enough for frequent calls.
     #[must_use]
     pub fn db_size_bytes(&self) -> u64 {
         self.log_and_table_bytes() + self.values.runs.bytes()
@@ -776,17 +773,16 @@ impl Engine {
     }
 
     fn log_and_table_bytes(&self) -> u64 {
-        // What is held may have been given back since it was counted.
+        // Held bytes may have been released since they were counted.
         self.log.live_bytes().saturating_sub(self.log_held_bytes()) + self.view().table_bytes()
     }
 
-    /// Remembers what a result says of damage, and passes it on.
+    /// Records the error of `result` if it is corruption, and returns `result`.
     pub(crate) fn noted<T>(&self, result: Result<T>) -> Result<T> {
         self.damages.noted(result)
     }
 
-    /// Everything that is there now. Whoever keeps it, with a [`Pin`] taken before, can go on reading it whatever is compacted
-    /// meanwhile.
+    /// The current view. Together with a [`Pin`] taken earlier, it stays readable across later compactions.
     pub(crate) fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.read())
     }

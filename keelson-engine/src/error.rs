@@ -202,7 +202,7 @@ pub(crate) fn is_corruption(source: &std::io::Error) -> bool {
     source.raw_os_error().map_or(Cause::Kind(source.kind()), Cause::Os).is_corruption()
 }
 
-/// Whether there is no room, on the disk or in the quota of whoever runs this.
+/// Whether the disk is full or the user's disk quota is exceeded.
 pub(crate) fn is_full(source: &std::io::Error) -> bool {
     matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

@@ -12,13 +12,13 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-/// Where things are given up.
+/// Defers dropping released items until no earlier hold exists.
 #[derive(Debug)]
 pub(crate) struct Keeper<T> {
     now: Mutex<Arc<Epoch<T>>>,
 }
 
-/// Keeps what is given up from now on.
+/// Keeps alive every item that is released after it was taken.
 #[derive(Debug)]
 pub(crate) struct Hold<T>(Arc<Epoch<T>>);
 
@@ -36,7 +36,7 @@ impl<T> Epoch<T> {
 }
 
 impl<T> Drop for Epoch<T> {
-    /// One after the other: a row of epochs may be long, and a stack is not.
+    /// Iterates, because dropping a long chain of epochs recursively could overflow the stack.
     fn drop(&mut self) {
         let mut next = self.next.take();
         while let Some(mut epoch) = next.and_then(Arc::into_inner) {
@@ -59,12 +59,12 @@ impl<T> Hold<T> {
 }
 
 impl<T> Keeper<T> {
-    /// Keeps whatever is given up from now on. Costs one counter.
+    /// Keeps alive every item that is released from now on. Costs one reference count.
     pub(crate) fn hold(&self) -> Hold<T> {
         Hold(Arc::clone(&self.now.lock()))
     }
 
-    /// Drops `things` once nobody holds an epoch up to now: perhaps before this returns.
+    /// Drops `things` once no hold of the current or an earlier epoch remains, possibly before this returns.
     pub(crate) fn give_up(&self, things: Vec<T>) {
         let ended = {
             let mut now = self.now.lock();
@@ -73,7 +73,7 @@ impl<T> Keeper<T> {
             assert!(now.next.set(Arc::clone(&next)).is_ok(), "an epoch ends once");
             std::mem::replace(&mut *now, next)
         };
-        // Outside the lock: what is dropped may do anything.
+        // Outside the lock, because destructors may run arbitrary code.
         drop(ended);
     }
 }

@@ -85,7 +85,7 @@ pub(crate) fn find(
     Ok(is_truncated.then_some(Mismatch::AheadOfManifest))
 }
 
-/// What the file covers, if it is an intact table of a flush that `state` does not know.
+/// The applied position of the file, if it is an intact table from a flush later than `state`.
 fn later_flush(disk: &dyn Disk, name: &str, state: &State) -> Result<Option<Applied>> {
     let is_unlisted = |uid: &u64| file_name(*uid) == name && state.tables.iter().all(|it| it.uid != *uid);
     let uid = name.strip_suffix(".tab").and_then(|number| number.parse().ok());

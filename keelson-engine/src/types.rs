@@ -36,8 +36,8 @@ pub enum Space {
     Lease = 2,
 }
 
-/// A file that values lie in: a segment of the log, where each value begins its life, or a run, to which it was
-/// moved when its segment had little else left. Local to this node; no number is ever used twice.
+/// Identifies a value file: a log segment, where every value is first written, or a run, to which values move when their segment is mostly
+/// garbage. IDs are local to this member, and never reused.
 #[derive(Debug, Clone, Copy)]
 pub struct FileId {
     number: u32,
@@ -46,7 +46,7 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// Tells runs from segments.
+    /// The bit that distinguishes runs from segments.
     const RUN: u32 = 1 << 31;
 
     /// The segment `uid`.
@@ -81,7 +81,7 @@ impl FileId {
         (self.number & FileId::RUN != 0).then_some(self.number & !FileId::RUN)
     }
 
-    /// The number that stands for it on disk: small for small uids.
+    /// The on-disk encoding, which is small for small uids.
     pub(crate) fn encode(self) -> u32 {
         self.number.rotate_left(1)
     }
@@ -122,7 +122,7 @@ impl Hash for FileId {
     }
 }
 
-/// How a value is compressed: what a reader needs beside its stored bytes.
+/// The metadata needed to decompress a stored value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compression {
     original_len: NonZeroU32,
@@ -156,7 +156,7 @@ impl Compression {
 /// Where a value lies, and what it must hash to.
 #[derive(Debug, Clone, Copy, Eq)]
 pub struct Pointer {
-    /// The file that it lies in.
+    /// The file that holds the value.
     pub file: FileId,
     /// Offset of the value's first byte in the file.
     pub offset: u32,
@@ -180,7 +180,7 @@ impl Pointer {
         self.file.compression
     }
 
-    /// The same place, with stored bytes that are compressed so.
+    /// The same pointer with the given compression.
     #[must_use]
     pub fn with_compression(self, compression: Option<Compression>) -> Self {
         Pointer { file: FileId { compression, ..self.file }, ..self }
@@ -192,7 +192,7 @@ impl Pointer {
         Pointer { file, offset, ..self }.with_compression(self.compression())
     }
 
-    /// Whether `value` is what was there.
+    /// Whether `value` matches the pointer's length and checksum.
     pub(crate) fn leads_to(&self, value: &[u8]) -> bool {
         value.len() == self.len as usize && crc32fast::hash(value) == self.crc
     }

@@ -13,7 +13,7 @@ use crate::log::{Location, Log, SegmentPin};
 use crate::run::{RunHold, Runs};
 use crate::types::{Pointer, Value};
 
-/// Keeps the files that values lie in, also those to come, and their dictionaries readable and away from reuse while held.
+/// While held, keeps all value files and dictionaries, including later ones, readable and prevents their reuse.
 #[derive(Debug)]
 pub struct Pin {
     segments: SegmentPin,
@@ -21,10 +21,10 @@ pub struct Pin {
     dictionaries: DictionaryHold,
 }
 
-/// When a [`Pin`] was taken, counted in files given up.
+/// The release epochs in which a [`Pin`] was taken.
 ///
-/// Values that were found under one pin may be read under another of the same time, though none was held in between:
-/// their files are still there. So who waits need not keep files from being removed.
+/// Pointers found under one pin may be read under another with the same time, even if no pin was held in between, because no file was
+/// released. So a waiting reader need not block the removal of files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PinTime {
     segments: u64,
@@ -33,7 +33,7 @@ pub struct PinTime {
 }
 
 impl Pin {
-    /// When it was taken.
+    /// The epochs in which this pin was taken.
     #[must_use]
     pub fn time(&self) -> PinTime {
         PinTime {

@@ -17,41 +17,41 @@ use crate::table::reader::{Table, new_cache};
 use crate::table::writer::file_name;
 use crate::types::FileId;
 
-/// What is in a table.
+/// A summary of one table.
 #[derive(Debug, Clone, Default)]
 pub struct TableContent {
-    /// Its number.
+    /// The table's file number.
     pub uid: u64,
     /// Name of its file.
     pub file: String,
     /// Length of the file, bytes.
     pub bytes: u64,
-    /// Where it stands: 0 as flushed, below that by how often it was merged.
+    /// LSM level: 0 for a flushed table; merges move data to higher numbers.
     pub level: u8,
-    /// Keys with versions in it.
+    /// Number of keys that have versions in the table.
     pub keys: u64,
-    /// Versions in it.
+    /// Number of versions in the table.
     pub versions: u64,
-    /// Sum of their weights.
+    /// Sum of the versions' weights.
     pub weight: i64,
-    /// Bytes of their values, inline and in the log.
+    /// Bytes of the versions' values, inline and in the log.
     pub value_bytes: u64,
     /// Lowest and highest main revision.
     pub revisions: (i64, i64),
-    /// Compaction revision by whose rule it was written.
+    /// The compaction revision that was applied when the table was written.
     pub compacted: i64,
-    /// First and last key, of whichever space.
+    /// First and last key, in either key space.
     pub keys_between: (Bytes, Bytes),
     /// Files that its versions point to, with the bytes of the values there.
     pub files: Vec<(FileId, u64)>,
-    /// What it holds, with all older tables.
+    /// The applied position that this table and all older ones cover.
     pub applied: Applied,
 }
 
 /// A file of values that were moved out of the log.
 #[derive(Debug, Clone, Default)]
 pub struct RunContent {
-    /// Its number.
+    /// The run's file number.
     pub uid: u32,
     /// Name of its file.
     pub file: String,
@@ -63,7 +63,7 @@ pub struct RunContent {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct DictionaryContent {
-    /// Its id.
+    /// The dictionary's id.
     pub id: u32,
     /// The number of the run that holds it.
     pub run: u32,
@@ -73,36 +73,36 @@ pub struct DictionaryContent {
     pub is_retired: bool,
 }
 
-/// What is in a store.
+/// A summary of a store's files and state.
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
-    /// Name of the manifest that counts.
+    /// Name of the current manifest.
     pub manifest: String,
     /// Number for the next table or run.
     pub next_table: u64,
     /// Compaction revision.
     pub compacted: i64,
-    /// What the tables hold exactly.
+    /// The applied position that the tables cover exactly.
     pub applied: Applied,
-    /// The caller's state at that boundary.
+    /// The caller's state at that position.
     pub state: Option<Bytes>,
-    /// From the highest level to the lowest; of level 0 the newest first.
+    /// Sorted by level, starting with level 0, in which the newest table comes first.
     pub tables: Vec<TableContent>,
-    /// Oldest first.
+    /// The value runs, oldest first.
     pub runs: Vec<RunContent>,
-    /// The log.
+    /// The log's segments and groups.
     pub log: LogContent,
-    /// Files that an interrupted flush, merge or change of manifests left, and a start removes.
+    /// Files left by an interrupted flush, merge or manifest switch. Startup removes them.
     pub others: Vec<String>,
-    /// What cannot be told because it is damaged.
+    /// Corruption that kept a file from being inspected.
     pub damages: Vec<Damage>,
 }
 
-/// Reads what a start reads and tells what is there; changes nothing.
+/// Lists a store's contents from the data that startup reads. Writes nothing.
 ///
 /// # Errors
-/// [`Error::Refused`] if there is no store, or one of another format; [`Error::Corrupt`] if the manifest is
-/// damaged, as it leads to everything else; [`Error::Io`].
+/// [`Error::Refused`] if there is no store, or one of another format; [`Error::Corrupt`] if the manifest, which lists all other files, is
+/// corrupt; [`Error::Io`].
 pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
     let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
     let manifest = open_manifest(disk, &names)?;

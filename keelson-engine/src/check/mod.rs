@@ -41,10 +41,10 @@ pub struct Damage {
     pub reason: String,
 }
 
-/// How far a check has come.
+/// Progress of a check.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress<'a> {
-    /// What is being read: "log", "runs", "tables" or "versions".
+    /// The current stage: "log", "runs", "tables" or "versions".
     pub stage: &'static str,
     /// The file that is being read.
     pub file: &'a str,

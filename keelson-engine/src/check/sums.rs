@@ -15,7 +15,7 @@ use crate::types::{Pointer, Revision, Space, Value};
 /// Every revision.
 const EVERYTHING: (i64, i64) = (i64::MIN, i64::MAX);
 
-/// A walk over all versions of some tables, step by step.
+/// An incremental scan of all versions in a set of tables.
 #[derive(Debug)]
 pub(crate) struct SumsWalk {
     tables: Levels,
@@ -26,16 +26,16 @@ pub(crate) struct SumsWalk {
     key: Vec<u8>,
     /// Versions of `key`, newest first: revision, weight, whether it is a put.
     of_key: Vec<(Revision, i64, bool)>,
-    /// Bytes of keys and versions gone through.
+    /// Bytes of keys and versions scanned.
     pub(crate) done: u64,
-    /// Keys that exist, of users.
+    /// Number of live user keys.
     pub(crate) keys: u64,
     /// Versions of both spaces.
     pub(crate) versions_seen: u64,
 }
 
 impl SumsWalk {
-    /// A walk over `tables`, all of a store.
+    /// Starts a scan of `tables`, which must be all tables of a store.
     ///
     /// # Errors
     /// From reading the first blocks.
@@ -46,7 +46,7 @@ impl SumsWalk {
     /// As [`SumsWalk::new`], from the key at `start` on.
     ///
     /// # Errors
-    /// As there.
+    /// As [`SumsWalk::new`].
     pub(crate) fn from(tables: Levels, compacted: i64, start: (Space, Vec<u8>)) -> Result<Self> {
         let versions = merged(&tables, start.0, start.1)?;
         Ok(SumsWalk {
@@ -62,7 +62,8 @@ impl SumsWalk {
         })
     }
 
-    /// Goes through about `budget` bytes, and to the end of the key it is in; `true` at the end. Wrong sums go to `found`, pointers to `pointers`.
+    /// Scans about `budget` bytes, and finishes the current key. Returns `true` when the scan is complete. Reports wrong sums in `found`,
+    /// and passes each value pointer to `pointers`.
     ///
     /// # Errors
     /// From reading the tables; the walk is over then.
@@ -114,7 +115,7 @@ impl SumsWalk {
     fn end_key(&mut self, found: &mut Vec<Damage>) {
         if let Some((revision, sum)) = wrong_sum(&self.of_key, self.compacted) {
             found.push(Damage {
-                // Which of them is wrong cannot be told; the oldest holds most.
+                // The faulty table is unknown. Report the oldest, which holds the most data.
                 file: self
                     .tables
                     .iter()
@@ -135,8 +136,8 @@ impl SumsWalk {
     }
 }
 
-/// A revision at or after `compacted` at which the weights do not sum to whether the key exists, and their
-/// sum. Also if the versions are not in order, or one is there twice.
+/// Finds a revision at or after `compacted` at which the sum of the weights disagrees with the key's existence, and returns it with the
+/// sum. Also reports versions that are out of order or duplicated.
 fn wrong_sum(newest_first: &[(Revision, i64, bool)], compacted: i64) -> Option<(i64, i64)> {
     let mut sum = 0i64;
     for (at, (revision, weight, is_put)) in newest_first.iter().enumerate().rev() {
@@ -145,7 +146,7 @@ fn wrong_sum(newest_first: &[(Revision, i64, bool)], compacted: i64) -> Option<(
         if newer.is_some_and(|newer| newer <= *revision) {
             return Some((revision.main, sum));
         }
-        // No read can stop between the changes of one revision, or before what compaction hides.
+        // No read sees a state between the changes of one revision, or before the compaction revision.
         let seen = newer.is_none_or(|newer| newer.main != revision.main && newer.main > compacted);
         if seen && sum != i64::from(*is_put) {
             return Some((revision.main, sum));

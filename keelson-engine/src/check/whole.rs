@@ -23,22 +23,22 @@ const STEP_BYTES: u64 = 4 << 20;
 /// Values that are looked up together, so that neighbours are read in order.
 const VALUES_AT_ONCE: usize = 256 << 10;
 
-/// What a check found.
+/// The result of an offline check.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
-    /// All that is wrong; a start may still be possible, and the undamaged part be read.
+    /// All corruption found. The store may still open, and its intact data may still be readable.
     pub damages: Vec<Damage>,
     /// Live segments of the log.
     pub segments: u64,
-    /// Frames in them.
+    /// Frames in the live segments.
     pub frames: u64,
-    /// Records in those.
+    /// Records in those frames.
     pub records: u64,
     /// Files of values that were moved out of the log.
     pub runs: u64,
     /// Tables of the index.
     pub tables: u64,
-    /// Versions in them.
+    /// Versions in the tables.
     pub versions: u64,
     /// Users' keys that exist in the tables.
     pub keys: u64,
@@ -48,12 +48,11 @@ pub struct Report {
     pub revision: i64,
     /// Compaction revision.
     pub compacted: i64,
-    /// Bytes read, values apart.
+    /// Bytes read, excluding values.
     pub bytes: u64,
 }
 
-/// Reads all of the store in `disk` and checks it; changes nothing. Memory is bounded but for the indexes of
-/// the tables.
+/// Reads and verifies the entire store in `disk`. Writes nothing. Memory use is bounded, except for the tables' indexes.
 ///
 /// # Errors
 /// [`Error::Refused`] if there is no store, or one of another format; [`Error::Io`] if the directory or the
@@ -123,7 +122,7 @@ fn check_log(
     Ok((log, files))
 }
 
-/// A start applies the log from the tables' boundary on.
+/// Checks that the log reaches the tables' applied position, from which startup replays it.
 fn check_boundary(state: &State, log: &LogContent, report: &mut Report) {
     report.revision = state.applied.revision;
     report.compacted = state.compacted;
@@ -143,7 +142,7 @@ fn check_boundary(state: &State, log: &LogContent, report: &mut Report) {
     }
 }
 
-/// Reads all runs; gives those that can be opened.
+/// Verifies all runs, and returns those that can be opened.
 fn check_runs(
     disk: &dyn Disk,
     state: &State,
@@ -232,7 +231,7 @@ fn check_blocks(table: &Arc<Table>, report: &mut Report, tell: &mut dyn FnMut(u6
     }
 }
 
-/// Weights and values. The weights only if the tables are `complete`: else they cannot be right.
+/// Verifies weights and values. Weights are checked only if the tables are `complete`, since their sums are wrong otherwise.
 fn check_versions(
     tables: Vec<Arc<Table>>,
     complete: bool,

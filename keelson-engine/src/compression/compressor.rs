@@ -17,9 +17,9 @@ use super::prefix::prefix_of;
 use super::training::{Samples, Trained};
 use crate::types::Compression;
 
-/// Dictionaries in a store from which on no further one is added.
+/// No dictionary is added once a store has this many.
 pub const DICTIONARIES_MAX: usize = 256;
-/// The same for one prefix: a value that is never written again keeps its dictionary, and one prefix must not take all the room.
+/// The same limit per prefix. A value that is never rewritten keeps its dictionary alive, and one prefix must not use up the store's limit.
 const PER_PREFIX_MAX: usize = 8;
 /// Prefixes that are sampled at a time, and bytes of all samples. Beyond either, the prefix written longest ago starts over.
 const SAMPLED_MAX: (usize, usize) = (256, 16 << 20);
@@ -28,7 +28,7 @@ const PERIOD_GROWTH: u64 = 8;
 /// The longest period, in multiples of the first.
 const PERIOD_FACTOR_MAX: u64 = 1024;
 
-/// See the module's text.
+/// Compresses new values with the current dictionary of their key prefix, and samples them to train new dictionaries.
 pub struct Compressor {
     options: CompressionOptions,
     state: Mutex<State>,
@@ -48,13 +48,13 @@ struct State {
     stats: CompressorStats,
 }
 
-/// What a [`Compressor`] has done since it was created.
+/// The counters of a [`Compressor`] since it was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct CompressorStats {
     /// Bytes of the values that it has compressed.
     pub original_bytes: u64,
-    /// Bytes that they take now.
+    /// Bytes of those values after compression.
     pub stored_bytes: u64,
 }
 
@@ -161,7 +161,7 @@ impl Compressor {
         self.follows_options(dictionary.prefix(), dictionary.exclusions())
     }
 
-    /// What it has done.
+    /// Returns the byte counts before and after compression.
     #[must_use]
     pub fn stats(&self) -> CompressorStats {
         self.state.lock().stats
@@ -176,7 +176,7 @@ impl Compressor {
         let state = &mut *self.state.lock();
         let current = state.current.get(prefix).cloned();
         if !state.samples.contains_key(prefix) {
-            // With a dictionary from before this process, or from another member, there is no hurry.
+            // Training is less urgent if the prefix has a dictionary from before a restart, or from another member.
             let factor = if current.is_some() { PERIOD_GROWTH } else { 1 };
             let samples = Samples::new(self.options.training_bytes.saturating_mul(factor));
             state.samples.insert(Bytes::copy_from_slice(prefix), (samples, 0));

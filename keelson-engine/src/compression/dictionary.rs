@@ -21,7 +21,7 @@ pub(super) const CONTENT_BYTES_MAX: usize = 32 << 10;
 /// Names a dictionary within a store or a cluster. The first is 1; 0 stands for none.
 pub type DictionaryId = u32;
 
-/// See the module's text.
+/// A zstd dictionary for the values under one key prefix.
 pub struct Dictionary {
     id: DictionaryId,
     /// See `CompressionOptions::exclusions_of`: the exclusions under which it was trained.
@@ -54,7 +54,7 @@ impl Dictionary {
         bytes
     }
 
-    /// Its id.
+    /// The dictionary's id.
     #[must_use]
     pub fn id(&self) -> DictionaryId {
         self.id

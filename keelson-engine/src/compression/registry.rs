@@ -16,7 +16,6 @@ use crate::types::Compression;
 /// Keeps the dictionaries that are dropped from now on.
 pub(crate) type DictionaryHold = Hold<Arc<Dictionary>>;
 
-/// See the module's text.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     content: RwLock<Content>,
@@ -26,11 +25,11 @@ pub(crate) struct Registry {
 #[derive(Debug, Default)]
 struct Content {
     live: BTreeMap<DictionaryId, Arc<Dictionary>>,
-    /// Of the live ones.
+    /// The live dictionaries that are retired.
     retired: BTreeSet<DictionaryId>,
-    /// Of the live ones: those that lack an intact file.
+    /// The live dictionaries that lack an intact file.
     unsaved: BTreeSet<DictionaryId>,
-    /// Perhaps still held by a reader.
+    /// Dropped dictionaries that a reader may still hold.
     dropped: BTreeMap<DictionaryId, Weak<Dictionary>>,
     /// The highest id that was ever added.
     highest: DictionaryId,
@@ -52,7 +51,7 @@ impl Registry {
         content.highest = content.highest.max(id);
     }
 
-    /// Returns whether that is new.
+    /// Marks a live dictionary as retired. Returns `false` if it is unknown or already retired.
     pub(crate) fn retire(&self, id: DictionaryId) -> bool {
         let mut content = self.content.write();
         content.live.contains_key(&id) && content.retired.insert(id)

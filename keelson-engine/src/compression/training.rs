@@ -33,7 +33,7 @@ pub struct Trained {
 }
 
 impl Trained {
-    /// Gives it an id.
+    /// Builds the dictionary with the given id.
     ///
     /// # Errors
     /// [`Malformed`] if a field is invalid.
@@ -54,7 +54,7 @@ impl std::fmt::Debug for Trained {
 
 /// The samples of one period.
 pub(super) struct Samples {
-    /// One after the other.
+    /// The samples, concatenated.
     bytes: Vec<u8>,
     lens: Vec<usize>,
     written_bytes: u64,

@@ -14,17 +14,16 @@ use crate::engine::Engine;
 use crate::error::Result;
 use crate::mvcc::KeyRange;
 
-/// See the module's text.
 #[derive(Debug)]
 pub(super) struct Dictionaries {
     pub(super) compressor: Compressor,
-    /// How often the current dictionaries have changed. It rises under the lock of the order.
+    /// Counts changes of the current dictionaries. Incremented under the `order` lock.
     pub(super) changes: AtomicU64,
-    /// Held over a change of dictionaries.
+    /// Held while the dictionaries change.
     pub(super) upkeep: Mutex<Upkeep>,
 }
 
-/// What upkeep remembers between its steps.
+/// State that is kept between maintenance steps.
 #[derive(Debug, Default)]
 pub(super) struct Upkeep {
     /// Added to the engine, and not current yet.

@@ -22,7 +22,7 @@ use crate::types::{Revision, Space};
 
 /// The group whose entries are the transactions.
 pub(super) const GROUP: GroupId = 0;
-/// Nobody else ever writes here, so there is one term.
+/// The log has a single writer and no elections, so the term is constant.
 pub(super) const TERM: u64 = 1;
 
 /// The `old_lease` of an op on a key of a named keyspace. An embedded store has no leases.
@@ -53,10 +53,10 @@ impl Writes {
     }
 }
 
-/// What is known of a key before it is changed.
+/// The state of a key before a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Latest {
-    /// Revision of its last change; 0 if there was none, or none that compaction has left.
+    /// Revision of the key's last change; 0 if there was none, or compaction has discarded it.
     pub(super) modified: i64,
     /// Revision that created it; 0 if it does not exist.
     pub(super) create: i64,
@@ -145,16 +145,16 @@ pub(super) fn record(revision: i64, body: Bytes) -> Record {
     Record { group: GROUP, kind: Kind::Entry, term: TERM, index: revision.cast_unsigned(), body }
 }
 
-/// The record that gives up revisions below `revision`.
+/// The record that compacts revisions below `revision`.
 pub(super) fn compaction(revision: i64) -> Record {
     let body = Bytes::copy_from_slice(&revision.to_le_bytes());
     Record { group: GROUP, kind: Kind::Vote, term: TERM, index: 0, body }
 }
 
-/// The compaction revision that the log knows; 0 if there was none.
+/// The compaction revision recorded in the log; 0 if there is none.
 ///
 /// # Errors
-/// [`Error::Corrupt`] if it is no number.
+/// [`Error::Corrupt`] if the record does not decode.
 pub(super) fn compacted(log: &Log) -> Result<i64> {
     let Some(body) = log.vote(GROUP) else { return Ok(0) };
     let bytes = <[u8; 8]>::try_from(&body[..]);

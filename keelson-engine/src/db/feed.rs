@@ -19,7 +19,7 @@ use crate::log::Entry;
 use crate::table::KeyRange;
 use crate::types::Space;
 
-/// Bytes of the log that are read at once, but for a single longer transaction.
+/// Maximum bytes per log read, unless a single transaction is larger.
 const READ_BYTES: usize = 256 << 10;
 
 /// The changes to a keyspace or to one range of it, in revision order.
@@ -207,7 +207,7 @@ impl Feed {
         let engine = &self.db.sequencer().engine;
         let (next, end) = (self.revision + 1, engine.revision() + 1);
         let entries = engine.log().entries(GROUP, next.cast_unsigned(), end.cast_unsigned(), READ_BYTES);
-        // Looked at after reading: what was not given up by then was there.
+        // Checked after the read: entries that are not compacted now were present during it.
         let oldest = engine.compacted();
         if next <= oldest {
             return Err(Error::Compacted { oldest });

@@ -22,7 +22,7 @@ const WITH_KEYSPACES: &[u8] = b"keelson library 5";
 /// The format of an open store.
 #[derive(Debug)]
 pub(super) struct Format {
-    /// What the next flush stores. Held over a freeze, so that none brings an older marker back.
+    /// The marker that the next flush stores. Locked during a freeze, so that no flush restores an older marker.
     marker: Mutex<&'static [u8]>,
     /// Whether [`WITH_KEYSPACES`] was made durable since the store was opened.
     allows_keyspaces: AtomicBool,

@@ -158,7 +158,7 @@
 // 3. `snapshot`, `iter`, `feed`: reads. `write_key`, `buffer`, `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
 // 4. `threads`, `open`: background threads, and opening a store. `space`: automatic compaction, and shrinking when idle.
 //
-// WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
+// This module does not depend on raft. A server's store has groups and leases, which this one lacks; neither opens the other's files.
 
 mod buffer;
 mod compression;

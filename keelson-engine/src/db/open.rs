@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::file_names::is_store_file;
 use crate::manifest::CURRENT;
 
-/// What errors call a directory whose path is unknown.
+/// The name used in errors for a directory whose path is unknown.
 const DIRECTORY: &str = "data directory";
 
 /// Opens a store read-only, without creating it, or with compression. The defaults are those of [`Db::open`].

@@ -11,7 +11,6 @@ use super::recent::Recent;
 use crate::error::Result;
 use crate::log::{Entry, Log, Ticket};
 
-/// See the module's text.
 #[derive(Debug)]
 pub(super) struct Order {
     /// Revision of the last transaction.
@@ -21,23 +20,23 @@ pub(super) struct Order {
     pub(super) recent: Recent,
     /// The highest compaction revision that was appended.
     compacted: i64,
-    /// What was appended and is not in the index yet, oldest first.
+    /// Records that are appended but not yet applied to the index, oldest first.
     in_flight: VecDeque<(Ticket, Step)>,
     /// Bytes of the entries in flight.
     pub(super) in_flight_bytes: usize,
 }
 
-/// What a record comes to once it is durable.
+/// The change to apply once a record is durable.
 #[derive(Debug)]
 pub(super) enum Step {
     /// A transaction.
     Entry(Entry),
-    /// Revisions below this one are given up.
+    /// A compaction of the revisions below this one.
     Compact(i64),
 }
 
 impl Order {
-    /// Goes on after `revision`, which the index has, as it has the compaction revision.
+    /// Resumes after `revision`. The index has applied both that and `compacted`.
     pub(super) fn new(revision: i64, compacted: i64, recent_changes_max: usize) -> Self {
         Order {
             revision,
@@ -49,11 +48,11 @@ impl Order {
         }
     }
 
-    /// Gives the transaction `body`, which stands for `writes`, the next revision and its place in the log. `latest` tells
-    /// of each key before it.
+    /// Assigns the next revision to the transaction `body`, the encoding of `writes`, and appends it to the log. `latest` is the previous
+    /// state of each key.
     ///
     /// # Errors
-    /// [`crate::Error::Full`] if it does not fit on the disk, and then nothing changes; what poisoned the log, if it is.
+    /// [`crate::Error::Full`] if it does not fit on the disk, in which case nothing changes; the error that poisoned the log, if any.
     pub(super) fn append(
         &mut self,
         log: &Log,
@@ -75,10 +74,10 @@ impl Order {
         Ok(())
     }
 
-    /// Gives up revisions below `revision`, if that is new.
+    /// Appends a compaction of the revisions below `revision`, unless they are already compacted.
     ///
     /// # Errors
-    /// What poisoned the log, if it is.
+    /// The error that poisoned the log, if any.
     pub(super) fn compact(&mut self, log: &Log, revision: i64) -> Result<()> {
         if revision > self.compacted {
             self.ticket = log.append([effects::compaction(revision)])?;
@@ -88,10 +87,10 @@ impl Order {
         Ok(())
     }
 
-    /// Ends the log's segment: it gets no more records, and the next one begins with what was compacted last, once more.
+    /// Ends the current log segment, and starts the next one with a copy of the last compaction record.
     ///
     /// # Errors
-    /// What poisoned the log, if it is.
+    /// The error that poisoned the log, if any.
     pub(super) fn end_segment(&mut self, log: &Log) -> Result<()> {
         log.end_segment();
         self.ticket = log.append([effects::compaction(self.compacted)])?;
@@ -99,7 +98,7 @@ impl Order {
         Ok(())
     }
 
-    /// Takes out what is durable: the index is to have it next.
+    /// Removes and returns the durable steps, which the caller must apply to the index.
     pub(super) fn take_durable(&mut self, durable: Ticket) -> Vec<Step> {
         let count = self.in_flight.partition_point(|(ticket, _)| *ticket <= durable);
         let steps: Vec<Step> = self.in_flight.drain(..count).map(|(_, step)| step).collect();

@@ -12,14 +12,14 @@ use super::key_set::KeySet;
 use super::scope::PerSpace;
 use crate::types::Space;
 
-/// Bytes of keys that are kept once the index has them.
+/// Maximum bytes of keys that are retained after they are applied to the index.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The latest changes, bounded in number and bytes.
 #[derive(Debug)]
 pub(super) struct Recent {
     since: i64,
-    /// Changes that are kept once the index has them.
+    /// Maximum number of changes that are retained after they are applied to the index.
     changes_max: usize,
     /// The newest of the first `hashed` changes, by key. Filled on demand: a lone writer never needs it.
     keys: PerSpace<HashMap<Bytes, Latest>>,
@@ -33,7 +33,7 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    /// Of a store whose index has everything up to `revision`.
+    /// An empty history for a store whose index is applied up to `revision`.
     pub(super) fn new(revision: i64, changes_max: usize) -> Self {
         Recent {
             since: revision,

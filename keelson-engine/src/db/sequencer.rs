@@ -39,14 +39,13 @@ use crate::log::{Entry, Ticket};
 const APPLY_WRITES: usize = 1024;
 /// Bytes of entries read at once when a store is opened.
 const REPLAY_BYTES: usize = 4 << 20;
-/// Bytes that wait to be written, at most; who submits more waits.
+/// Maximum bytes waiting to be written. Beyond this, submitting blocks.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
-/// Full memtables that there are at most, about; who writes more does upkeep first.
+/// Limit on memtable memory, in full memtables. Beyond this, a writer first runs a maintenance step.
 const MEMTABLES_MAX: u64 = 3;
-/// Bytes that a step of upkeep moves, about.
+/// Approximate I/O budget of one maintenance step, bytes.
 pub(super) const STEP_BYTES: u64 = 4 << 20;
 
-/// See the module's text.
 #[derive(Debug)]
 pub(super) struct Sequencer {
     pub(super) engine: Engine,
@@ -61,16 +60,16 @@ pub(super) struct Sequencer {
     pub(super) keep_revisions: Option<u64>,
     /// Held while space is reclaimed on request, so that no tick interrupts that.
     pub(super) reclaiming: Mutex<()>,
-    /// Why upkeep failed last, until somebody asks.
+    /// The last maintenance error, until it is reported.
     trouble: Mutex<Option<Error>>,
 }
 
-/// What a commit is checked against. Its owner has called [`Engine::hold_tombstones`] before taking the snapshot.
+/// The snapshot and read set for a commit's conflict check. The caller must call [`Engine::hold_tombstones`] before taking the snapshot.
 #[derive(Debug)]
 pub(super) struct Basis<'a> {
     /// The snapshot's revision. A later change to a written key is a conflict.
     pub(super) revision: i64,
-    /// So is a later change to one of these.
+    /// The read set. A later change to one of these keys is also a conflict.
     pub(super) reads: Option<&'a KeySet>,
 }
 
@@ -151,7 +150,7 @@ impl Sequencer {
         submitted
     }
 
-    /// Has the log written up to `ticket` in the background. Waits for that only if too much is in flight.
+    /// Requests a background write of the log up to `ticket`. Waits for it only if too many bytes are in flight.
     ///
     /// # Errors
     /// As [`Sequencer::settle`].
@@ -263,7 +262,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Sees to it that what is written now has room, in memory and on the disk.
+    /// Applies backpressure: runs a maintenance step if the memtables are too large, and rejects puts if disk space is low.
     fn make_room(&self, writes: &Writes) -> Result<()> {
         let memtable_bytes: u64 = self.engine.view().memtables().map(|memtable| memtable.bytes()).sum();
         if memtable_bytes > MEMTABLES_MAX * self.memtable_bytes_max {
@@ -277,7 +276,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Waits until everything up to `ticket` is durable and can be read; writes it if nobody else does.
+    /// Waits until all records up to `ticket` are durable and readable. Writes them unless another thread is writing the log.
     ///
     /// # Errors
     /// The error that poisoned the log: the transaction may or may not survive. A shortage of descriptors: it stays queued.
@@ -289,7 +288,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Gives up revisions below `revision`; durable on return.
+    /// Compacts the revisions below `revision`; durable on return.
     ///
     /// # Errors
     /// [`Error::Future`]; as [`Sequencer::settle`].
@@ -348,7 +347,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Waits until everything that was submitted is durable and can be read; gives the revision after it.
+    /// Waits until all submitted transactions are durable and readable, and returns the last one's revision.
     ///
     /// # Errors
     /// As [`Sequencer::settle`].
@@ -366,7 +365,7 @@ impl Sequencer {
         self.order.lock().revision
     }
 
-    /// Writes and syncs one frame, and applies it to the index; `false` if nothing waits.
+    /// Writes and syncs one frame, and applies it to the index. Returns `false` if no records are pending.
     ///
     /// # Errors
     /// [`Error::Io`] and [`Error::Full`]: the log is poisoned, or stalled for lack of descriptors.
@@ -391,7 +390,7 @@ impl Sequencer {
         Ok(true)
     }
 
-    /// Ends the memtable if it is to be flushed. Only between two frames: its end is an exact revision.
+    /// Freezes the memtable if a flush is due. Requires the turn, so that the memtable ends between frames, at an exact revision.
     fn freeze_if_due(&self, _turn: &Turn<'_>) {
         if self.engine.wants_flush() {
             self.format.freeze(&self.engine);
@@ -424,12 +423,12 @@ impl Sequencer {
         retried.map(|()| work)
     }
 
-    /// Remembers why upkeep failed; it is tried again.
+    /// Records a maintenance error. Maintenance is retried later.
     pub(super) fn note_trouble(&self, error: Error) {
         *self.trouble.lock() = Some(error);
     }
 
-    /// What went wrong in the background since this was last asked.
+    /// Returns and clears the background errors.
     pub(super) fn take_troubles(&self) -> Vec<Error> {
         let mut troubles = self.engine.take_damages();
         troubles.extend(self.trouble.lock().take());
@@ -457,7 +456,7 @@ fn claim(engine: &Engine, format: &Format) -> Result<()> {
     Ok(())
 }
 
-/// Gives the index what the log has behind the last flush.
+/// Applies the log entries after the last flush to the index.
 fn replay(engine: &Engine, flushed: u64) -> Result<()> {
     let log = engine.log();
     let last = log.bounds(GROUP).map_or(0, |bounds| bounds.last.1);
@@ -474,7 +473,7 @@ fn replay(engine: &Engine, flushed: u64) -> Result<()> {
     Ok(())
 }
 
-/// Gives up revisions below `revision`: they cannot be read any more, and upkeep takes their space back.
+/// Compacts the revisions below `revision`: they become unreadable, and maintenance reclaims their space.
 fn compact(engine: &Engine, revision: i64) {
     if revision > 0 {
         engine.compact(revision);

@@ -11,11 +11,11 @@ use crate::error::{Error, Result};
 use crate::log::LogOptions;
 use crate::table::levels::LEVELS;
 
-/// Revisions that are worth an automatic compaction, which costs a flush.
+/// Number of revisions that justifies an automatic compaction, which costs a flush.
 const COMPACT_REVISIONS: i64 = 1000;
-/// Segments of log that are worth one, however few revisions they hold.
+/// Number of log segments that justifies a compaction, however few revisions they hold.
 const COMPACT_SEGMENTS: u64 = 4;
-/// The same in bytes, if segments are very small.
+/// Lower bound of that threshold in bytes, for very small segments.
 const COMPACT_BYTES_MIN: u64 = 4 << 20;
 /// Closing starts no further flush or merge once it has written this many bytes.
 const CLOSE_BYTES: u64 = 32 << 20;
@@ -38,7 +38,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Called once a second. If the store is idle, starts to give back all space that its data does not need.
+    /// Called once a second. If the store is idle, starts to release all disk space that its data does not need.
     pub(super) fn tick(&self) -> Result<()> {
         let Some(_reclaiming) = self.reclaiming.try_lock() else { return Ok(()) };
         if self.engine.tick() {
@@ -110,7 +110,7 @@ impl Sequencer {
         self.shrink()
     }
 
-    /// Has maintenance rewrite the index, if that frees enough.
+    /// Schedules a rewrite of the index, if that frees enough space.
     fn merge_dead_versions(&self) -> Result<()> {
         let oldest = self.oldest_wanted();
         if self.engine.has_dead_versions(oldest)? {
@@ -120,7 +120,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Gives back preallocated space at once.
+    /// Releases preallocated space immediately.
     pub(super) fn release_preallocated(&self) -> Result<()> {
         self.shrink()?;
         match self.engine.log().clean_up() {

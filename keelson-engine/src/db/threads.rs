@@ -13,9 +13,9 @@ use super::sequencer::{STEP_BYTES, Sequencer};
 use crate::engine::Work;
 use crate::error::{Error, Result};
 
-/// Pause of the upkeep when there is nothing to do.
+/// Pause of the maintenance thread when it is idle.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
-/// Pause of the upkeep when the disk is full, or fails.
+/// Pause of the maintenance thread after a disk error or a full disk.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
 /// Interval of [`Sequencer::tick`].
 const TICK: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ pub(super) struct Threads {
     running: Vec<JoinHandle<()>>,
 }
 
-/// Whether the upkeep is to end.
+/// The stop signal of the maintenance thread.
 #[derive(Debug, Default)]
 struct End {
     has_come: Mutex<bool>,
@@ -37,7 +37,7 @@ struct End {
 
 impl Threads {
     /// # Errors
-    /// [`Error::Io`] if the system gives no thread.
+    /// [`Error::Io`] if a thread cannot be spawned.
     pub(super) fn start(sequencer: &Arc<Sequencer>) -> Result<Self> {
         let mut threads =
             Threads { sequencer: Arc::clone(sequencer), end: Arc::default(), running: Vec::new() };
@@ -60,7 +60,7 @@ impl Drop for Threads {
         self.sequencer.turns.end_thread();
         self.end.set();
         for thread in self.running.drain(..) {
-            // If it panicked, it has said so, and whoever writes next panics too.
+            // A panic has been printed already, and makes the next writer panic too.
             let _ = thread.join();
         }
     }
@@ -72,7 +72,7 @@ impl End {
         self.changed.notify_one();
     }
 
-    /// Waits for so long, or until the end; whether that has come.
+    /// Waits up to `time` for the stop signal, and returns whether it is set.
     fn within(&self, time: Duration) -> bool {
         let mut has_come = self.has_come.lock();
         self.changed.wait_while_for(&mut has_come, |has_come| !*has_come, time);
@@ -80,18 +80,18 @@ impl End {
     }
 }
 
-/// Writes what waits, whenever the turn comes.
+/// The log thread: writes the pending records whenever it is handed the turn.
 fn keep_log(sequencer: &Sequencer) {
     while let Some(turn) = sequencer.turns.next_of_thread() {
         while let Ok(true) = sequencer.write_frame(&turn) {}
         if sequencer.engine.log().poisoned().is_some() {
-            // Whoever waits hears it from the log.
+            // Waiters get the error from the poisoned log.
             sequencer.turns.end_thread();
         }
     }
 }
 
-/// Does the upkeep, leaving time to others.
+/// The maintenance thread. It pauses between steps to stay within its share of time.
 fn keep_up(sequencer: &Sequencer, end: &End) {
     let (mut pause, mut ticked_at) = (Duration::ZERO, Instant::now());
     while !end.within(pause) {

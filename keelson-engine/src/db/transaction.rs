@@ -38,7 +38,7 @@ use crate::table::{Direction, KeyRange};
 pub struct Transaction {
     snapshot: Snapshot,
     buffer: WriteBuffer,
-    /// What it has read, if it is serializable.
+    /// The read set, if the transaction is serializable.
     reads: Option<Mutex<KeySet>>,
     _tombstones: TombstoneHold,
 }

@@ -15,13 +15,12 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::log::Ticket;
 
-/// See the module's text.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     state: Mutex<State>,
     /// A turn ended, or a frame is done.
     done: Condvar,
-    /// The log's thread has the turn, or is to end.
+    /// Notified when the log thread is handed the turn or must stop.
     thread: Condvar,
     /// Whether the last frame failed and can be retried. The log's thread would spin, so waiters retry, and get the error themselves.
     is_stalled: AtomicBool,
@@ -34,10 +33,10 @@ struct State {
     /// Records up to here are durable, and readers see what they changed.
     done: Ticket,
     is_taken: bool,
-    /// Whether the log's thread has the turn and does not know yet.
+    /// Whether the turn was handed to the log thread, which has not picked it up yet.
     is_handed_over: bool,
     has_thread: bool,
-    /// Whether somebody panicked in its turn: nobody knows what the index has.
+    /// Whether a thread panicked while it held the turn. The state of the index is then unknown.
     is_broken: bool,
 }
 
@@ -50,13 +49,13 @@ pub(super) struct Turn<'a> {
 }
 
 impl Turns {
-    /// The turn, if nobody has it.
+    /// Takes the turn if it is free.
     pub(super) fn take(&self) -> Option<Turn<'_>> {
         self.take_from(&mut self.lock())
     }
 
-    /// Waits until records up to `ticket` are done, or gives the turn to the caller, who is to see to it. Gives up with what
-    /// `failed` says.
+    /// Waits until the records up to `ticket` are done, or returns the turn, with which the caller must write them. Stops early with the
+    /// error of `failed`.
     pub(super) fn wait<E>(
         &self,
         ticket: Ticket,
@@ -77,7 +76,7 @@ impl Turns {
         }
     }
 
-    /// Waits until `is_met`, which is asked after each frame, for `most` at most; whether it is.
+    /// Waits up to `most` for `is_met`, which is checked after each frame. Returns whether it holds.
     pub(super) fn wait_until(&self, most: Duration, is_met: impl Fn() -> bool) -> bool {
         let mut state = self.lock();
         self.done.wait_while_for(&mut state, |state| !is_met() && !state.is_broken, most);
@@ -91,7 +90,7 @@ impl Turns {
         self.done.notify_all();
     }
 
-    /// Has the log's thread, if there is one, write the records up to `ticket`, if nobody does.
+    /// Wakes the log thread, if there is one, to write the records up to `ticket`, unless the turn is taken.
     pub(super) fn ring(&self, ticket: Ticket) {
         let mut state = self.lock();
         state.appended = state.appended.max(ticket);
@@ -101,7 +100,7 @@ impl Turns {
         }
     }
 
-    /// Whether somebody panicked in its turn: every other call here does then, too.
+    /// Whether a thread panicked while it held the turn. Taking or waiting for the turn then panics too.
     pub(super) fn is_broken(&self) -> bool {
         self.state.lock().is_broken
     }
@@ -111,18 +110,18 @@ impl Turns {
         self.is_stalled.load(Ordering::Acquire)
     }
 
-    /// The log's thread is there. To be said before it starts.
+    /// Registers the log thread. Call it before the thread starts.
     pub(super) fn begin_thread(&self) {
         self.lock().has_thread = true;
     }
 
-    /// The log's thread is to end, or has ended: others do its work.
+    /// Stops and deregisters the log thread. Committing threads then write the log themselves.
     pub(super) fn end_thread(&self) {
         self.state.lock().has_thread = false;
         self.thread.notify_one();
     }
 
-    /// For the log's thread: waits for its turn; `None` if it is to end.
+    /// Waits until the log thread is handed the turn; `None` if the thread must stop.
     pub(super) fn next_of_thread(&self) -> Option<Turn<'_>> {
         let mut state = self.state.lock();
         self.thread.wait_while(&mut state, |state| state.has_thread && !state.is_handed_over);
@@ -147,7 +146,7 @@ impl Turns {
 
 impl State {
     /// # Panics
-    /// If somebody panicked in its turn.
+    /// If a thread panicked while it held the turn.
     fn check(&self) {
         assert!(!self.is_broken, "a thread panicked while it wrote to the store");
     }
@@ -163,7 +162,7 @@ impl<'a> Turn<'a> {
         self.turns.is_stalled.store(is_stalled, Ordering::Release);
     }
 
-    /// Tells those who wait that records up to `ticket` are done.
+    /// Notifies the waiters that the records up to `ticket` are done.
     pub(super) fn done(&self, ticket: Ticket) {
         self.turns.state.lock().done = ticket;
         self.turns.done.notify_all();
@@ -181,7 +180,7 @@ impl Drop for Turn<'_> {
         }
         state.is_taken = false;
         if is_more || state.is_broken {
-            // Somebody who waits takes the next turn.
+            // A waiting thread takes the next turn.
             self.turns.done.notify_all();
         }
     }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::{Disk, File, MemoryDisk};
 
-/// A small generator of numbers (splitmix64).
+/// A small pseudorandom number generator (splitmix64).
 #[derive(Debug)]
 pub(crate) struct Dice(pub(crate) u64);
 
@@ -23,26 +23,26 @@ impl Dice {
     }
 }
 
-/// What a power cut would have left.
+/// A crash image: the disk contents that a power failure could leave.
 #[derive(Debug)]
 pub(crate) struct Image {
     pub(crate) disk: MemoryDisk,
-    /// What was acknowledged by then.
+    /// The test's count of acknowledged operations at the time of the crash.
     pub(crate) acked: u64,
-    /// The operation that it was taken at.
+    /// The operation at which the image was taken.
     pub(crate) operation: String,
-    /// The directory that it is of, if that was made from the first one.
+    /// The directory's path, if it was created from the original disk.
     pub(crate) path: Option<PathBuf>,
-    /// Whether there were bytes that were not synced.
+    /// Whether the disk had unsynced bytes.
     pub(crate) at_stake: bool,
 }
 
-/// A disk that takes images.
+/// A disk that captures crash images.
 #[derive(Debug, Clone)]
 pub(crate) struct CutDisk {
     memory: MemoryDisk,
     cuts: Arc<Mutex<Cuts>>,
-    /// Where it is, if it was made from another one.
+    /// The directory's path, if it was created from another disk.
     path: Option<PathBuf>,
 }
 
@@ -54,13 +54,13 @@ struct Cuts {
 }
 
 impl CutDisk {
-    /// Takes images of `memory`, by chance from `seed`.
+    /// Captures images of `memory` at random points, determined by `seed`.
     pub(crate) fn new(memory: MemoryDisk, seed: u64) -> Self {
         let cuts = Cuts { dice: Dice(seed), acked: 0, images: Vec::new() };
         CutDisk { memory, cuts: Arc::new(Mutex::new(cuts)), path: None }
     }
 
-    /// What was acknowledged, for the images to come: a count, of whatever the test counts.
+    /// Sets the count of acknowledged operations that later images record. The test defines its unit.
     pub(crate) fn acknowledge(&self, acked: u64) {
         self.cuts.lock().acked = acked;
     }
@@ -70,10 +70,10 @@ impl CutDisk {
         std::mem::take(&mut self.cuts.lock().images)
     }
 
-    /// Takes an image now and then.
+    /// Captures an image with some probability.
     fn cut(&self, operation: &str, name: &str) {
         let mut cuts = self.cuts.lock();
-        // Most operations are on the log; those that are rare are the more interesting.
+        // Most operations are on the log, so the rarer ones are sampled more often.
         let every = if name.ends_with(".seg") || name == "LOG-END" { 8 } else { 3 };
         if cuts.dice.below(every) > 0 {
             return;

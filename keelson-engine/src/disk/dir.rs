@@ -27,15 +27,14 @@ const PARTS_MAX: usize = 1024;
 
 /// A `pwritev` takes no further part once it has so many bytes.
 ///
-/// Linux caches a file in folios as long as the writes that made it. Each later write into one, and its sync, walks all pages of that folio, and
-/// counts as all of it in `/proc/PID/io`. So whoever writes ahead hands over short parts.
+/// Linux caches a file in folios as large as the writes that created them. Each later write into a folio, and its sync, walks all of its
+/// pages, and counts as the whole folio in `/proc/PID/io`. So preallocation passes short parts.
 const CALL_BYTES: u64 = 32 << 10;
 
-/// Writes of this length and more wait until the disk has them.
+/// Writes of at least this length wait until the device has the data.
 ///
-/// Background work writes so much at once, and syncs later. If the system kept all back until then, tens of megabytes would go out
-/// together, and a small sync of somebody else would wait behind them for a tenth of a second. A frame of the log that is so large is
-/// synced at once anyway.
+/// Background work writes chunks of this size, and syncs later. If the kernel buffered them until then, tens of megabytes would be written
+/// at once, and would delay another thread's small sync by about 100 ms. A log frame of this size is synced immediately anyway.
 const PACED_BYTES: u64 = 256 << 10;
 
 /// The free space of a volume that reports no size. As under a quota, only a failed write shows that it is full.
@@ -52,7 +51,7 @@ pub struct DirDisk {
     directory: Arc<Directory>,
     /// `None` for a reader that takes no lock, or found no lock file.
     _lock: Option<Lock>,
-    /// Whether files are opened for reading alone.
+    /// Whether files are opened read-only.
     read_only: bool,
     os: &'static dyn Os,
 }
@@ -74,7 +73,7 @@ impl DirDisk {
     /// As [`DirDisk::open`], but first creates the directory and its parents if they are missing.
     ///
     /// # Errors
-    /// As there, and if it cannot be made.
+    /// As [`DirDisk::open`], and if the directory cannot be created.
     pub fn open_or_create(path: &Path) -> Result<Self, Error> {
         let failed = |error| Error::io(&path.display().to_string(), &error);
         let path = &absolute(path)?;
@@ -91,9 +90,8 @@ impl DirDisk {
         DirDisk::open(path)
     }
 
-    /// Takes the directory at `path` for reading alone: nothing is written, not even a lock file made; also
-    /// good for a directory that cannot be written. Keeps writers out as long as it lives, if there is a lock
-    /// file; others may read beside it.
+    /// Opens the directory at `path` read-only. Nothing is written, not even a lock file, so the directory need not be writable. If a lock
+    /// file exists, it takes a shared lock, which excludes writers but not other readers until this is dropped.
     ///
     /// # Errors
     /// [`Error::Refused`] naming the directory if it is not there, or is in use by another process.
@@ -107,8 +105,8 @@ impl DirDisk {
         Ok(disk)
     }
 
-    /// As [`DirDisk::open_read_only`], but keeps no writer out, and is kept out by none: for a directory whose files come whole and never
-    /// change. If another process removes one, reads of it may fail with `NotFound`.
+    /// As [`DirDisk::open_read_only`], but takes no lock. For a directory whose files appear atomically and never change. If another
+    /// process removes one, reads of it may fail with `NotFound`.
     ///
     /// # Errors
     /// [`Error::Refused`] naming the directory if it is not there.
@@ -339,7 +337,7 @@ struct DirFile {
     os: &'static dyn Os,
 }
 
-/// `parts` in rows, each for one system call.
+/// Splits `parts` into batches, one per system call.
 fn calls<'p, 'b>(mut parts: &'p [IoSlice<'b>]) -> impl Iterator<Item = &'p [IoSlice<'b>]> {
     std::iter::from_fn(move || {
         let (mut count, mut bytes) = (0, 0);

@@ -61,8 +61,8 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
         self.open(name)
     }
 
-    /// Opens an existing file for reading past the system's cache, as far as the system can: what is read
-    /// comes from the medium, and what others read stays cached. Read by few, in large parts.
+    /// Opens an existing file for reads that bypass the page cache, where the system supports that. They come from the device, and evict no
+    /// cached pages. Meant for a few large reads.
     ///
     /// # Errors
     /// As [`Disk::open`].
@@ -129,18 +129,17 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
         Ok(path.to_owned())
     }
 
-    /// Makes the directory `path`, on the same file system, and takes it for this process alone; or takes one that is there
-    /// and empty. Its name is durable on return.
+    /// Creates the directory `path` on the same file system, or uses an existing empty one, and locks it for this process. Its name is
+    /// durable on return.
     ///
     /// # Errors
-    /// `AlreadyExists` if there is something in it; `Unsupported` on a disk that has one directory; whatever the system reports.
+    /// `AlreadyExists` if it is not empty; `Unsupported` on a disk that has only one directory; whatever the system reports.
     fn make_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
         let _ = path;
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Gives a file the same name in the directory `path` too, without copying it: what is written under one name can be read
-    /// under the other. Durable after [`Disk::sync_dir`] there.
+    /// Hard-links a file into the directory `path`, under the same name. Durable after [`Disk::sync_dir`] on that directory.
     ///
     /// # Errors
     /// `AlreadyExists`, `CrossesDevices`; `Unsupported` as in [`Disk::make_directory`]; whatever the system reports.
@@ -174,10 +173,10 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// `StorageFull` and whatever the system reports; any part of the bytes may have been written.
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
 
-    /// Extends the file, which ends at `offset`, by `len` zeros that take their room on the disk, without writing them.
+    /// Extends the file, which ends at `offset`, by `len` zero bytes whose disk space is allocated but not written.
     ///
     /// # Errors
-    /// `Unsupported` where they have to be written; `StorageFull` and whatever the system reports.
+    /// `Unsupported` if the zeros have to be written; `StorageFull` and whatever the system reports.
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
         let _ = (offset, len);
         Err(io::ErrorKind::Unsupported.into())
@@ -203,7 +202,7 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
         Ok(self.len()? == 0)
     }
 
-    /// How many names the file has, in all directories.
+    /// The file's number of hard links.
     ///
     /// # Errors
     /// Whatever the system reports.

@@ -4,24 +4,24 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-/// A read from the system's cache costs as much as copying about so many bytes more, one from a disk more than that: places
-/// closer together are read in one go.
+/// Ranges at most this many bytes apart share a read. A read from the page cache costs about as much as copying this many bytes, and a read
+/// from disk costs more.
 const GAP_MAX: u64 = 8 << 10;
-/// Bytes of one read at most, but for a single longer place.
+/// Maximum bytes of one read, unless a single range is longer.
 const READ_MAX: u64 = 256 << 10;
 
-/// What one read is to fetch.
+/// A read that covers several ranges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Together {
-    /// How many of the places.
+    /// Number of ranges that it covers.
     pub(crate) count: usize,
-    /// Where it ends.
+    /// End offset of the read.
     pub(crate) end: u64,
-    /// Whether most of it lies between the places.
+    /// Whether most of the read is gaps between the ranges.
     is_sparse: bool,
 }
 
-/// Plans a read of the first of `places`: offset and length, by ascending offsets.
+/// Plans one read for the first few of `places`, which are `(offset, length)` pairs sorted by offset.
 ///
 /// # Panics
 /// If there are none.
@@ -39,7 +39,7 @@ pub(crate) fn together(mut places: impl Iterator<Item = (u64, u64)>) -> Together
 }
 
 impl Together {
-    /// A place in what was read. Shares its memory, unless that would keep much more than the places have.
+    /// Extracts one range from the bytes that were read. Shares their buffer, unless most of that buffer is gaps.
     pub(crate) fn part(&self, read: &Bytes, place: Range<usize>) -> Bytes {
         if self.is_sparse { Bytes::copy_from_slice(&read[place]) } else { read.slice(place) }
     }

@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 
 use super::{Disk, File};
 
-/// Bytes that are taken over at once when a part of them changes.
+/// The unit of copy-on-write, bytes.
 const PAGE_BYTES: u64 = 4096;
 
-/// See the module's text.
+/// A copy-on-write overlay over read-only files. Writes stay in memory, and are discarded on drop.
 #[derive(Debug, Default)]
 pub struct ShadowDisk {
     files: Mutex<BTreeMap<String, Arc<ShadowFile>>>,
@@ -25,7 +25,7 @@ impl ShadowDisk {
     /// A directory with these files, by name.
     ///
     /// # Errors
-    /// If the length of one cannot be found out.
+    /// If a file's length cannot be read.
     pub fn new(files: impl IntoIterator<Item = (String, Arc<dyn File>)>) -> io::Result<ShadowDisk> {
         let shadow = |(name, file): (String, Arc<dyn File>)| {
             let len = file.len()?;
@@ -84,10 +84,10 @@ impl Disk for ShadowDisk {
     }
 }
 
-/// A file as it was, with what was written over it.
+/// An underlying file and the pages that were written over it.
 #[derive(Default)]
 struct ShadowFile {
-    /// `None`: it is new.
+    /// The underlying file; `None` for a file created in the overlay.
     below: Option<Arc<dyn File>>,
     written: Mutex<Written>,
 }
@@ -101,14 +101,14 @@ impl std::fmt::Debug for ShadowFile {
 #[derive(Debug, Default)]
 struct Written {
     len: u64,
-    /// Bytes of the file below that still count, where no page hides them.
+    /// Length of the underlying file's prefix that has not been truncated. Written pages take precedence.
     kept: u64,
-    /// By number, each whole.
+    /// Full pages, by page number.
     pages: HashMap<u64, Vec<u8>>,
 }
 
 impl ShadowFile {
-    /// A page as it is; zeros behind the end.
+    /// The current contents of a page, padded with zeros beyond the end of the file.
     fn page(&self, written: &Written, number: u64) -> io::Result<Vec<u8>> {
         if let Some(page) = written.pages.get(&number) {
             return Ok(page.clone());
@@ -186,7 +186,7 @@ impl File for ShadowFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut written = self.written.lock();
         if len < written.len {
-            // What was cut off does not come back if it grows again.
+            // Truncated bytes must not reappear if the file grows again.
             written.kept = written.kept.min(len);
             written.pages.retain(|number, _| number * PAGE_BYTES < len);
             let rest = (len % PAGE_BYTES) as usize;

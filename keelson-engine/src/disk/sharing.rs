@@ -11,12 +11,12 @@ use super::{Disk, File};
 /// A file of a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointFile {
-    /// Its name there.
+    /// Its name in the checkpoint.
     pub name: String,
-    /// Bytes of it that count, from the beginning: a segment's file can be longer.
+    /// Length of the valid prefix, bytes. A segment's file can be longer.
     pub bytes: u64,
-    /// What is in it, named so that no other content of any file ever has this name: whoever has it from an earlier checkpoint needs no
-    /// second copy. `None` if it was written for this checkpoint.
+    /// A unique identifier of the content. A backup that has this content from an earlier checkpoint need not copy it again. `None` if the
+    /// file was written for this checkpoint.
     pub content: Option<String>,
 }
 

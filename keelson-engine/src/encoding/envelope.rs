@@ -19,7 +19,7 @@ pub(crate) struct Section {
     pub(crate) crc: u32,
 }
 
-/// The fixed header's bytes: of a table, or of another file that is written once.
+/// Encodes the fixed header of a table or another write-once file.
 pub(crate) fn encode_header(magic: u32, format: u16, uid: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_LEN);
     bytes.put_u32_le(magic);
@@ -31,14 +31,14 @@ pub(crate) fn encode_header(magic: u32, format: u16, uid: u64) -> Vec<u8> {
     bytes
 }
 
-/// What the header of a table holds.
+/// The decoded fields of a file header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) format: u16,
     pub(crate) uid: u64,
 }
 
-/// Reads the header of a file with that magic number; the caller judges the format.
+/// Decodes the header of a file with the given magic number. The caller checks the format version.
 pub(crate) fn decode_header(magic: u32, bytes: &[u8]) -> Result<Header, Reason> {
     let mut fields = Fields::new(bytes, 0);
     let covered = fields.take(HEADER_LEN - 4)?;
@@ -66,7 +66,7 @@ pub(crate) fn encode_trailer(footer: Section) -> Vec<u8> {
     bytes
 }
 
-/// Reads the trailer; its checksum is the caller's, who has it from the manifest.
+/// Decodes the trailer. The caller verifies its checksum, which the manifest records.
 pub(crate) fn decode_trailer(bytes: &[u8]) -> Result<Section, Reason> {
     let mut fields = Fields::new(bytes, 0);
     let section = decode_section_fixed(&mut fields)?;

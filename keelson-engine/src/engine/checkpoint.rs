@@ -62,8 +62,8 @@ impl HeldCheckpoint {
 }
 
 impl Engine {
-    /// Makes a store in the new directory `path`, with everything that is durable now; tells its files. It is
-    /// complete, and can be opened, once this returns; before, and if it fails, there is none.
+    /// Creates a store with all durable data in the new directory `path`, and returns its files. The store is complete and can be opened
+    /// once this returns. Until then, and after a failure, `path` holds no store.
     ///
     /// Milliseconds, if the log's newest segment is short: see [`Log::end_segment`]. Background work waits for it. Files that cannot be
     /// linked are copied after that.
@@ -78,7 +78,7 @@ impl Engine {
     /// complete store. The caller removes it.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Engine::checkpoint`].
     pub fn hold_checkpoint(&self, path: &Path) -> Result<HeldCheckpoint> {
         self.make_checkpoint(path, |_| Ok(()))
     }
@@ -107,16 +107,16 @@ impl Engine {
         });
         if made.is_err() {
             for name in directory.list().map_err(failed)?.iter().filter(|name| is_store_file(name)) {
-                // Whatever stays, there is no store without its manifest.
+                // Leftover files are harmless: without a manifest they are not a store.
                 let _ = directory.remove(name);
             }
         }
         made
     }
 
-    /// Links or holds the files of this moment, and returns the manifest's state for them.
+    /// Links or retains the current files, and returns the manifest's state for them.
     fn share(&self, held: &mut HeldCheckpoint, path: &Path) -> Result<State> {
-        // Held to the end: no file is given up, and the manifest stays as it is.
+        // Held throughout, so that no file is released and the manifest does not change.
         let mut maintenance = self.maintenance.lock();
         maintenance.manifest.settle()?;
         let state = maintenance.manifest.state();
@@ -131,7 +131,7 @@ impl Engine {
             if !try_link(&*self.disk, &name, path).map_err(failed)? {
                 unlinked.insert(name.clone(), self.disk.open_sealed(&name).map_err(failed)?);
             }
-            // A store that was made anew counts from 1 again.
+            // The checksum is included because a recreated store numbers its files from 1 again.
             let content = Some(format!("{crc:08x}-{name}"));
             files.push(CheckpointFile { name, bytes, content });
         }
@@ -142,7 +142,7 @@ impl Engine {
         Ok(State { log: Some(log.encode().into()), ..state.clone() })
     }
 
-    /// Adds what is not shared.
+    /// Adds the files that were written for this checkpoint rather than shared.
     fn add_own(directory: &dyn Disk, mut files: Vec<CheckpointFile>) -> Result<Vec<CheckpointFile>> {
         let failed = |name: &str, error| Error::io(name, &error);
         let shared: BTreeSet<String> = files.iter().map(|file| file.name.clone()).collect();

@@ -3,7 +3,7 @@
 
 use super::Options;
 
-/// Bytes of a segment at least, unless less is asked for.
+/// Segments are not scaled below this many bytes, though the options may specify less.
 const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
 /// Makes the sizes smaller where the file system, of `total` bytes, is small.

@@ -32,7 +32,7 @@ pub(super) struct Idle {
     estimated_at: Option<(i64, i64, u64)>,
 }
 
-/// What maintenance does in addition until the engine is busy again.
+/// Extra maintenance that runs until the engine is busy again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Shrinking {
     /// All versions that this compaction revision hides are to be merged away.

@@ -20,7 +20,7 @@ use crate::values::Pin;
 /// Raft indexes by group; 0 for a group that is not named.
 type Floors = BTreeMap<GroupId, u64>;
 
-/// See the module's text.
+/// A view of the store at its compaction revision, retained while a peer copies a raft snapshot. It survives later compactions.
 #[derive(Debug)]
 pub struct Image {
     revision: i64,
@@ -31,25 +31,25 @@ pub struct Image {
 }
 
 impl Image {
-    /// The compaction revision at its moment; 0 if there was none.
+    /// The compaction revision when the image was taken; 0 if there was none.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// The dictionaries that the store kept at its moment.
+    /// The store's dictionaries when the image was taken.
     #[must_use]
     pub fn dictionaries(&self) -> &[Arc<Dictionary>] {
         &self.dictionaries
     }
 }
 
-/// From where on the log is needed for what it tells of the past.
+/// The lowest log indexes that watches and images need.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// Below these indexes no watch begins.
+    /// No watch starts below these indexes.
     floors: Floors,
-    /// The floors at the moments of images.
+    /// The floors at the time each image was taken.
     images: Vec<Weak<Floors>>,
 }
 
@@ -78,12 +78,13 @@ impl History {
 }
 
 impl Engine {
-    /// Keeps what there is now, for a copy; see [`Image`]. `None` after a start, until what was compacted before it is applied again.
+    /// Retains the current state for copying; see [`Image`]. Returns `None` after a restart, until the log is replayed up to the compaction
+    /// revision.
     #[must_use]
     pub fn image(&self) -> Option<Image> {
-        // Before the view: its pointers lead to files that are there by then.
+        // Pin before taking the view, so that the files that it points to are retained.
         let (values, history) = (self.pin(), self.history.lock().keep());
-        // Likewise: one that is dropped by then has no version in the view.
+        // Also before the view: no version in it uses a dictionary that is already dropped.
         let dictionaries = self.dictionaries();
         loop {
             let revision = self.compacted();
@@ -101,8 +102,8 @@ impl Engine {
         }
     }
 
-    /// The first `limit` of the users' keys in `range` as an image has them; with `deleted` those that were deleted right at its
-    /// revision. The transfers at that revision are not part of an image.
+    /// The first `limit` user keys of `range` in an image; with `deleted`, the keys that were deleted exactly at its revision instead.
+    /// Transfers at that revision are not part of an image.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`] from a table.

@@ -19,25 +19,25 @@ use crate::types::{FileId, Pointer, Revision, Space, Value};
 /// Every revision.
 const EVERYTHING: (i64, i64) = (i64::MIN, i64::MAX);
 
-/// What a file is to the store.
+/// The role of a file in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// Values lie in it, and nothing is added: a run, or a sealed segment of the log.
+    /// An immutable file of values: a run, or a sealed log segment.
     Values(FileId),
-    /// The log is written there.
+    /// A log segment that is still being written.
     Filling,
-    /// It is part of the index, or a dictionary that does not match the index.
+    /// A table of the index, or a dictionary that does not match the index.
     Table,
-    /// It is not used, or not any more.
+    /// The store does not use the file.
     Nowhere,
 }
 
-/// A value that cannot be read, or is not what was written.
+/// A value that is unreadable or corrupt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostValue {
     /// Its key.
     pub key: Bytes,
-    /// The revision that wrote it, or the position at which it was adopted: what [`Engine::value_at`] takes.
+    /// The revision that wrote it, or the position at which it was adopted. Pass it to [`Engine::value_at`].
     pub revision: Revision,
     pointer: Pointer,
 }
@@ -55,24 +55,24 @@ impl LostValue {
         &self.pointer
     }
 
-    /// Whether nothing is lost.
+    /// Whether the stored value has no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// Lost values among some versions.
+/// One page of a scan for lost values.
 #[derive(Debug, Default)]
 pub struct LostValues {
-    /// Those.
+    /// The lost values in this page.
     pub values: Vec<LostValue>,
-    /// The key behind which to go on; `None`: these were the last.
+    /// The key after which to resume; `None` on the last page.
     pub next: Option<Bytes>,
 }
 
 impl Engine {
-    /// What the file of that name is.
+    /// The role of the file `name`.
     #[must_use]
     pub fn place_of(&self, name: &str) -> Place {
         let is_table = self.view().tables.iter().any(|table| file_name(table.record().uid) == name);
@@ -89,7 +89,7 @@ impl Engine {
         }
     }
 
-    /// The segment or run in the file of that name, even if the log is still written there.
+    /// The segment or run in the file `name`, even if it is the active segment.
     #[must_use]
     pub fn values_in(&self, name: &str) -> Option<FileId> {
         match self.place_of(name) {
@@ -135,7 +135,7 @@ impl Engine {
         self.maintenance.lock().retry_tables();
     }
 
-    /// Reads the values in `file` of about `versions` versions, those of the keys behind `after`, and gives those that are lost.
+    /// Verifies the values in `file` of about `versions` versions, starting after the key `after`, and returns those that are lost.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.
@@ -182,11 +182,11 @@ impl Engine {
     /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.
     pub fn value_at(&self, key: &[u8], at: Revision) -> Result<Option<Value>> {
         let view = self.view();
-        // Taken after the view, as in a history.
+        // Read after the view, so that no merge in the view has applied a later compaction.
         self.noted(value_in(&view, self.compacted(), key, at))
     }
 
-    /// Writes the stored bytes of a value again where it was; `false` if `value` is not what was there. Durable on return.
+    /// Overwrites a lost value in place with its stored bytes; `false` if `value` does not match the original. Durable on return.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] if its file is gone; [`crate::Error::Io`] and [`crate::Error::Full`] from writing.
@@ -200,7 +200,7 @@ impl Engine {
         }
     }
 
-    /// Tells that the values in `file` can be read again, so that background work may move them.
+    /// Reports that the values in `file` are readable again, so that maintenance may move them.
     pub fn is_mended(&self, file: FileId) {
         self.mended.lock().push(file);
     }
@@ -214,7 +214,7 @@ pub(super) fn value_in(view: &View, compacted: i64, key: &[u8], at: Revision) ->
         let found = view.find(key, main, |version| !version.is_after(main) || !version.is_tombstone());
         found?.filter(|version| version.is_after(main))
     } else {
-        // A copy of a store has what was adopted before the compaction revision at its origin.
+        // In a copied store, a version that was adopted before the compaction revision is indexed at its origin revision.
         let found = view.find(key, main, |version| !version.is_after(main))?;
         found.filter(|version| version.modified() == at || is_adopted && version.modified() < at)
     };

@@ -76,7 +76,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
     };
     match settled {
         Ok(()) => remove_orphans(&*disk, &manifest)?,
-        // It is settled by the first merge or flush for which there is room. What it replaces stays until then.
+        // The first merge or flush that has space settles the manifest. The files that it replaces are kept until then.
         Err(Error::Full(_)) => {}
         Err(error) => return Err(error),
     }
@@ -134,7 +134,7 @@ fn log_checkpoint(manifest: &Manifest) -> Result<Option<LogCheckpoint>> {
     })
 }
 
-/// Bytes of the segments with entries behind `flushed`, which each start reads until a flush takes them in.
+/// Bytes of the segments with entries after `flushed`, which every restart reads until they are flushed.
 fn bytes_behind(log: &Log, flushed: &Applied) -> u64 {
     let places = |group| Some((group, (log.bounds(group)?.last.1, flushed.groups.get(&group).copied())));
     let places: BTreeMap<GroupId, (u64, Option<u64>)> = log.groups().into_iter().filter_map(places).collect();
@@ -146,7 +146,7 @@ fn bytes_behind(log: &Log, flushed: &Applied) -> u64 {
     log.live_bytes() - sealed + sealed_bytes_behind(log, &flushed)
 }
 
-/// Bytes of the full segments with entries of these groups behind these indexes.
+/// Bytes of the sealed segments that have entries of these groups after the given indexes.
 pub(super) fn sealed_bytes_behind(log: &Log, indexes: &BTreeMap<GroupId, u64>) -> u64 {
     let is_behind = |segment: &&SegmentInfo| {
         segment.groups.iter().any(|(group, _, last)| indexes.get(group).is_some_and(|index| last > index))

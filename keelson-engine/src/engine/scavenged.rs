@@ -19,14 +19,14 @@ use crate::types::{FileId, Pointer, Revision, Value};
 
 const CACHE_BYTES: u64 = 8 << 20;
 
-/// See the module's text.
+/// Read-only access to the intact parts of a store that may be too corrupt to open.
 #[derive(Debug)]
 pub struct Scavenged {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) state: State,
-    /// Of the tables that open.
+    /// A view of the tables that could be opened.
     view: View,
-    /// The error of a table that does not.
+    /// The error of a table that could not be opened.
     lost_table: Option<Error>,
     log: ScavengedLog,
     /// Whether an older copy has overwritten the log.
@@ -98,7 +98,7 @@ impl Scavenged {
     /// As [`crate::log::Log::intact_entries`].
     ///
     /// # Errors
-    /// As there.
+    /// [`crate::Error::Io`].
     pub fn entries(&self, group: GroupId, term: u64, wanted: Range<u64>) -> Result<Vec<Bytes>> {
         self.log.entries(group, term, wanted)
     }

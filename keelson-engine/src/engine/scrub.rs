@@ -24,10 +24,10 @@ use crate::table::verify::Verification;
 use crate::table::writer::TableRecord;
 use crate::types::Space;
 
-/// What a step of the scrub did.
+/// The result of one scrub step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ScrubStep {
-    /// What it found damaged.
+    /// The corruption that the step found.
     pub damages: Vec<Damage>,
     /// About how many bytes it read.
     pub bytes: u64,
@@ -35,19 +35,19 @@ pub struct ScrubStep {
     pub round_ended: bool,
 }
 
-/// Where a round is.
+/// The position within a scrub round.
 #[derive(Debug, Default)]
 pub(super) enum Scrub {
     /// The next step begins a round.
     #[default]
     Idle,
-    /// In the segments: those to be done, the one under way.
+    /// Scanning segments: the remaining ones, and the current scan.
     Segments(Vec<u32>, Option<Box<LiveScan>>),
-    /// In the runs: those to be done, the one under way.
+    /// Scanning runs: the remaining ones, and the current scan.
     Runs(Vec<RunRecord>, Option<RunScan>),
-    /// In the tables: those to be done, the one under way.
+    /// Scanning tables: the remaining ones, and the current scan.
     Tables(Vec<TableRecord>, Option<Verification>),
-    /// In the versions: the key to go on from.
+    /// Checking weights: the key at which to resume.
     Sums(Space, Vec<u8>),
 }
 
@@ -169,9 +169,9 @@ fn runs_step(
     Ok(Scrub::Runs(records, (!ended).then_some(scan)))
 }
 
-/// Opens a run once more, past the cache; `None` if it has gone meanwhile, or is damaged.
+/// Reopens a run, bypassing the page cache; `None` if it has been removed or is corrupt.
 fn open_run(engine: &Engine, record: RunRecord, done: &mut ScrubStep) -> Result<Option<RunScan>> {
-    // Held, so that the file is there.
+    // Holding the run keeps its file from being removed.
     let Ok(_held) = engine.values.runs.get(record.uid) else { return Ok(None) };
     let name = crate::run::file_name(record.uid);
     let opened = engine.disk.open_uncached(&name).map_err(|source| Error::io(&name, &source));
@@ -209,7 +209,7 @@ fn tables_step(
             Ok(Scrub::Tables(records, None))
         }
         rest => {
-            // A block that cannot be read is damage; the next step goes on behind it.
+            // Report an unreadable block; the next step continues after it.
             found.extend(rest.err());
             done.damages.extend(found.into_iter().map(Damage::from));
             done.bytes = verification.position() - before;
@@ -218,10 +218,10 @@ fn tables_step(
     }
 }
 
-/// Opens the table once more, past the cache; `None` if it has gone meanwhile, or is damaged.
+/// Reopens a table, bypassing the page cache; `None` if it has been removed or is corrupt.
 fn open(engine: &Engine, record: TableRecord, done: &mut ScrubStep) -> Result<Option<Verification>> {
     let view = engine.view();
-    // Held, so that the file is there.
+    // Holding the view keeps the table's file from being removed.
     if !view.tables.iter().any(|table| table.record().uid == record.uid) {
         return Ok(None);
     }
@@ -244,7 +244,7 @@ fn sums_step(engine: &Engine, start: (Space, Vec<u8>), budget: u64, done: &mut S
     let tables = view.tables.clone();
     let mut walk = match SumsWalk::from(tables, compacted, start) {
         Ok(walk) => walk,
-        // The tables' part of the round has told, or the next one will; sums are of no use then.
+        // The table stage has reported this error, or will in the next round. The sums cannot be checked.
         Err(Error::Corrupt { .. } | Error::Io { .. }) => return Ok(Scrub::Idle),
         Err(error) => return Err(error),
     };

@@ -25,7 +25,7 @@ use crate::types::{Space, Value};
 /// Versions of a memtable in one step: about as many as a block has.
 const STEP_VERSIONS: usize = 256;
 
-/// See the module's text. The tables and memtables of its moment stay until it is dropped.
+/// A snapshot of the index, for estimating space usage from sampled blocks. It retains its tables and memtables until dropped.
 #[derive(Debug)]
 pub struct Survey<'a> {
     engine: &'a Engine,
@@ -43,7 +43,7 @@ pub struct BlockId {
     block: usize,
 }
 
-/// What is known of a block without reading it.
+/// A block's totals, available without reading it.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct BlockSummary<'a> {
@@ -53,15 +53,15 @@ pub struct BlockSummary<'a> {
     pub first_key: &'a Bytes,
     /// None of its keys is above this one; `None` if no bound is known.
     pub key_max: Option<&'a Bytes>,
-    /// Its versions, with those that compaction hides.
+    /// Number of versions, including compacted ones.
     pub versions: u64,
-    /// The length of their values.
+    /// Total bytes of their values.
     pub value_bytes: u64,
     /// Its own length, with the keys compressed.
     pub encoded_bytes: u64,
 }
 
-/// A version that compaction has left.
+/// A version that is not compacted.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct KeptVersion<'a> {
@@ -75,7 +75,7 @@ pub struct KeptVersion<'a> {
     pub is_live: bool,
 }
 
-/// Where a read of one memtable stands.
+/// The position of a scan of one memtable.
 #[derive(Debug)]
 pub struct MemtableCursor {
     /// How many memtables are newer.
@@ -84,7 +84,7 @@ pub struct MemtableCursor {
     last: Last,
 }
 
-/// The version before the one at hand, in the same source.
+/// The previous version from the same source.
 #[derive(Debug, Default)]
 struct Last {
     key: Vec<u8>,
@@ -92,7 +92,7 @@ struct Last {
 }
 
 impl Engine {
-    /// Opens the index as it is now. Reads nothing.
+    /// Takes a snapshot of the current index. Does no I/O.
     #[must_use]
     pub fn survey(&self) -> Survey<'_> {
         loop {
@@ -226,8 +226,8 @@ impl Survey<'_> {
         Ok(true)
     }
 
-    /// The newest `limit` versions of `key` up to revision `main` that compaction has left, newest first, deletions too. An adopted version
-    /// has the revision of its origin.
+    /// The newest `limit` uncompacted versions of `key` up to revision `main`, newest first, including deletions. An adopted version has
+    /// the revision of its origin.
     ///
     /// # Errors
     /// As [`Survey::count`].

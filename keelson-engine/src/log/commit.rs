@@ -19,7 +19,7 @@ use crate::error::{Error, Result, is_full};
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 
-/// How far the file of the newest segment was written, bytes.
+/// The written length of the newest segment's file, bytes.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     uid: u32,
@@ -28,7 +28,7 @@ pub(super) struct Written {
 
 /// Step in which a new file grows, bytes.
 pub(super) const GROWTH: u64 = 1 << 20;
-/// What the system caches and writes as one, bytes.
+/// Size of a page in the page cache, bytes.
 const PAGE: u64 = 4096;
 
 impl Log {
@@ -69,7 +69,7 @@ impl Log {
         Ok(Some(Ticket(ticket)))
     }
 
-    /// Writes and syncs a sealed frame; returns its bytes, and up to where its file was written with it.
+    /// Writes and syncs a sealed frame. Returns its size, and the offset up to which the file was written, including padding.
     fn write_frame(&self, frame: &Frame, written: &mut Written) -> Result<(u64, u64)> {
         let header = frame.segment_header();
         let mut slices = Vec::new();
@@ -103,13 +103,13 @@ impl Log {
         let is_full = |done: &io::Result<()>| done.as_ref().is_err_and(is_full);
         let mut done = place.file.write_at(offset, &slices);
         if is_full(&done) && target > end {
-            // The zeros only make later syncs cheaper; a small store has not set aside more than one such step.
+            // The zeros only make later syncs cheaper, and a small store's reserve covers just one growth step. Retry without them.
             slices.truncate(alone);
             (target, written.len) = (end, end);
             done = place.file.write_at(offset, &slices);
         }
         while is_full(&done) && self.reserve.release_piece() {
-            // What is set aside is for this: what frees space is written here.
+            // This is the reserve's purpose: the records that free space are written to the log.
             done = place.file.write_at(offset, &slices);
         }
         done.map_err(failed)?;

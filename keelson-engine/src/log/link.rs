@@ -21,15 +21,15 @@ use std::sync::Arc;
 pub(crate) struct HeldSegments(Vec<Arc<Segment>>);
 
 impl Log {
-    /// Gives `directory`, which is at `path`, the log as far as it is durable: its segments, and the checkpoint to open them with. Those
-    /// that are full are added to `files`, and to `unlinked` and `held` if they cannot be linked.
-    /// The caller keeps segments from being released meanwhile, and makes the names durable.
+    /// Clones the durable part of the log into `directory`, which is at `path`, and returns the log checkpoint with which to open it. Full
+    /// segments are added to `files`, and also to `unlinked` and `held` if they cannot be linked. The caller must keep segments from being
+    /// released meanwhile, and sync the directory afterwards.
     ///
-    /// Costs a sync or two and a link for each full segment, and copies the newest one: end it before, with [`Log::end_segment`] and
-    /// a record behind it.
+    /// Costs a sync or two and a link per full segment, plus a copy of the newest segment. To keep that short, first call
+    /// [`Log::end_segment`] and append a record.
     ///
     /// # Errors
-    /// [`Error::Io`] and [`Error::Full`]; what poisoned the log, if it is.
+    /// [`Error::Io`] and [`Error::Full`]; the error that poisoned the log, if any.
     pub(crate) fn link(
         &self,
         directory: &dyn Disk,
@@ -39,7 +39,7 @@ impl Log {
         held: &mut HeldSegments,
     ) -> Result<LogCheckpoint> {
         self.check_poison()?;
-        // Held to the end: a footer in the copy would tell of a segment behind it.
+        // Held throughout: a footer in the copied segment would imply a later segment.
         let mut preparation = self.preparation.lock();
         let (checkpoint, segments) = self.with_all_footers(&mut preparation)?;
         while self.trim_step(&mut preparation, usize::MAX)? {}
@@ -64,7 +64,7 @@ impl Log {
         Ok(checkpoint)
     }
 
-    /// Writes the footers that are due; returns the log as it is at a moment when none is.
+    /// Writes all pending footers, and returns the log's state at a moment when none is pending.
     fn with_all_footers(&self, preparation: &mut Preparation) -> Result<(LogCheckpoint, Arc<Segments>)> {
         loop {
             let footer = {
@@ -79,7 +79,7 @@ impl Log {
     }
 }
 
-/// Bytes of a full segment up to the end of its footer; of one without a footer all of its file.
+/// Bytes of a full segment up to the end of its footer, or the file's length if it has no footer.
 fn used_bytes(segment: &Segment) -> io::Result<u64> {
     let Some(place) = segment.place() else { return Ok(0) };
     let (mut seal, mut header) = ([0; FRAME_HEADER], [0; FRAME_HEADER]);

@@ -51,7 +51,7 @@ impl Log {
     /// Rewrites the body of a durable entry; `false` if `body` does not match its checksum, or there is no such entry. Durable on return.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the way to it is damaged too; [`Error::Io`] and [`Error::Full`].
+    /// [`Error::Corrupt`] if a header that leads to the entry is corrupt too; [`Error::Io`] and [`Error::Full`].
     pub fn mend_entry(&self, group: GroupId, index: u64, body: &[u8]) -> Result<bool> {
         let (segment, point) = {
             let state = self.state.lock();

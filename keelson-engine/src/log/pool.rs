@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-/// Files that are kept written ahead, and named for the next segments.
+/// Number of files that are kept preallocated and assigned to the next segments.
 pub(super) const READY: usize = 2;
 
 /// A file with its number; named after it for good.
@@ -29,7 +29,7 @@ pub(super) struct PoolFile {
     pub(super) file: Arc<dyn File>,
     /// Bytes of it that were ever written.
     pub(super) len: u64,
-    /// Bytes of it that certainly survive a power cut.
+    /// Length that is known to be durable, bytes.
     pub(super) synced_len: u64,
     /// Whether its name survives a power cut.
     pub(super) name_durable: bool,
@@ -38,7 +38,7 @@ pub(super) struct PoolFile {
 }
 
 impl PoolFile {
-    /// What a power cut leaves of it at least.
+    /// The file's slot and its durable length.
     pub(super) fn known(&self) -> KnownFile {
         KnownFile { slot: self.slot, len: self.synced_len }
     }
@@ -60,9 +60,9 @@ impl PoolFile {
 #[derive(Debug, Default)]
 struct State {
     free: Vec<PoolFile>,
-    /// Files for the next segments, in this order; a durable record names them.
+    /// Files for the next segments, in order. A durable `LOG-END` record lists them.
     planned: VecDeque<PoolFile>,
-    /// The file of the segment that was begun last; in that record too.
+    /// The file of the most recently started segment; that record lists it too.
     begun: Option<KnownFile>,
     /// Files of the wrong size or too many, to be removed.
     condemned: Vec<PoolFile>,
@@ -123,7 +123,7 @@ impl Pool {
         self.state.lock().condemned.push(file);
     }
 
-    /// No file waits any longer, but those that are planned.
+    /// Queues all free files for removal. Planned files stay.
     pub(super) fn condemn_free(&self) {
         let mut state = self.state.lock();
         let free = std::mem::take(&mut state.free);
@@ -183,7 +183,7 @@ impl Pool {
         std::iter::from_fn(longest).find_map(|file| self.unless_lost(disk, file))
     }
 
-    /// A free file of which some was never written, if fewer than [`READY`] files are ready.
+    /// Takes a partly written free file, if fewer than [`READY`] files are ready.
     pub(super) fn take_unready(&self) -> Option<PoolFile> {
         let mut state = self.state.lock();
         if state.ready(self.segment_bytes) >= READY {
@@ -191,7 +191,7 @@ impl Pool {
         }
         let at = state.free.iter().position(|file| file.len < self.segment_bytes)?;
         let mut file = state.free.swap_remove(at);
-        // What is not known to be there is written again.
+        // Bytes that are not known to be durable are written again.
         file.len = file.synced_len.min(file.len);
         Some(file)
     }
@@ -201,7 +201,7 @@ impl Pool {
         self.state.lock().ready(self.segment_bytes)
     }
 
-    /// Takes out files, written in full, that are to be named for the next segments.
+    /// Takes fully preallocated files, to be assigned to the next segments.
     pub(super) fn ready_to_plan(&self, disk: &dyn Disk) -> Vec<PoolFile> {
         let mut state = self.state.lock();
         let missing = READY.saturating_sub(state.planned.len());
@@ -216,7 +216,7 @@ impl Pool {
         files.into_iter().filter_map(|file| self.unless_lost(disk, file)).collect()
     }
 
-    /// A durable record names the file: it may become a segment.
+    /// Queues a file for a future segment. A durable `LOG-END` record must list it.
     pub(super) fn plan(&self, file: PoolFile) {
         let mut state = self.state.lock();
         if state.is_erasing && !file.is_blank {
@@ -226,7 +226,7 @@ impl Pool {
         }
     }
 
-    /// The next file that was planned; it counts as begun from now on.
+    /// Takes the next planned file, and records it as started.
     pub(super) fn take_planned(&self) -> Option<PoolFile> {
         let mut state = self.state.lock();
         let file = state.planned.pop_front()?;
@@ -234,18 +234,18 @@ impl Pool {
         Some(file)
     }
 
-    /// A segment is to be begun in a file that was not planned, and that a durable record names.
+    /// Records that a segment starts in an unplanned file, which a durable `LOG-END` record lists.
     pub(super) fn begin(&self, file: &PoolFile) {
         self.state.lock().begun = Some(file.known());
     }
 
-    /// Files in which segments were begun that may not be durable, or will be begun.
+    /// The file of the last started segment, which may not be durable yet, and the files of the next segments.
     pub(super) fn coming(&self) -> Vec<KnownFile> {
         let state = self.state.lock();
         state.begun.into_iter().chain(state.planned.iter().map(PoolFile::known)).collect()
     }
 
-    /// A file to be removed, if there is one that may be.
+    /// Takes a file that is queued for removal and that `may_go` accepts.
     pub(super) fn take_condemned(&self, may_go: impl Fn(u32) -> bool) -> Option<PoolFile> {
         let mut state = self.state.lock();
         let at = state.condemned.iter().position(|file| may_go(file.slot))?;

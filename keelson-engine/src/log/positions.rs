@@ -49,7 +49,7 @@ pub struct GroupPosition {
     pub terms: BTreeMap<u64, TermStart>,
 }
 
-/// By group.
+/// The state of each group's log, by group.
 pub type Positions = BTreeMap<GroupId, GroupPosition>;
 
 impl GroupPosition {
@@ -63,7 +63,7 @@ impl GroupPosition {
     }
 }
 
-/// See the module's text.
+/// The copy of the groups' positions that is stored in `LOG-END`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EndSummary {
     /// `groups` reflects all frames up to this one.

@@ -18,10 +18,11 @@ use std::sync::{Arc, Weak};
 /// Zeros written at once, bytes.
 pub(super) const AHEAD_BYTES: u64 = 256 << 10;
 
-/// Zeros that are written ahead between two syncs, bytes. A whole segment's would hold up the log's own syncs for hundreds of milliseconds.
+/// Maximum bytes of zeros that are preallocated between two syncs. Syncing a whole segment would delay the log's own syncs by hundreds of
+/// milliseconds.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
-/// `len` zeros in short parts: a frame that goes there later costs more the longer they were.
+/// `len` zeros in short slices. Longer ones create larger page cache folios, which make later frame writes more expensive.
 pub(super) fn zeros<'a>(len: u64) -> impl Iterator<Item = IoSlice<'a>> {
     static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
     (0..len).step_by(ZEROS.len()).map(move |at| IoSlice::new(&ZEROS[..ZEROS.len().min((len - at) as usize)]))
@@ -48,12 +49,12 @@ impl Preparation {
 }
 
 impl Log {
-    /// Background: does one piece of work (removes or trims a file, writes a footer, marks the end, writes at most
-    /// `budget` bytes of zeros into the next segments' files, or sets them aside); true while there is more to do.
+    /// Does one step of background work: removes or trims a file, writes a footer, marks the end, or preallocates at most `budget` bytes
+    /// for the next segments or the reserve. Returns `true` while there is more to do.
     ///
     /// # Errors
-    /// [`Error::Full`] if there is no space to write ahead or to set aside: the log itself goes on. [`Error::Io`] if a
-    /// file failed; only if it is the segment being appended to, the log is poisoned.
+    /// [`Error::Full`] if there is no space to preallocate; the log stays usable. [`Error::Io`] if a file operation failed; that poisons
+    /// the log only if the file is the active segment.
     pub fn prepare_step(&self, budget: u64) -> Result<bool> {
         let mut preparation = self.preparation.lock();
         if self.poison.get().is_some() {
@@ -77,7 +78,7 @@ impl Log {
         if self.poison.get().is_some() {
             return Ok(false);
         }
-        // Names those that come next.
+        // First assigns files to the next segments, so that those are kept.
         self.note_step()?;
         let free = self.free_bytes()?;
         if let Some(file) = preparation.filling.take_if(|file| !self.has_room_ahead(free + file.len)) {
@@ -119,7 +120,8 @@ impl Log {
             && self.free_bytes().is_ok_and(|free| self.has_room_ahead(free))
     }
 
-    /// The disk is full, whatever it tells of free bytes: nothing is written ahead of what will free some.
+    /// Abandons the current preallocation, so that work that frees space comes first. Used when the disk is full, whatever free space it
+    /// reports.
     pub(crate) fn stop_filling(&self) {
         if let Some(file) = self.preparation.lock().filling.take() {
             self.pool.put(file);
@@ -138,7 +140,7 @@ impl Log {
         removed.map(|()| true)
     }
 
-    /// Whether files are written ahead as they should be, and all is set aside.
+    /// Whether the next segments' files and the reserve are fully preallocated.
     #[must_use]
     pub fn is_prepared(&self) -> bool {
         let is_small = self.is_small();
@@ -159,7 +161,7 @@ impl Log {
         Ok(free + unused + ahead + self.reserve.bytes() >= bytes)
     }
 
-    /// Whether `free` bytes of the disk are enough for what is still to be written ahead or set aside.
+    /// Whether `free` bytes suffice to preallocate the next segments' files and the rest of the reserve.
     pub(crate) fn can_prepare(&self, free: u64) -> bool {
         let is_small = self.is_small();
         let filled = self.preparation.lock().filling.as_ref().map_or(0, |file| file.len);
@@ -202,7 +204,7 @@ impl Log {
         Ok(())
     }
 
-    /// Whether `free` bytes of the disk are so many that it has room left once a file is written ahead.
+    /// Whether `free` bytes leave enough room after one more file is preallocated.
     fn has_room_ahead(&self, free: u64) -> bool {
         free >= 2 * self.options.low_bytes() + u64::from(self.options.segment_bytes)
     }
@@ -240,7 +242,7 @@ impl Log {
             return Ok(true);
         }
         if let Err(error) = file.file.sync() {
-            // No later sync says anything about what was written so far.
+            // After a failed sync, no later sync proves that the earlier writes are durable.
             file.len = file.synced_len;
             return Err(failed(error));
         }

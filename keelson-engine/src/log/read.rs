@@ -160,16 +160,16 @@ fn read_run(
     }
 }
 
-/// The records of a segment one after the other, from a point on.
+/// A sequential reader of a segment's records, from a given point.
 pub(super) struct Records<'a> {
     segment: &'a Segment,
     name: &'a str,
     window: Window<'a>,
-    /// Nothing is read from here on.
+    /// The offset at which reading stops.
     end: u64,
     /// Where the last record ended.
     at: u64,
-    /// Whether it was the last of its frame: a frame's header comes next.
+    /// Whether that record ended its frame, so that a frame header comes next.
     frame_ended: bool,
 }
 
@@ -182,10 +182,10 @@ impl<'a> Records<'a> {
         Ok(Records { segment, name, window, end, at: u64::from(from.offset), frame_ended: false })
     }
 
-    /// The next record: where its head lies, and the head.
+    /// Returns the offset and header of the next record.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if it, or the frame's header before it, is not as it was written, or there is none; [`Error::Io`].
+    /// [`Error::Corrupt`] if the record's header or the preceding frame header is corrupt or missing; [`Error::Io`].
     pub(super) fn next(&mut self) -> Result<(u64, RecordHead)> {
         let incarnation = self.segment.incarnation();
         if self.frame_ended {
@@ -209,7 +209,7 @@ impl<'a> Records<'a> {
     /// The body of the record at `at`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if it is not what was written, [`Error::Io`].
+    /// [`Error::Corrupt`] if it is truncated or fails its checksum; [`Error::Io`].
     pub(super) fn body(&mut self, at: u64, head: &RecordHead) -> Result<Bytes> {
         let body = self.get(at + RECORD_HEAD as u64, head.body_len as usize)?;
         let body = body.filter(|body| crc32fast::hash(body) == head.body_crc).map(Bytes::copy_from_slice);
@@ -243,7 +243,7 @@ pub(crate) enum Location {
 pub(super) struct ValuePlan {
     /// Sorted by (segment, offset).
     wanted: Vec<(Pointer, usize)>,
-    /// Those that they lie in.
+    /// The segments that contain the wanted values.
     segments: BTreeMap<FileId, Arc<Segment>>,
 }
 
@@ -293,7 +293,7 @@ impl ValuePlan {
     }
 }
 
-/// The segment that a value lies in.
+/// The segment that holds a value.
 ///
 /// # Errors
 /// [`Error::Corrupt`] if it was moved to a run: the log does not have it.

@@ -19,14 +19,13 @@ use crate::error::{Error, Result, is_full};
 
 /// Name of the file.
 pub const RESERVE: &str = "RESERVE";
-/// Bytes set aside for a store that is small or idle, at least.
+/// Minimum size of the reserve of a small or idle store, bytes.
 const SMALL_BYTES: u64 = 1 << 20;
-/// Pieces in which it is given up to the log.
+/// The reserve is released to the log in this many chunks.
 const PIECES: u64 = 16;
-/// Pieces that only the log gets.
+/// Number of chunks that only the log may use.
 const PIECES_OF_LOG: u64 = 4;
 
-/// See the module's text.
 #[derive(Debug)]
 pub(super) struct Reserve {
     disk: Arc<dyn Disk>,
@@ -51,7 +50,7 @@ struct Taken {
 }
 
 impl Reserve {
-    /// Finds what is set aside in `disk` already.
+    /// Opens the existing reserve in `disk`, if there is one.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -110,27 +109,27 @@ impl Reserve {
         self.wanted(taken.len <= self.wanted(true)).div_ceil(PIECES)
     }
 
-    /// Whether there is anything to give up.
+    /// Whether the reserve has any space left to release.
     pub(super) fn has_some(&self) -> bool {
         self.taken.lock().len > 0
     }
 
-    /// Bytes that are set aside.
+    /// Current size of the reserve, bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.taken.lock().len
     }
 
-    /// Whether all is set aside that should be.
+    /// Whether the reserve has its target size.
     pub(super) fn is_whole(&self, is_small: bool) -> bool {
         self.taken.lock().len >= self.wanted(is_small)
     }
 
-    /// Whether `free` bytes of the disk are enough to set aside what is missing. Not the last bytes: others need some too.
+    /// Whether `free` bytes suffice to complete the reserve, and leave as much again for other writers.
     pub(super) fn has_room(&self, is_small: bool, free: u64) -> bool {
         free >= 2 * self.wanted(is_small).saturating_sub(self.taken.lock().len)
     }
 
-    /// Sets about `budget` bytes more aside; whether there is more to do.
+    /// Grows the reserve by about `budget` bytes. Returns whether there is more to do.
     ///
     /// # Errors
     /// [`Error::Full`] and [`Error::Io`].
@@ -151,22 +150,22 @@ impl Reserve {
             taken.len += len;
             left -= len;
         }
-        // So that the system has really found room for it.
+        // The sync ensures that the file system has really allocated the space.
         file.sync().map_err(failed)?;
         Ok(taken.len < wanted)
     }
 
-    /// Gives up all but what is the log's alone; whether there was anything.
+    /// Releases all but the log's share. Returns whether anything was released.
     pub(super) fn release(&self) -> bool {
         self.shorten(|_, piece| PIECES_OF_LOG * piece)
     }
 
-    /// Gives up a piece, to the log; whether there was any.
+    /// Releases one chunk for the log. Returns whether anything was released.
     pub(super) fn release_piece(&self) -> bool {
         self.shorten(|len, piece| len.saturating_sub(piece))
     }
 
-    /// Leaves what `left` says, given the length and that of a piece.
+    /// Truncates the reserve to the length that `left` computes from the current length and the chunk size.
     fn shorten(&self, left: impl Fn(u64, u64) -> u64) -> bool {
         let mut taken = self.taken.lock();
         let left = left(taken.len, self.piece_bytes(&taken));

@@ -54,15 +54,15 @@ struct FoundFile {
     is_sealed: bool,
 }
 
-/// See the module's text.
+/// A read-only scan of a log that may be too corrupt to open.
 #[derive(Debug)]
 pub(crate) struct ScavengedLog {
     segments: BTreeMap<u32, FoundFile>,
     /// The segments up to this uid have been read.
     scanned: u32,
-    /// Of the entries with an intact head.
+    /// Indexes the entries that have an intact header.
     index: Index,
-    /// As a start would find them, if the log opens.
+    /// The positions that normal recovery finds, if the log opens.
     recovered: Option<Positions>,
     groups: Positions,
     /// By group, the first entry since the last gap. From there on, `index` is the log.
@@ -232,12 +232,12 @@ impl ScavengedLog {
             .map_err(|error| Error::io(&place.name, &error))
     }
 
-    /// The file that a value lies in, if it was found.
+    /// The file that holds a value, if it was found.
     pub(crate) fn file_of(&self, pointer: &Pointer) -> Option<Arc<dyn File>> {
         Some(Arc::clone(&self.segments.get(&pointer.file.as_segment()?)?.place.file))
     }
 
-    /// Takes in the records of `part`, which starts with the corrupt frame `next_seq`, and has no later frame header.
+    /// Processes the records of `part`, which starts with the corrupt frame `next_seq` and contains no later frame header.
     fn corrupt_frames(
         &mut self,
         file: &dyn File,

@@ -19,10 +19,10 @@ use crate::types::Pointer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What is in one segment.
+/// A summary of one segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SegmentContent {
-    /// Number of this use of the file.
+    /// The segment's uid, which changes each time the file is reused.
     pub uid: u32,
     /// Name of the file.
     pub file: String,
@@ -30,30 +30,30 @@ pub struct SegmentContent {
     pub file_bytes: u64,
     /// Bytes of header and frames.
     pub used_bytes: u64,
-    /// Seq of its first frame.
+    /// Sequence number of its first frame.
     pub first_seq: u64,
     /// Frames that were read; 0 if only the footer was.
     pub frames: u64,
-    /// Records in them.
+    /// Records in those frames.
     pub records: u64,
     /// Per group with entries in it: the group, its first and its last index there.
     pub groups: Vec<(GroupId, u64, u64)>,
 }
 
-/// What is in the log.
+/// A summary of the log.
 #[derive(Debug, Clone, Default)]
 pub struct LogContent {
-    /// Oldest first.
+    /// The live segments, oldest first.
     pub segments: Vec<SegmentContent>,
-    /// Files that wait for use, with their lengths.
+    /// Spare segment files, with their lengths.
     pub free: Vec<(String, u64)>,
-    /// How far each group's log reaches; none if a start would not succeed.
+    /// The bounds of each group's log; empty if recovery would fail.
     pub groups: Vec<(GroupId, Bounds)>,
-    /// The frame up to which `LOG-END` knows the log to be durable.
+    /// The last frame that `LOG-END` records as durable.
     pub noted_seq: u64,
 }
 
-/// What a start would find, as it would find it.
+/// Describes the log as recovery would find it.
 ///
 /// # Errors
 /// Those of [`Log::open`].
@@ -77,10 +77,10 @@ pub(crate) fn content(disk: &dyn Disk, checkpoint: Option<&LogCheckpoint>) -> Re
     Ok(content)
 }
 
-/// Reads every frame. What is wrong goes to `found`; `progress` is told bytes done and in all, and the file.
+/// Verifies every frame, and adds errors to `found`. Calls `progress` with the bytes done, the total bytes and the current file.
 ///
 /// # Errors
-/// [`Error::Io`] if not even the directory can be read, [`Error::Refused`] for another format.
+/// [`Error::Io`] if the directory cannot be read, [`Error::Refused`] for another format.
 pub(crate) fn verify(
     disk: &dyn Disk,
     checkpoint: Option<&LogCheckpoint>,
@@ -105,7 +105,7 @@ pub(crate) fn verify(
         let uid = segment.header.uid;
         let known = match live.get(at + 1).map(|next| next.header) {
             Some(next) if next.uid == uid + 1 => next.first_seq - 1,
-            // Those between were reclaimed: it was full before.
+            // The segments in between were reclaimed, so this one was full; the checkpoint has its last frame.
             Some(_) => checkpoint.map_or(0, |checkpoint| checkpoint.last_seq(uid)),
             None => content.noted_seq,
         };
@@ -128,7 +128,7 @@ pub(crate) fn verify(
         files.0.insert(uid, (segment.place.file.clone(), segment.place.name.clone(), end));
         content.segments.push(scan.content);
     }
-    // The judgement names the first bad frame of a segment too.
+    // Recovery's check also reports a segment's first bad frame.
     dedup(found);
     Ok((content, files))
 }
@@ -147,7 +147,7 @@ fn dedup(found: &mut Vec<Error>) {
 pub(crate) struct SegmentFiles(BTreeMap<u32, (Arc<dyn File>, String, u64)>);
 
 impl SegmentFiles {
-    /// Reads the values and checks them. What is wrong goes to `found`.
+    /// Reads and verifies the values, and adds errors to `found`.
     pub(crate) fn verify_values(&self, pointers: &mut Vec<Pointer>, found: &mut Vec<Error>) {
         pointers.sort_by_key(|pointer| (pointer.file, pointer.offset));
         for pointer in pointers.drain(..) {
@@ -177,7 +177,7 @@ impl SegmentFiles {
 #[derive(Debug)]
 pub(crate) struct ListedSegment {
     listed: CheckpointSegment,
-    /// The frame that it reaches to at least.
+    /// The segment must extend at least to this frame.
     known: u64,
 }
 
@@ -209,21 +209,21 @@ impl ListedSegment {
     }
 }
 
-/// Reading one segment's frames, step by step.
+/// An incremental scan of one segment's frames.
 #[derive(Debug)]
 pub(super) struct SegmentScan {
     place: PoolFile,
     header: SegmentHeader,
     /// The first page.
     page: Vec<u8>,
-    /// The frame that the segment reaches to at least.
+    /// The segment must extend at least to this frame.
     known: u64,
     /// Where the next frame should be, and its seq.
     next: (u64, u64),
     /// Made from the records alone, to be compared with the footer.
     index: Index,
     summary: Summary,
-    /// Whether frames are missing: then it is not compared.
+    /// Whether frames are missing, in which case the footer is not compared.
     damaged: bool,
     pub(super) content: SegmentContent,
 }
@@ -254,7 +254,7 @@ impl SegmentScan {
         self.next.0
     }
 
-    /// Reads about `budget` bytes; `true` at the end. Damage goes to `found`.
+    /// Reads about `budget` bytes, and adds corruption to `found`. Returns `true` at the end.
     pub(super) fn step(&mut self, budget: u64, found: &mut Vec<Error>) -> Result<bool> {
         let limit = self.next.0 + budget.max(1);
         let (content, index, summary) = (&mut self.content, &mut self.index, &mut self.summary);
@@ -292,7 +292,7 @@ impl SegmentScan {
         }
     }
 
-    /// All frames were read: the footer must tell the same.
+    /// After the last frame: checks that the footer matches the frames.
     fn end(&mut self, has_footer: bool, found: &mut Vec<Error>) -> Result<()> {
         let groups = footer::gather(self.header.uid, &self.index, &self.summary);
         self.content.groups = super::state::ranges(&groups);
@@ -300,7 +300,7 @@ impl SegmentScan {
             return Ok(());
         }
         let Some((offset, last_seq, told)) = read_footer(&self.place, &self.page, &self.header)? else {
-            // The frames are read instead.
+            // Without a readable footer, recovery reads the frames instead.
             return Ok(());
         };
         let shape = |runs: &[Run]| -> Vec<_> {

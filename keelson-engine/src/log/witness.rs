@@ -42,19 +42,19 @@ use std::sync::Arc;
 
 /// Name of the file.
 pub const LOG_END: &str = "LOG-END";
-/// Where the two records lie.
+/// Offsets of the two records.
 const PLACES: [u64; 2] = [0, 4096];
 /// Space for a record.
 const RECORD_BYTES: usize = 512;
 const MAGIC: u32 = u32::from_le_bytes(*b"KEOL");
-/// Files that a record names beside the newest segment's: the one being begun and those planned.
+/// Maximum files that a record lists besides the newest segment's: the one being started and the planned ones.
 const COMING_MAX: usize = 8;
 
-/// A file of a segment that must be there.
+/// A segment file that must exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct KnownFile {
     pub(super) slot: u32,
-    /// Its length at least, bytes.
+    /// Its minimum length, bytes.
     pub(super) len: u64,
 }
 
@@ -65,21 +65,21 @@ pub(super) struct Newest {
     pub(super) file: KnownFile,
 }
 
-/// What a record says.
+/// The contents of a record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Facts {
-    /// Number of the record: the highest counts.
+    /// The record's generation. Recovery uses the highest.
     pub(super) generation: u64,
     /// Frames up to here were synced.
     pub(super) durable_seq: u64,
-    /// Where the last of them lies; `None` before the first.
+    /// The segment of the last synced frame; `None` before the first frame.
     pub(super) newest: Option<Newest>,
-    /// Files in which later segments may have been begun.
+    /// Files in which later segments may have been started.
     pub(super) coming: Vec<KnownFile>,
 }
 
 impl Facts {
-    /// All files that must be there.
+    /// All files that must exist.
     pub(super) fn files(&self) -> impl Iterator<Item = KnownFile> {
         self.newest.iter().map(|newest| newest.file).chain(self.coming.iter().copied())
     }
@@ -109,7 +109,7 @@ impl Facts {
         out
     }
 
-    /// Reads a record; `None` if it is not whole, and the version if it is of another format.
+    /// Decodes a record. Returns `None` if it is not intact, and the format version as the error if that is unsupported.
     pub(super) fn decode(record: &[u8]) -> Option<std::result::Result<Self, u32>> {
         let mut at = record;
         if at.try_get_u32_le().ok()? != MAGIC {
@@ -142,19 +142,20 @@ impl Facts {
     }
 }
 
-/// The file as it was found.
+/// `LOG-END` as read from the disk.
 #[derive(Debug)]
 pub(super) struct Found {
     file: Arc<dyn File>,
     pub(super) facts: Facts,
     /// The record that the next write leaves in place.
     kept: Facts,
-    /// The place to write to: not that of the record which was synced for sure.
+    /// The position to write next. It is never that of the record known to be synced.
     next: usize,
 }
 
 impl Found {
-    /// Whether the log has not been opened since it was closed with `summary`. A corrupt record may have said otherwise.
+    /// Whether the log has not been opened since it was closed with `summary`. Both records must be intact, since a corrupt one may have
+    /// shown a later opening.
     pub(super) fn is_closed_by(&self, summary: &EndSummary) -> bool {
         self.facts.generation == summary.closed_in && self.has_both_records()
     }
@@ -172,7 +173,7 @@ pub(super) fn read_summary(disk: &dyn Disk) -> Option<EndSummary> {
     EndSummary::decode(&bytes)
 }
 
-/// Reads the file and changes nothing; `None` if it is not there, or holds no whole record.
+/// Reads the file without changing it; `None` if it is missing or has no intact record.
 ///
 /// # Errors
 /// [`Error::Refused`] for another format, [`Error::Io`].
@@ -204,7 +205,7 @@ fn read_records(file: Arc<dyn File>) -> Result<Option<Found>> {
             }
         };
     }
-    // Of two the older was synced, as the younger was not written over the last synced one.
+    // Of two records the older is known to be synced, because a write never replaces the last synced record.
     let (facts, kept, next) = match records {
         [None, None] => return Ok(None),
         [Some(first), None] => (first.clone(), first, 1),
@@ -215,11 +216,10 @@ fn read_records(file: Arc<dyn File>) -> Result<Option<Found>> {
     Ok(Some(Found { file, facts, kept, next }))
 }
 
-/// Makes the file of a log without segments; durable with its name on return.
+/// Creates the file for a log without segments. The file and its name are durable on return.
 ///
 /// # Errors
-/// [`Error::Corrupt`] if there is one that knows of segments: the caller found none; [`Error::Io`] and
-/// [`Error::Full`].
+/// [`Error::Corrupt`] if an existing file lists segments, although the caller found none; [`Error::Io`] and [`Error::Full`].
 pub(super) fn create(disk: &dyn Disk) -> Result<()> {
     let failed = |error| Error::io(LOG_END, &error);
     let file = match read(disk)? {
@@ -239,10 +239,10 @@ pub(super) fn create(disk: &dyn Disk) -> Result<()> {
     disk.sync_dir().map_err(failed)
 }
 
-/// Refuses if a file that the facts name is gone or shorter than it was.
+/// Checks that every file that `facts` lists exists, and has at least its recorded length.
 ///
 /// # Errors
-/// [`Error::Corrupt`] naming it.
+/// [`Error::Corrupt`] with the name of a missing or truncated file.
 pub(super) fn check_files<'a>(facts: &Facts, mut len_of: impl FnMut(u32) -> Option<u64> + 'a) -> Result<()> {
     for known in facts.files() {
         let corrupt = |offset, reason| Error::Corrupt { file: file_name(known.slot), offset, reason };
@@ -267,7 +267,7 @@ pub(super) struct Witness {
     synced: Facts,
     /// The record that was synced before that. Recovery reads it if the other one is corrupt.
     previous: Facts,
-    /// Where the next one goes.
+    /// The position of the next write.
     next: usize,
     /// Where `written` is; `None` after a failed write or sync, when the file's content is unknown.
     written_at: Option<usize>,
@@ -278,7 +278,7 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    /// Goes on with a file that was found, with a new synced record.
+    /// Takes over an existing file, and writes and syncs a new record.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -338,7 +338,7 @@ impl Witness {
 }
 
 impl Log {
-    /// Locks the witness; one small read.
+    /// Locks `LOG-END` and checks that it was not overwritten; one small read.
     ///
     /// # Errors
     /// [`Error::Io`] if an older copy has overwritten the file. The log is then poisoned, and its true end is recorded again, so that
@@ -353,20 +353,20 @@ impl Log {
         recorded.and(Err(self.poison_with(Error::Io { file: LOG_END.to_owned(), reason })))
     }
 
-    /// What is true now.
+    /// The log's current state, as a record.
     fn facts(&self) -> Facts {
-        // Before the newest segment is asked for: what is begun after this is still planned here.
+        // Read before the newest segment, so that a segment that starts in between is still listed as planned.
         let coming = self.pool.coming();
         let (durable_seq, newest) = self.state.lock().newest();
         let coming = coming.into_iter().filter(|file| newest.is_none_or(|it| it.file.slot != file.slot));
         Facts { generation: 0, durable_seq, coming: coming.collect(), newest }
     }
 
-    /// Writes down how far the log is durable, and syncs that: at a clean stop, once nothing waits to be
-    /// committed. Then also a damaged end of the log is told from a torn one.
+    /// Records and syncs how far the log is durable. Call it at a clean shutdown, once no record awaits a commit. Recovery can then
+    /// distinguish a corrupt tail from a torn write.
     ///
     /// # Errors
-    /// [`Error::Io`]; what poisoned the log, if it is.
+    /// [`Error::Io`]; the error that poisoned the log, if any.
     pub fn note_end(&self) -> Result<()> {
         self.check_poison()?;
         let mut witness = self.checked_witness()?;
@@ -377,7 +377,7 @@ impl Log {
     /// As [`Log::note_end`], and records that no frame follows until the next opening. The caller commits nothing afterwards.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Log::note_end`].
     pub fn close(&self) -> Result<()> {
         self.mark_end()?;
         self.witness.lock().is_closed = true;
@@ -406,7 +406,7 @@ impl Log {
         Ok(())
     }
 
-    /// Reads `LOG-END` from the medium, and checks that the files which it names are there. Returns all errors.
+    /// Reads `LOG-END`, bypassing the page cache, and checks that the files that it lists exist. Returns all errors.
     pub(crate) fn verify_end(&self) -> Vec<Error> {
         let witness = self.witness.lock();
         if witness.written_at.is_none() {
@@ -442,8 +442,8 @@ impl Log {
         self.sync_dir()
     }
 
-    /// Background: writes down how far the log is durable, without a sync unless files are named that the
-    /// next segments go to. Little work, and none if nothing happened since.
+    /// A background step that records how far the log is durable. It syncs only if it also lists files for the next segments. Cheap, and
+    /// writes nothing if the log is unchanged.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -469,13 +469,13 @@ impl Log {
         facts.coming.extend(ready.iter().map(PoolFile::known));
         let written = witness.write(facts, true);
         for file in ready {
-            // Named or not, it may be used for a segment only if that is durable.
+            // A file may become a segment only if the record that lists it is durable.
             if written.is_ok() { self.pool.plan(file) } else { self.pool.put(file) }
         }
         written
     }
 
-    /// A file for a segment that is to be begun, named in a durable record.
+    /// Returns a file for a new segment. A durable record lists it.
     pub(super) fn file_for_segment(&self) -> Result<PoolFile> {
         self.pool.check_planned(&*self.disk);
         let is_short = self.prefers_short_file();
@@ -502,7 +502,7 @@ impl Log {
         Ok(file)
     }
 
-    /// A file that is to be removed, and that no record names that may be read again.
+    /// Takes a file that is queued for removal, once no record that recovery may read lists it.
     pub(super) fn take_condemned(&self) -> Result<Option<PoolFile>> {
         let mut witness = self.checked_witness()?;
         if let Some(file) = self.pool.take_condemned(|slot| !witness.names(slot)) {

@@ -26,19 +26,19 @@ use crate::types::Space;
 /// Every revision.
 const EVERYTHING: (i64, i64) = (i64::MIN, i64::MAX);
 
-/// What a merge reads: a memtable, or a row of tables that ascend without overlap.
+/// An input of a merge: a memtable, or a row of sorted, non-overlapping tables.
 #[derive(Debug, Clone)]
 pub(crate) enum Input {
     Memtable(Arc<Memtable>),
     Tables(Vec<Arc<Table>>),
 }
 
-/// What is to be merged into what.
+/// The inputs and parameters of a merge.
 #[derive(Debug)]
 pub(crate) struct MergePlan {
     /// Newest first.
     pub(crate) inputs: Vec<Input>,
-    /// Where the new tables will stand.
+    /// The level of the output tables.
     pub(crate) level: u8,
     /// Every other table that may hold older versions of the keys, in rows that ascend without overlap.
     pub(crate) older: Vec<Vec<Arc<Table>>>,
@@ -50,13 +50,13 @@ pub(crate) struct MergePlan {
     pub(crate) keeps_last_tombstones: bool,
     /// Bytes after which a table ends, below level 0.
     pub(crate) table_bytes_max: u64,
-    /// What becomes of values.
+    /// Moves values out of the files that are being reclaimed.
     pub(crate) mover: Mover,
-    /// What the new tables say that they hold.
+    /// The applied position to record in the output tables.
     pub(crate) applied: Applied,
 }
 
-/// What a merge has made; all of it is synced, but for the names.
+/// The output of a merge. The files are synced, but their directory entries are not.
 #[derive(Debug, Default)]
 pub(crate) struct Merged {
     /// Ascending; none if nothing was kept.
@@ -87,12 +87,12 @@ pub(crate) struct Merge {
     compacted: i64,
     tombstones_held_above: i64,
     keeps_last_tombstones: bool,
-    /// With each row the first table that may still hold a key to come.
+    /// Each row of older tables, with the index of its first table that may hold a remaining key.
     older: Vec<(Vec<Arc<Table>>, usize)>,
     mover: Mover,
     rule: Rule,
     row: RowWriter,
-    /// The space that is being merged, and those after it.
+    /// The key space that is being merged.
     space: Space,
     versions: MergedVersions,
     /// The key that the rule is looking at.
@@ -137,10 +137,10 @@ impl Merge {
         self.compacted
     }
 
-    /// Takes in about `budget` bytes, with those of values that move; `true` once everything is merged.
+    /// Merges about `budget` bytes, including moved values. Returns `true` once the inputs are exhausted.
     ///
     /// # Errors
-    /// From reading the sources and writing; the merge is good for [`Merge::abort`] only then.
+    /// Read and write errors. After one, only [`Merge::abort`] may be called.
     pub(crate) fn step(&mut self, budget: u64, output: &mut Output<'_>) -> Result<bool> {
         let mut left = budget;
         while left > 0 {
@@ -173,19 +173,19 @@ impl Merge {
     /// Ends the merge.
     ///
     /// # Errors
-    /// From writing; the merge is good for [`Merge::abort`] only then.
+    /// Write errors. After one, only [`Merge::abort`] may be called.
     pub(crate) fn finish(&mut self) -> Result<Merged> {
         let (runs, moved) = self.mover.finish()?;
         Ok(Merged { tables: self.row.finish()?, runs, moved })
     }
 
-    /// Gives the merge up and removes its files.
+    /// Aborts the merge and removes its files.
     pub(crate) fn abort(self, disk: &dyn Disk) {
         self.row.abort(disk);
         self.mover.abort(disk);
     }
 
-    /// Returns the bytes that will move.
+    /// Finishes the current key. Returns the bytes of values to move.
     fn end_key(&mut self, output: &mut Output<'_>) -> Result<u64> {
         let complete = self.rule.is_deleted_by(self.tombstones_held_above) && !self.may_be_older();
         let may_drop = complete && !self.keeps_last_tombstones;
@@ -193,7 +193,7 @@ impl Merge {
         kept.map_or(Ok(0), |kept| self.keep(kept, output))
     }
 
-    /// Whether a table that is not merged may hold older versions of the key. Asked of ascending keys.
+    /// Whether a table outside the merge may hold older versions of the key. Must be called with ascending keys.
     fn may_be_older(&mut self) -> bool {
         let (space, key) = (self.space, &self.key[..]);
         let is_past = |table: &Arc<Table>| {
@@ -208,7 +208,7 @@ impl Merge {
         })
     }
 
-    /// Takes a version into the new tables; returns the bytes that will move for it.
+    /// Adds a version to the output. Returns the bytes to move for its value.
     fn keep(&mut self, version: Version, output: &mut Output<'_>) -> Result<u64> {
         let moving = self.mover.wants(&version);
         if moving == 0 && !self.mover.is_waiting() {
@@ -222,7 +222,7 @@ impl Merge {
         Ok(moving)
     }
 
-    /// Moves the values that wait, and writes their versions.
+    /// Moves the buffered values, and writes their versions.
     fn write_waiting(&mut self, output: &mut Output<'_>) -> Result<()> {
         for (space, key, version) in self.mover.moved(output)? {
             self.row.add(space, &key, &version, output)?;

@@ -22,13 +22,13 @@ use crate::values::Values;
 
 /// Bytes of values that are read together.
 const TOGETHER_BYTES: u64 = 8 << 20;
-/// Versions that wait at most.
+/// Maximum number of buffered versions.
 const WAITING_MAX: usize = 64 << 10;
 
 /// A version with its key.
 pub(crate) type Keyed = (Space, Vec<u8>, Version);
 
-/// What was moved, and what could not be.
+/// Counts of the moved values, and the files whose values could not be moved.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Moved {
     pub(crate) values: u64,
@@ -37,7 +37,6 @@ pub(crate) struct Moved {
     pub(crate) damaged: BTreeMap<FileId, Error>,
 }
 
-/// See the module's text.
 #[derive(Debug)]
 pub(crate) struct Mover {
     values: Values,
@@ -45,7 +44,7 @@ pub(crate) struct Mover {
     from: Arc<BTreeSet<FileId>>,
     run_bytes_max: u64,
     waiting: Vec<Keyed>,
-    /// Bytes of values that wait.
+    /// Bytes of the buffered versions' values that must move.
     waiting_bytes: u64,
     run: Option<RunWriter>,
     runs: Vec<RunRecord>,
@@ -67,7 +66,7 @@ impl Mover {
         }
     }
 
-    /// Bytes that are to move with the version; 0 if it stays as it is.
+    /// Bytes to move for this version; 0 if its value stays in place.
     pub(super) fn wants(&self, version: &Version) -> u64 {
         match version.stored_bytes() {
             Some((file, len)) if self.from.contains(&file) => len.max(1),
@@ -79,7 +78,7 @@ impl Mover {
         !self.waiting.is_empty()
     }
 
-    /// Takes a version; it comes back, in order, from [`Mover::moved`].
+    /// Buffers a version. [`Mover::moved`] returns the buffered versions in order.
     pub(super) fn wait(&mut self, keyed: Keyed) {
         self.waiting_bytes += self.wants(&keyed.2);
         self.waiting.push(keyed);
@@ -89,7 +88,7 @@ impl Mover {
         self.waiting_bytes >= TOGETHER_BYTES || self.waiting.len() >= WAITING_MAX
     }
 
-    /// Moves the values that wait; gives the versions back, in the order in which they came.
+    /// Moves the buffered values, and returns their versions with updated pointers, in the original order.
     ///
     /// # Errors
     /// [`Error::Full`] and [`Error::Io`] from writing, and read errors other than corruption.
@@ -121,7 +120,7 @@ impl Mover {
         if self.values.many(&pointers, &mut found).is_ok() {
             return Ok(found.into_iter().map(Some).collect());
         }
-        // One is bad: the others are read one by one.
+        // The batch read failed, so read the values one by one to isolate the corrupt ones.
         let one = |pointer: &Pointer| match self.values.stored(&Value::Pointer(*pointer)) {
             Err(error) if error.is_corruption() => {
                 self.moved.damaged.entry(pointer.file).or_insert(error);
@@ -154,7 +153,7 @@ impl Mover {
         Ok(())
     }
 
-    /// Ends the last run; gives all of them, and what was moved.
+    /// Finishes the last run. Returns all runs, and the counts of moved values.
     ///
     /// # Errors
     /// [`Error::Full`] and [`Error::Io`] from writing.
@@ -165,7 +164,7 @@ impl Mover {
         Ok((std::mem::take(&mut self.runs), std::mem::take(&mut self.moved)))
     }
 
-    /// Removes what was written.
+    /// Removes the runs that were written.
     pub(super) fn abort(self, disk: &dyn Disk) {
         if let Some(run) = self.run {
             run.abort(disk);

@@ -8,16 +8,16 @@ use crate::table::writer::{BLOCK_BYTES, TablePlan, TableRecord, Writer, file_nam
 use crate::table::{Applied, Version};
 use crate::types::Space;
 
-/// Bytes that an entry of a table has at least, about: bounds the room for keys in a filter.
+/// Approximate minimum size of a table entry, bytes. Bounds the number of keys that a filter is sized for.
 const ENTRY_BYTES_MIN: u64 = 16;
 
 /// A row being written.
 #[derive(Debug)]
 pub(super) struct RowWriter {
     plan: TablePlan,
-    /// Bytes after which a table ends; one of level 0 never does, since each there costs every read.
+    /// Target size of a table, bytes. Unlimited in level 0, where each additional table slows every read.
     bytes_max: u64,
-    /// What its tables say that they hold.
+    /// The applied position to record in the tables.
     applied: Applied,
     writer: Option<Writer>,
     /// Key of the last version.
@@ -26,7 +26,7 @@ pub(super) struct RowWriter {
 }
 
 impl RowWriter {
-    /// Nothing is written yet. `keys_max`: keys that may come.
+    /// Creates no file yet. `keys_max` is an upper bound on the number of keys.
     pub(super) fn new(level: u8, compacted: i64, keys_max: u64, bytes_max: u64, applied: Applied) -> Self {
         let bytes_max = if level == 0 { u64::MAX } else { bytes_max };
         let keys_max = keys_max.min((bytes_max / ENTRY_BYTES_MIN).max(1));
@@ -37,8 +37,7 @@ impl RowWriter {
     /// Appends a version.
     ///
     /// # Errors
-    /// [`crate::Error::Full`] and [`crate::Error::Io`] from the disk; the writer is good for [`RowWriter::abort`] only
-    /// then.
+    /// [`crate::Error::Full`] and [`crate::Error::Io`] from the disk. After an error, only [`RowWriter::abort`] may be called.
     pub(super) fn add(
         &mut self,
         space: Space,
@@ -63,7 +62,7 @@ impl RowWriter {
         writer.add(space, key, version)
     }
 
-    /// Ends the row; gives its tables, ascending; none if nothing was added.
+    /// Finishes the row, and returns its tables in key order; none if nothing was added.
     ///
     /// # Errors
     /// As [`RowWriter::add`].
@@ -72,7 +71,7 @@ impl RowWriter {
         Ok(std::mem::take(&mut self.done))
     }
 
-    /// Removes what was written. A failure is no harm: the next start removes it.
+    /// Removes the written tables. Errors are ignored, because startup removes leftovers.
     pub(super) fn abort(self, disk: &dyn Disk) {
         if let Some(writer) = self.writer {
             writer.abort(disk);

@@ -22,7 +22,7 @@ use crate::table::Version;
 use crate::table::versions::MergedVersions;
 use crate::types::{Revision, Value};
 
-/// A sum being made; see the module's text.
+/// An incremental hash of the history, for comparing replicas.
 #[derive(Debug)]
 pub struct Digest {
     versions: MergedVersions,
@@ -34,7 +34,7 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Begins with the versions up to main revision `to` that compaction at `compacted` leaves.
+    /// Starts a hash of the versions up to main revision `to` that survive a compaction at `compacted`.
     pub(crate) fn new(view: &Arc<View>, compacted: i64, to: i64) -> Result<Self> {
         let versions = everything(view, to)?;
         Ok(Digest {
@@ -53,7 +53,7 @@ impl Digest {
         self.compacted
     }
 
-    /// Takes in about `versions` more versions; gives the sum once that was the last.
+    /// Hashes about `versions` more versions. Returns the hash after the last one.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.
@@ -88,7 +88,7 @@ impl Digest {
 
     fn add(&mut self, version: &Version) {
         let Version { create, version: number, lease, value, .. } = version;
-        // How a store numbers the transfers of one revision is its own matter.
+        // Stores may number the transfers of one revision differently, so their sub-revisions are not hashed.
         let revision = version.modified().min(Revision::first_transfer(version.main));
         let value = match value {
             None => 0,

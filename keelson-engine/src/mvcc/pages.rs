@@ -29,22 +29,22 @@ use crate::types::Space;
 pub struct PastVersion {
     /// The version.
     pub meta: KeyMeta,
-    /// Whether it is its key's newest at the revision that the history ends with, among those that this store gives.
+    /// Whether it is the key's newest version in this store's history, as of the history's last revision.
     pub newest: bool,
 }
 
-/// What a step came to.
+/// The result of a step.
 #[derive(Debug)]
 pub enum PageStep {
-    /// They are being sorted.
+    /// The versions are still being sorted.
     Sorting,
     /// The next versions, oldest first.
     Page(Vec<PastVersion>),
-    /// All were given.
+    /// All versions have been returned.
     End,
 }
 
-/// A history being read; see the module's text.
+/// An incremental read of the history of the user keys, oldest first.
 #[derive(Debug)]
 pub struct HistoryPages {
     compacted: i64,
@@ -63,13 +63,13 @@ struct Walk {
     versions: MergedVersions,
     rule: Rule,
     key: Vec<u8>,
-    /// Whether a version of the key came from the rule's newer side.
+    /// Whether the rule has already kept a newer version of the key.
     newer_seen: bool,
     sorter: Sorter,
 }
 
 impl HistoryPages {
-    /// The versions of users' keys up to main revision `to` that compaction at `compacted` leaves.
+    /// The versions of user keys up to main revision `to` that survive a compaction at `compacted`.
     pub(crate) fn new(view: &View, compacted: i64, to: i64, scratch: Scratch) -> Result<Self> {
         let walk = Walk {
             versions: everything(view, to)?,
@@ -87,13 +87,13 @@ impl HistoryPages {
         self.compacted
     }
 
-    /// Whether steps give versions from now on.
+    /// Whether sorting is complete, so that steps return versions.
     #[must_use]
     pub fn is_sorted(&self) -> bool {
         matches!(self.stage, Stage::Sorted(_))
     }
 
-    /// Goes back to the beginning. What was sorted stays so.
+    /// Rewinds to the first version, without sorting again.
     ///
     /// # Errors
     /// As [`HistoryPages::step`].
@@ -104,11 +104,11 @@ impl HistoryPages {
         Ok(())
     }
 
-    /// Sorts about `versions` more versions, or gives as many; it blocks on the disk. After an error there is no other step.
+    /// Sorts or returns about `versions` more versions. Blocks on disk I/O. Must not be called again after an error.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table or the file that was sorted to; [`crate::Error::Full`] if
-    /// there is no room for that one.
+    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table or the sort file; [`crate::Error::Full`] if there is no space for
+    /// the sort file.
     pub fn step(&mut self, versions: usize) -> Result<PageStep> {
         match &mut self.stage {
             Stage::Sorting(walk) => {
@@ -138,14 +138,14 @@ pub(super) fn everything(view: &View, to: i64) -> Result<MergedVersions> {
         .map(|memtable| Versions::of_memtable(Arc::clone(memtable), Space::Kv, all(), window))
         .collect();
     for row in view.tables.meeting(Space::Kv, &all()) {
-        // Past the cache: a walk over everything would put out what reads have gathered there.
+        // Bypass the block cache: a full scan would evict the blocks that reads need.
         sources.push(Versions::of_tables(row, Space::Kv, all(), window, false)?);
     }
     Ok(MergedVersions::new(sources))
 }
 
 impl Walk {
-    /// `true` once everything was taken in.
+    /// Feeds up to `versions` versions to the sorter. Returns `true` at the end of the index.
     fn step(&mut self, versions: usize) -> Result<bool> {
         for _ in 0..versions {
             let Some((key, version)) = self.versions.peek() else {

@@ -21,21 +21,21 @@ use crate::error::{Error, Result};
 use crate::table::{KeyMeta, Version};
 use crate::types::{FileId, Pointer, Revision, Value};
 
-/// What names of such files end with: one that is there at a start was left by a process that was killed.
+/// Suffix of sort files. One that exists at startup was left by a killed process.
 pub(crate) const FILE_END: &str = ".sort";
-/// Bytes after which a block ends: what is read at once, and kept of each run while all are read.
+/// Target size of a block, bytes: the unit of reading, and the memory per run during the merge.
 const BLOCK_BYTES: usize = 32 << 10;
 
-/// Where versions are sorted.
+/// The resources and limits of a sort.
 #[derive(Debug)]
 pub(crate) struct Scratch {
-    /// Gets the file, if there is to be one.
+    /// The disk for the sort file, if one is needed.
     pub(crate) disk: Arc<dyn Disk>,
-    /// The file's name, which nobody else uses.
+    /// A unique name for the file.
     pub(crate) name: String,
-    /// Bytes of memory that may be filled before something is written.
+    /// Bytes to buffer in memory before spilling to the file.
     pub(crate) memory_bytes: usize,
-    /// Bytes of the disk that are others'.
+    /// Free disk space to leave for other writers, bytes.
     pub(crate) free_bytes_min: u64,
 }
 
@@ -43,13 +43,13 @@ pub(crate) struct Scratch {
 #[derive(Debug)]
 pub(super) struct Sorter {
     scratch: Scratch,
-    /// What has not been written, encoded.
+    /// The encoded records that have not been spilled yet.
     records: Vec<u8>,
     places: Vec<Place>,
     sorted: Sorted,
 }
 
-/// Where a record lies in memory.
+/// The position of a record in memory.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     revision: Revision,
@@ -61,7 +61,7 @@ struct Place {
 #[derive(Debug, Default)]
 struct Sorted {
     name: String,
-    /// Has all blocks; `None` if `memory` has them.
+    /// The file with all blocks; `None` if they are in `memory`.
     file: Option<Arc<dyn File>>,
     memory: Vec<u8>,
     len: u64,
@@ -81,10 +81,10 @@ impl Sorter {
         Sorter { scratch, records: Vec::new(), places: Vec::new(), sorted }
     }
 
-    /// Takes in a version of `key`. Now and then it writes what it has.
+    /// Adds a version of `key`, and spills a sorted run once the memory limit is reached.
     ///
     /// # Errors
-    /// [`Error::Full`] if there is no room for it beside what others need, [`Error::Io`].
+    /// [`Error::Full`] if the spill would leave too little free space; [`Error::Io`].
     pub(super) fn push(&mut self, key: &[u8], version: &Version, newest: bool) -> Result<()> {
         let from = self.records.len();
         put_record(key, version, newest, &mut self.records);
@@ -99,7 +99,7 @@ impl Sorter {
         self.end_run()
     }
 
-    /// Begins to give them back. Nothing more is taken in.
+    /// Ends the input, and starts merging the runs.
     ///
     /// # Errors
     /// As [`Sorter::push`].
@@ -177,16 +177,16 @@ impl Sorted {
     }
 }
 
-/// All that was sorted, oldest first.
+/// A merge of the sorted runs, oldest version first.
 #[derive(Debug)]
 pub(super) struct Merge {
     sorted: Arc<Sorted>,
     runs: Vec<Run>,
-    /// The runs that have more, by the revision that each is at.
+    /// The unfinished runs, ordered by their next revision.
     next: BinaryHeap<Reverse<(Revision, usize)>>,
 }
 
-/// How far a run was read.
+/// The read position in a run.
 #[derive(Debug, Default)]
 struct Run {
     /// Its block that is read next.
@@ -206,7 +206,7 @@ impl Merge {
         Ok(merge)
     }
 
-    /// The same from the beginning.
+    /// A new merge of the same runs, from the beginning.
     pub(super) fn again(&self) -> Result<Self> {
         Merge::new(Arc::clone(&self.sorted))
     }
@@ -223,7 +223,7 @@ impl Merge {
         Ok(version)
     }
 
-    /// Takes the version that a run is at, and goes on to its next.
+    /// Returns a run's current version, and advances the run.
     fn advance(&mut self, number: usize) -> Result<Option<PastVersion>> {
         let run = &mut self.runs[number];
         let blocks = &self.sorted.runs[number];
@@ -252,7 +252,7 @@ const TOMBSTONE: u8 = 0;
 const INLINE: u8 = 1;
 const POINTER: u8 = 2;
 const COMPRESSED: u8 = 3;
-/// Set beside the kind of the value.
+/// A flag that is combined with the value's kind.
 const NEWEST: u8 = 4;
 
 fn put_record(key: &[u8], version: &Version, newest: bool, out: &mut Vec<u8>) {

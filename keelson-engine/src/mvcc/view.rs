@@ -22,7 +22,7 @@ use crate::types::Space;
 pub(crate) struct View {
     /// Gets the writes.
     pub(crate) active: Arc<Memtable>,
-    /// Get no more writes and wait for their flush, newest first.
+    /// Immutable memtables that await their flush, newest first.
     pub(crate) waiting: Vec<Arc<Memtable>>,
     pub(crate) tables: Levels,
 }
@@ -129,14 +129,14 @@ impl View {
         Ok(found)
     }
 
-    /// The newest version of a user's key at or below revision `main` that `is_wanted`. Walks the versions that are not.
+    /// The newest version of a user key at or below revision `main` that satisfies `is_wanted`. Scans past those that do not.
     pub(crate) fn find(
         &self,
         key: &[u8],
         main: i64,
         is_wanted: impl Fn(&Version) -> bool,
     ) -> Result<Option<Version>> {
-        // As a rule it is the newest one, which is found with the filters' help.
+        // Usually it is the newest version, which a point lookup finds using the filters.
         match self.newest_version(Space::Kv, key, main)? {
             Some(version) if !is_wanted(&version) => {}
             newest => return Ok(newest),

@@ -17,15 +17,15 @@ use crate::encoding::fields::{Fields, Reason};
 
 /// Bytes of values after which a block ends.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
-/// The format that this program writes and reads.
+/// The format version that this binary writes and reads.
 pub(super) const FORMAT: u16 = 1;
 /// Magic number of a run's header.
 pub(super) const MAGIC: u32 = u32::from_le_bytes(*b"KRUN");
 
-/// What the manifest keeps of a run.
+/// A run's record in the manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RunRecord {
-    /// Its number; tables and runs are counted together.
+    /// Its file number. Tables and runs share one sequence.
     pub(crate) uid: u32,
     /// Length of its file.
     pub(crate) len: u64,

@@ -23,11 +23,11 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Opens the run that the manifest knows as `record`: two short reads.
+    /// Opens the run that `record` describes; two short reads.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if its length, header or trailer is not what was written, [`Error::Refused`] if it has
-    /// another format, [`Error::Io`] if it cannot be read.
+    /// [`Error::Corrupt`] if its length, header or trailer is wrong, [`Error::Refused`] if it has another format, [`Error::Io`] if it
+    /// cannot be read.
     pub(crate) fn open(disk: &dyn Disk, record: RunRecord) -> Result<Self> {
         let name = file_name(record.uid);
         let file = match disk.open_sealed(&name) {
@@ -40,10 +40,10 @@ impl Run {
         Run::of(file, record)
     }
 
-    /// As [`Run::open`], from the file that it is in.
+    /// As [`Run::open`], from an open file.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Run::open`].
     pub(crate) fn of(file: Arc<dyn File>, record: RunRecord) -> Result<Self> {
         let name = file_name(record.uid);
         let corrupt = |offset, reason| Error::Corrupt { file: name.clone(), offset, reason };
@@ -93,7 +93,7 @@ impl Run {
         &self.name
     }
 
-    /// Gives `bytes` back if they are what `pointer` leads to.
+    /// Returns `bytes` if they match the checksum in `pointer`.
     ///
     /// # Errors
     /// [`Error::Corrupt`].
@@ -104,7 +104,7 @@ impl Run {
         Err(Error::Corrupt { file: self.name.clone(), offset: pointer.offset.into(), reason: "value" })
     }
 
-    /// Writes a value again where it was; `false` if it is not what the pointer leads to. Durable on return.
+    /// Overwrites a value in place; `false` if it does not match the pointer. Durable on return.
     ///
     /// # Errors
     /// [`Error::Io`] and [`Error::Full`].
@@ -120,7 +120,7 @@ impl Run {
     /// The bytes at `offset`, unchecked: the pointers into them have the checksums.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if values do not reach so far, [`Error::Io`].
+    /// [`Error::Corrupt`] if the range is outside the run's values; [`Error::Io`].
     pub(crate) fn read(&self, offset: u64, len: usize) -> Result<Bytes> {
         if offset < HEADER_LEN as u64 || offset + len as u64 > self.footer.offset {
             let reason = "value offset is outside the run";
@@ -132,7 +132,7 @@ impl Run {
     }
 }
 
-/// Reading a run from end to end, block by block.
+/// A sequential scan of a run that verifies each block.
 #[derive(Debug)]
 pub(crate) struct RunScan {
     run: Run,
@@ -144,7 +144,7 @@ impl RunScan {
     /// Reads the footer.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if it is not as it was written, [`Error::Io`].
+    /// [`Error::Corrupt`] if the footer is corrupt; [`Error::Io`].
     pub(crate) fn new(run: Run) -> Result<Self> {
         let Section { offset, len, crc } = run.footer;
         let corrupt = |reason| Error::Corrupt { file: run.name.clone(), offset, reason };
@@ -161,12 +161,12 @@ impl RunScan {
         Ok(RunScan { run, blocks: blocks.into_iter(), position: HEADER_LEN as u64 })
     }
 
-    /// Offset of the block that is due.
+    /// Offset of the next block.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Reads blocks of about `budget` bytes; `true` at the end. What is damaged goes to `found`.
+    /// Verifies about `budget` bytes of blocks, and adds errors to `found`. Returns `true` at the end.
     pub(crate) fn step(&mut self, budget: u64, found: &mut Vec<Error>) -> bool {
         let end = self.position.saturating_add(budget);
         while self.position < end {

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::keep::{Hold, Keeper};
 use crate::types::Pointer;
 
-/// Keeps runs that are given up from now on.
+/// Keeps alive the runs that are released after it was taken.
 pub(crate) type RunHold = Hold<Arc<Run>>;
 
 /// Runs by uid.
@@ -24,7 +24,7 @@ pub(crate) struct Runs {
 #[derive(Debug, Default)]
 struct Content {
     live: BTreeMap<u32, Arc<Run>>,
-    /// Given up, and perhaps still held by a reader.
+    /// Released runs that a reader may still hold.
     given_up: BTreeMap<u32, Weak<Run>>,
 }
 
@@ -35,8 +35,8 @@ impl Runs {
         self.content.write().live.extend(by_uid);
     }
 
-    /// Gives up runs that no manifest names any more. They stay readable for those who hold them; the caller may remove
-    /// the file of each once it is the only one to have it.
+    /// Releases runs that the manifest no longer lists. They stay readable for their holders. The caller may remove a run's file once it
+    /// has the only reference.
     pub(crate) fn give_up(&self, uids: &[u32]) -> Vec<Arc<Run>> {
         let runs: Vec<Arc<Run>> = {
             let mut content = self.content.write();
@@ -49,7 +49,7 @@ impl Runs {
         runs
     }
 
-    /// Keeps runs that are given up from now on.
+    /// Keeps alive the runs that are released from now on.
     pub(crate) fn hold(&self) -> RunHold {
         self.keeper.hold()
     }
@@ -64,20 +64,20 @@ impl Runs {
         self.content.read().live.values().map(|run| run.record().len).sum()
     }
 
-    /// The bytes of a value that lies in a run, checked; one read.
+    /// Reads and verifies a value in a run; one read.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if they do not hash to what the pointer says, or are gone; [`Error::Io`].
+    /// [`Error::Corrupt`] if the value is missing or does not match the pointer's checksum; [`Error::Io`].
     ///
     /// # Panics
-    /// If it lies elsewhere.
+    /// If the pointer does not refer to a run.
     pub(crate) fn value(&self, pointer: &Pointer) -> Result<Bytes> {
         let run = self.get(pointer.file.as_run().expect("a value in a run"))?;
         let bytes = run.read(pointer.offset.into(), pointer.len as usize)?;
         run.checked(bytes, pointer)
     }
 
-    /// The run `uid`, live or still held by somebody.
+    /// The run `uid`, if it is live or a reader still holds it.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if there is none: the pointer is wrong.

@@ -58,7 +58,7 @@ impl RunWriter {
     /// Appends a value; returns its offset.
     ///
     /// # Errors
-    /// [`Error::Full`] and [`Error::Io`] from the disk; the writer is good for [`RunWriter::abort`] only then.
+    /// [`Error::Full`] and [`Error::Io`] from the disk. After an error, only [`RunWriter::abort`] may be called.
     pub(crate) fn add(&mut self, value: &[u8]) -> Result<u32> {
         let offset = u32::try_from(self.len()).expect("a run is below 4 GiB");
         self.buffer.extend_from_slice(value);
@@ -73,10 +73,10 @@ impl RunWriter {
         Ok(offset)
     }
 
-    /// Writes what is left and the run's end, and syncs. The name is durable only after the directory's sync.
+    /// Writes the buffered values, the footer and the trailer, and syncs the file. Its name is durable only after a directory sync.
     ///
     /// # Errors
-    /// [`Error::Full`] and [`Error::Io`] from the disk; the writer is good for [`RunWriter::abort`] only then.
+    /// [`Error::Full`] and [`Error::Io`] from the disk. After an error, only [`RunWriter::abort`] may be called.
     pub(crate) fn finish(&mut self) -> Result<RunRecord> {
         if self.block_len > 0 {
             self.end_block();
@@ -95,7 +95,7 @@ impl RunWriter {
         Ok(RunRecord { uid: self.uid, len: self.written, crc: crc32fast::hash(&trailer) })
     }
 
-    /// Removes the file. A failure is no harm: the next start removes it.
+    /// Removes the file. Errors are ignored, because startup removes leftovers.
     pub(crate) fn abort(self, disk: &dyn Disk) {
         let _ = disk.remove(&self.name);
     }

@@ -16,33 +16,34 @@ use crate::types::FileId;
 pub(crate) use estimate::{dead_percent, has_leftover_tombstones};
 pub(crate) use tables::small_tables;
 
-/// Space that may be taken, for each byte of live values, before files are emptied: five quarters.
+/// Target ratio of disk space to live value bytes. Above it, files are emptied.
 const TARGET: (u64, u64) = (5, 4);
-/// A run that is more than half alive is left alone: its values were moved before.
+/// A run with a higher live fraction is not emptied: its values have been moved once already.
 const RUN_LIVE_MAX: (u64, u64) = (1, 2);
-/// A segment that is more than this alive is left alone: moving would free less than it writes.
+/// A segment with a higher live fraction is not emptied: moving would free less than it writes.
 const SEGMENT_LIVE_MAX: (u64, u64) = (3, 4);
 
-/// A file of values that nothing but its values keeps.
+/// A file that is kept only for its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Occupied {
     pub(crate) file: FileId,
-    /// Bytes that it takes. Of a run only the values count: a new run has a header and a footer too, so a tiny one would be emptied for ever.
+    /// Its size, bytes. For a run only the values count: a new run also has a header and a footer, so a tiny one would be rewritten
+    /// endlessly.
     pub(crate) bytes: u64,
-    /// Bytes of values in it that are pointed to.
+    /// Bytes of its values that the index points to.
     pub(crate) live: u64,
-    /// How many files are younger: the old ones change least, so emptying them lasts.
+    /// Number of newer files. Old files change least, so emptying them has a lasting benefit.
     pub(crate) age: u64,
 }
 
-/// What a choice is bound by.
+/// Limits on the choice of files to empty.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
-    /// Bytes over the target that are not worth the work; `None`: every byte is wanted back.
+    /// Bytes above the target that are not worth reclaiming; `None` to reclaim everything possible.
     pub(crate) slack: Option<u64>,
-    /// Bytes of values to move at most, since they are written before anything is freed; one file in any case.
+    /// Maximum bytes of values to move, since they are written before any space is freed. At least one file is always allowed.
     pub(crate) moved_max: u64,
-    /// Length of a full run: many that are much shorter are put together.
+    /// Length of a full run. Many much shorter files are combined.
     pub(crate) run_bytes: u64,
     /// Tables that point to values. Merging short files can yield as many runs, because each table is rewritten separately.
     pub(crate) tables: u64,

@@ -29,7 +29,7 @@ use crate::types::{FileId, Pointer, Revision, Value};
 
 /// Entries of an interval.
 const INTERVAL_ENTRIES: usize = 16;
-/// Bytes that tell of an interval at the end of its block.
+/// Bytes per interval in the array at the end of a block.
 const INTERVAL_BYTES: usize = 8;
 
 const TOMBSTONE: u8 = 1;
@@ -49,7 +49,7 @@ pub(crate) fn order(a: (&[u8], Revision), b: (&[u8], Revision)) -> Ordering {
 #[derive(Debug, Default)]
 pub(crate) struct Builder {
     bytes: Vec<u8>,
-    /// The offset of each, and the weight before it.
+    /// For each interval, its offset and the total weight before it.
     intervals: Vec<(u32, i32)>,
     weight: i32,
     last_key: Vec<u8>,

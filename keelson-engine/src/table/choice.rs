@@ -20,23 +20,22 @@ use super::reader::Table;
 
 /// Tables of level 0 with which a merge is due.
 pub(crate) const NEWEST_MAX: usize = 4;
-/// Tables of level 0 with which a flush waits for that merge. A long merge further down may come first, and while a flush waits the
+/// Number of level 0 tables at which a flush waits for that merge. A long merge at a lower level may run first, and while a flush waits the
 /// next memtable grows beyond its size.
 pub(crate) const NEWEST_CROWDED: usize = 24;
-/// How much larger each row may be than the one above it. Small, since going down several rows at once costs little more
-/// than one.
+/// Size ratio between adjacent levels. It is small, since merging down through several levels at once costs little more than through one.
 const GROWTH: u64 = 2;
-/// Tables that the highest row in use may have before another one is begun above it.
+/// Size of the highest level in use, in tables, beyond which a new level is started above it.
 const HIGHEST_TABLES: u64 = 2;
-/// Tables side by side that go down together: what they meet below is cut off at two ends, not at two for each.
+/// Adjacent tables that are merged down together. The overlapped tables below then overhang at only two ends, instead of two per table.
 const NEIGHBOURS: usize = 8;
-/// Full tables that a merge takes in at most on its way down through more than one row.
+/// Maximum input of a merge that spans several levels, in full tables.
 const JOB_TABLES: u64 = 32;
-/// Share of its share, in tenths, at which a row is about to outgrow it.
+/// Fraction of its size limit, in tenths, above which a level counts as nearly full.
 const CROWDED_TENTHS: u64 = 7;
-/// Share of superfluous versions that makes it worth while to get rid of them: one in this many.
+/// A garbage merge is worthwhile once one in this many versions is obsolete.
 const GARBAGE_SHARE: u64 = 3;
-/// Bytes of values that a merge frees for each byte of the index it rewrites, if it is done for their sake.
+/// Minimum bytes of values freed per byte of index rewritten, for a merge whose purpose is to free values.
 const FREED_MIN: u128 = 4;
 
 /// Tables to be merged.
@@ -44,12 +43,12 @@ const FREED_MIN: u128 = 4;
 pub(crate) struct Job {
     /// Newest first; each row ascends without overlap.
     pub(crate) rows: Vec<Vec<Arc<Table>>>,
-    /// Where the result stands.
+    /// The output level.
     pub(crate) level: u8,
 }
 
 impl Job {
-    /// Rewrites a table where it stands.
+    /// Rewrites a table within its level.
     pub(crate) fn anew(table: &Arc<Table>) -> Self {
         Job { rows: vec![vec![Arc::clone(table)]], level: table.record().level }
     }
@@ -58,7 +57,7 @@ impl Job {
         self.rows.iter().flatten()
     }
 
-    /// Whether the tables need only change their level: none meets another one.
+    /// Whether this is a trivial move: no two tables overlap, so they only need to change their level.
     pub(crate) fn is_descent(&self) -> bool {
         let mut bounds: Vec<_> =
             self.tables().map(|table| (&table.footer().first, &table.footer().last)).collect();
@@ -68,8 +67,7 @@ impl Job {
     }
 }
 
-/// What is to be merged now, if anything. `table_bytes`: length of a table below level 0. Jobs that are not usable are
-/// passed over.
+/// Chooses the next merge, if one is due, skipping unusable jobs. `table_bytes` is the target size of a table below level 0.
 pub(crate) fn choose(
     levels: &Levels,
     compacted: i64,
@@ -116,7 +114,7 @@ fn highest(levels: &Levels) -> u8 {
     (1..BOTTOM).find(|level| !levels.level(*level).is_empty()).unwrap_or(BOTTOM)
 }
 
-/// All of level 0, with what it meets of the highest row in use.
+/// Merges all of level 0 into the highest level in use, or into a new level above it if that one is large.
 fn newest_down(levels: &Levels, table_bytes: u64) -> Job {
     let mut level = highest(levels);
     if level > 1 && bytes(levels.level(level)) > HIGHEST_TABLES * table_bytes {
@@ -143,7 +141,7 @@ fn bytes(tables: &[Arc<Table>]) -> u64 {
     tables.iter().map(|table| table.record().len).sum()
 }
 
-/// Bytes that each row may have.
+/// The size limit of each level, bytes.
 fn shares(levels: &Levels, table_bytes: u64) -> [u64; LEVELS] {
     let mut share = bytes(levels.level(BOTTOM)).max(HIGHEST_TABLES * table_bytes);
     let mut shares = [0; LEVELS];
@@ -154,7 +152,7 @@ fn shares(levels: &Levels, table_bytes: u64) -> [u64; LEVELS] {
     shares
 }
 
-/// Tables of a row that has more than its share, with what they meet below.
+/// A merge of tables from a level that exceeds its size limit with the tables that they overlap below.
 fn outgrown(levels: &Levels, table_bytes: u64, is_usable: &dyn Fn(&Job) -> bool) -> Option<Job> {
     let shares = shares(levels, table_bytes);
     let is_outgrown = |level: &u8| {
@@ -166,7 +164,7 @@ fn outgrown(levels: &Levels, table_bytes: u64, is_usable: &dyn Fn(&Job) -> bool)
     Some(if is_usable(&further) { further } else { job })
 }
 
-/// The neighbours in the row that have least to rewrite below them for each of their own bytes.
+/// The adjacent tables of a level that overlap the fewest bytes below, relative to their own size.
 fn cheapest_down(levels: &Levels, level: u8, is_usable: &dyn Fn(&Job) -> bool) -> Option<Job> {
     let row = levels.level(level);
     let job = |tables: &[Arc<Table>]| one_down(levels, level, tables);
@@ -175,11 +173,11 @@ fn cheapest_down(levels: &Levels, level: u8, is_usable: &dyn Fn(&Job) -> bool) -
         all.saturating_mul(1000) / bytes(&job.rows[0]).max(1)
     };
     let jobs_of = |count: usize| row.windows(count).map(job).filter(is_usable).min_by_key(cost);
-    // One that cannot be used spoils all its neighbours' jobs.
+    // An unusable table rules out every group that contains it, so fall back to single tables.
     jobs_of(NEIGHBOURS.min(row.len()).max(1)).or_else(|| jobs_of(1))
 }
 
-/// The job, taken on through rows that would soon give away what it brings them.
+/// Extends the job down through the levels that its output would nearly fill, since they would soon be merged down anyway.
 fn further_down(levels: &Levels, shares: &[u64; LEVELS], bytes_max: u64, mut job: Job) -> Job {
     let coming = bytes(&job.rows[0]);
     while job.level < BOTTOM && job.rows.last().is_some_and(|row| row[0].record().level == job.level) {
@@ -226,7 +224,7 @@ fn garbage_job(
     if row.is_some() || newest.is_some() {
         return row.into_iter().chain(newest).find(is_worth_it);
     }
-    // One row is left: what each table has too much is known.
+    // Only one level is left, so each table's number of obsolete versions is known.
     let superfluous = |table: &Arc<Table>| {
         let (versions, weight) = table.base(compacted);
         versions.saturating_sub(weight.max(0).cast_unsigned())
@@ -238,9 +236,9 @@ fn garbage_job(
     })
 }
 
-/// What the compaction rule would give up if everything were one table.
+/// The garbage that the compaction rule would drop if all tables were merged into one.
 struct Garbage {
-    /// Versions that would go.
+    /// Versions that would be dropped.
     superfluous: u64,
     versions: u64,
     /// Versions above the lowest row: each of them may make one below it superfluous.
@@ -268,7 +266,7 @@ impl Garbage {
         garbage
     }
 
-    /// Whether a job is worth its bytes that gets rid of about `freed` versions.
+    /// Whether a job that drops about `freed` versions is worth the bytes that it rewrites.
     fn is_worth(&self, freed: u64, job: &Job) -> bool {
         let freed_bytes = u128::from(freed) * u128::from(self.value_bytes) / u128::from(self.versions.max(1));
         let job_bytes: u64 = job.tables().map(|table| table.record().len).sum();

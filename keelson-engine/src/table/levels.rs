@@ -22,14 +22,14 @@ pub(crate) const LEVELS: usize = 8;
 /// The lowest level.
 pub(crate) const BOTTOM: u8 = LEVELS as u8 - 1;
 
-/// The tables of one moment.
+/// An immutable set of tables, arranged by level.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Levels {
     levels: [Vec<Arc<Table>>; LEVELS],
 }
 
 impl Levels {
-    /// Tables in the order of the manifest: those of level 0 stand from the newest to the oldest.
+    /// Takes the tables in manifest order, in which those of level 0 are sorted from newest to oldest.
     ///
     /// # Errors
     /// A table that shares keys with another one of its row.
@@ -47,7 +47,7 @@ impl Levels {
         Ok(Levels { levels })
     }
 
-    /// All tables, of each key the newer ones first.
+    /// All tables, ordered so that a key's newer versions come first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Table>> + Clone {
         self.levels.iter().flatten()
     }
@@ -62,12 +62,12 @@ impl Levels {
         self.levels.iter().map(Vec::len).sum()
     }
 
-    /// Bytes of values that they point to.
+    /// Bytes of the values that the tables point to.
     pub(crate) fn pointed_to(&self) -> u64 {
         self.iter().flat_map(|table| table.footer().files.values()).sum()
     }
 
-    /// Those that may hold the key, newest first.
+    /// The tables that may hold the key, newest first.
     pub(crate) fn of_key<'a>(&'a self, space: Space, key: &'a [u8]) -> impl Iterator<Item = &'a Arc<Table>> {
         let (newest, rows) = self.levels.split_first().expect("there are levels");
         let covers = move |table: &&Arc<Table>| covers(table, space, key);
@@ -97,12 +97,12 @@ impl Levels {
     }
 }
 
-/// Whether a table's last key stands before `key`.
+/// Whether a table's last key sorts before `key`.
 fn before(last: &(Space, Bytes), space: Space, key: &[u8]) -> bool {
     (last.0, &last.1[..]) < (space, key)
 }
 
-/// Whether a table's first key stands behind the range.
+/// Whether a table's first key is past the end of the range.
 fn is_past(range: &KeyRange, space: Space, first: &(Space, Bytes)) -> bool {
     first.0 > space || first.0 == space && range.is_past(&first.1)
 }

@@ -37,7 +37,7 @@ pub(crate) struct Memtable {
     content: RwLock<Content>,
     /// Bytes held, approximately.
     bytes: AtomicU64,
-    /// What the main revisions in `content` count from: 0, but for the memtable of one transaction.
+    /// The offset added to the main revisions in `content`: 0, except in the memtable of a staged transaction.
     origin: AtomicI64,
 }
 
@@ -51,7 +51,7 @@ impl std::fmt::Debug for Memtable {
 struct Content {
     kv: Leaves,
     lease: Leaves,
-    /// Files that values here lie in: the log's segments.
+    /// The log segments that hold this memtable's values.
     files: BTreeSet<FileId>,
     last_file: Option<FileId>,
     /// Bytes of the values here that lie in the log.
@@ -94,7 +94,7 @@ impl Memtable {
         self.bytes.fetch_add(added as u64, Ordering::Relaxed);
     }
 
-    /// Gives all versions, whose main revision is 0, this one. It gets no more writes.
+    /// Assigns revision `main` to all versions, which were staged with main revision 0. The memtable must get no more writes.
     pub(crate) fn set_revision(&self, main: i64) {
         let before = self.origin.swap(main, Ordering::Release);
         assert!(before == 0, "a transaction of revision {before} gets {main}");
@@ -108,7 +108,7 @@ impl Memtable {
         Found { key: key.clone(), version }
     }
 
-    /// Revision `main` as `content` counts; `None` if nothing here is so old.
+    /// Converts `main` to the revisions stored in `content`; `None` if every version here is newer.
     fn inside(&self, main: i64) -> Option<i64> {
         let origin = self.origin.load(Ordering::Acquire);
         (main >= origin).then(|| main - origin)
@@ -129,7 +129,7 @@ impl Memtable {
         self.content.read().log_bytes
     }
 
-    /// Adds the files that values here lie in.
+    /// Adds the files that hold this memtable's values to `into`.
     pub(crate) fn add_files(&self, into: &mut BTreeSet<FileId>) {
         into.extend(&self.content.read().files);
     }
@@ -290,7 +290,7 @@ impl Content {
             Space::Kv => &mut self.kv,
             Space::Lease => &mut self.lease,
         };
-        // In its leaf and in its branch.
+        // A weight is recorded in both its leaf and its branch.
         let totals = if version.weight == 0 { 0 } else { 2 * Totals::STEP_BYTES };
         if leaves.insert(&write.key, version) {
             self.keys += 1;

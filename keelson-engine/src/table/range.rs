@@ -50,7 +50,7 @@ impl KeyRange {
     #[must_use]
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         let prefix = prefix.as_ref();
-        // The first key behind them: the prefix with its last byte that can be raised raised.
+        // The end is the prefix up to its last byte below 0xFF, with that byte incremented.
         let raised = prefix.iter().rposition(|byte| *byte < u8::MAX).map(|at| {
             let mut end = prefix[..=at].to_vec();
             end[at] += 1;
@@ -82,7 +82,7 @@ impl KeyRange {
         }
     }
 
-    /// What a scan in `direction` has seen of the range once it has come to `last`.
+    /// The part of the range that a scan in `direction` has covered once it reaches `last`.
     pub(crate) fn up_to(&self, last: &[u8], direction: Direction) -> Self {
         match direction {
             Direction::Forward => KeyRange { start: self.start.clone(), end: Some(successor(last)) },
@@ -90,12 +90,12 @@ impl KeyRange {
         }
     }
 
-    /// What `map` has in the range.
+    /// The entries of `map` in the range.
     pub(crate) fn within<'a, K: Borrow<[u8]> + Ord, T>(
         &self,
         map: &'a BTreeMap<K, T>,
     ) -> btree_map::Range<'a, K, T> {
-        // A map takes no range that ends before it begins.
+        // `BTreeMap::range` panics if the end is before the start.
         let end =
             self.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end.max(&self.start)[..]));
         map.range::<[u8], _>((Bound::Included(&self.start[..]), end))

@@ -25,13 +25,13 @@ use bytes::BufMut;
 use crate::batch::{put_varint, zigzag};
 use crate::encoding::fields::{Fields, Reason};
 
-/// Changes in a slice for each block of the table: the totals then take two bytes a change.
+/// Changes per slice for each block of the table. The totals then add two bytes per change.
 const CHANGES_PER_BLOCK: usize = 2;
-/// Changes in a slice at least, so that a small table has few. Fewer in tests, so that it has many.
+/// Minimum changes per slice, so that a small table has few slices. Lower in tests, to produce many.
 const CHANGES_MIN: usize = if cfg!(test) { 4 } else { 1024 };
 const TOTAL_BYTES: usize = size_of::<i32>();
 
-/// What a revision adds to the weight of a block.
+/// The change of a block's weight at one revision.
 #[derive(Debug, Clone, Copy)]
 struct Change {
     main: i64,
@@ -54,13 +54,13 @@ impl Builder {
         Builder { compacted, base: Vec::new(), changes: Vec::new() }
     }
 
-    /// Takes in a version of `block`, which is the last one so far.
+    /// Adds a version of `block`, which must be the latest block.
     pub(super) fn add(&mut self, block: u32, main: i64, weight: i32) {
         self.base.resize(block as usize + 1, 0);
         match self.changes.last_mut() {
             _ if weight == 0 => {}
             _ if main <= self.compacted => self.base[block as usize] += weight,
-            // A deletion of many keys is one change a block.
+            // Deleting many keys in one revision yields one change per block.
             Some(last) if (last.main, last.block) == (main, block) => last.weight += weight,
             _ => self.changes.push(Change { main, block, weight }),
         }
@@ -112,7 +112,7 @@ pub(super) fn weight(
     Ok(sum)
 }
 
-/// A slice's bytes. `weights` are those of the blocks before it, and then behind it.
+/// Encodes a slice. `weights` has the blocks' weights before it, and is updated to those after it.
 fn encode(weights: &mut [i32], changes: &[Change]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(TOTAL_BYTES * (weights.len() + changes.len()));
     let mut total = 0;

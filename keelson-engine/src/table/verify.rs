@@ -8,13 +8,13 @@ use super::reader::Table;
 use super::timeline;
 use crate::error::{Error, Result};
 
-/// The verification of one table, which its opening has checked already but for blocks and timeline.
+/// An incremental verification of a table's blocks and timeline. Opening the table has verified the rest.
 #[derive(Debug)]
 pub(crate) struct Verification {
     table: Arc<Table>,
-    /// The part that is due: blocks come first, then the slices of the timeline.
+    /// Index of the next part: first the blocks, then the slices of the timeline.
     at: usize,
-    /// What the blocks so far add up to.
+    /// The sums over the blocks verified so far.
     sums: Sums,
     /// Whether a block was bad: then the sums after it are not compared.
     damaged: bool,
@@ -25,15 +25,15 @@ impl Verification {
         Verification { table, at: 0, sums: Sums::default(), damaged: false }
     }
 
-    /// Offset in the file of the part that is due.
+    /// File offset of the next part.
     pub(crate) fn position(&self) -> u64 {
         self.due().map_or(self.table.record().len, |(offset, _)| offset)
     }
 
-    /// Reads parts of about `budget` bytes; `true` at the end. Damaged ones go to `found`.
+    /// Verifies about `budget` bytes, and adds corruption to `found`. Returns `true` at the end.
     ///
     /// # Errors
-    /// [`Error::Io`] if one cannot be read; the next step goes on behind it.
+    /// [`Error::Io`] if a part cannot be read; the next step continues after it.
     pub(crate) fn step(&mut self, budget: u64, found: &mut Vec<Error>) -> Result<bool> {
         let (mut left, n_blocks) = (budget, self.table.index().blocks.len());
         while let Some((_, len)) = self.due() {
@@ -61,7 +61,7 @@ impl Verification {
         Ok(true)
     }
 
-    /// Offset and length of the part that is due.
+    /// Offset and length of the next part.
     fn due(&self) -> Option<(u64, u32)> {
         let blocks = self.table.index().blocks.iter().map(|block| (block.offset, block.len));
         let slices =

@@ -26,8 +26,8 @@ const TOP: Revision = Revision { main: i64::MAX, sub: u32::MAX };
 /// Below every revision.
 const BOTTOM: Revision = Revision { main: i64::MIN, sub: 0 };
 
-/// Keys that are copied out of a memtable at once. Of a few new keys among many old ones a scan needs less, and a long row of them costs
-/// one search for each so many.
+/// Maximum keys copied from a memtable at once. A scan needs fewer if the memtable has few keys among many older ones, while a long
+/// sequence costs one search per chunk.
 const COPIED: usize = 32;
 /// Keys of the first chunk at least. Chunks double up to [`COPIED`].
 const COPIED_MIN: usize = 6;
@@ -51,16 +51,16 @@ pub(crate) enum Visible {
     Tables(Box<TablesVisible>),
 }
 
-/// Those of a row of tables that share no key.
+/// The visible versions of a row of non-overlapping tables.
 #[derive(Debug)]
 pub(crate) struct TablesVisible {
     question: Question,
     current: InTable,
-    /// The tables behind the current one, in the direction of the question.
+    /// The tables after the current one, in scan order.
     rest: std::vec::IntoIter<Arc<Table>>,
 }
 
-/// Those of one table.
+/// The visible versions of one table.
 #[derive(Debug)]
 enum InTable {
     Forward(ForwardVisible),
@@ -101,17 +101,17 @@ struct BackwardVisible {
     position: Option<usize>,
 }
 
-/// What a source gives next.
+/// The next item of a source.
 #[derive(Debug)]
 enum Next {
     Found(Found),
-    /// Nothing so far. What lies behind this place was not looked at: forward from the key on, backward before it.
+    /// No visible key yet. The source has not been searched beyond this key: from it on in a forward scan, before it in a backward scan.
     Unknown(Bytes),
     End,
 }
 
 impl Visible {
-    /// Those of a memtable, for a scan that expects to take `expected_keys`.
+    /// A source over a memtable, for a scan that expects to take `expected_keys`.
     pub(crate) fn of_memtable(memtable: Arc<Memtable>, question: Question, expected_keys: usize) -> Self {
         let chunk_keys = expected_keys.saturating_add(1).clamp(COPIED_MIN, COPIED);
         let rest = Some(question.range.clone());
@@ -124,7 +124,7 @@ impl Visible {
         })
     }
 
-    /// Those of a row of tables, which ascend without overlap.
+    /// A source over a row of sorted, non-overlapping tables.
     ///
     /// # Errors
     /// As [`Table::block`].

@@ -27,7 +27,7 @@ impl Table {
         Ok(self.weight_of_blocks(from..to, main)? - before_start + before_end)
     }
 
-    /// Where the keys from `key` on begin, or the space ends: in which block, and behind what weight there.
+    /// Locates the first entry at or after `key`, or the end of the space. Returns its block, and the weight before it within that block.
     fn bound(&self, space: Space, key: Option<&[u8]>, main: i64) -> Result<(usize, i64)> {
         let (footer, blocks) = (self.footer(), &self.index().blocks);
         let is_below =

@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use rustix::fs::{Advice, OFlags, fadvise};
 
-/// Direct reads begin, end and lie in memory at multiples of this; good for every common device.
+/// Alignment of the offset, length and buffer of a direct read. Sufficient for every common device.
 const ALIGN: usize = 4096;
 
-/// Opens a file for reading past the cache.
+/// Opens a file for reads that bypass the page cache.
 pub(super) fn open(directory: &std::fs::File, name: &str) -> io::Result<Arc<dyn File>> {
     match open_at(directory, name, OFlags::RDONLY | OFlags::DIRECT) {
         Ok(file) => Ok(Arc::new(ReadOnly { file, read_at: read_direct })),
@@ -39,7 +39,7 @@ fn read_direct(file: &std::fs::File, offset: u64, buf: &mut [u8]) -> io::Result<
     while read < wanted {
         match file.read_at(&mut aligned[read..], offset - skip as u64 + read as u64) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            // Only at the end of the file it is not whole blocks, and then nothing follows.
+            // A partial block occurs only at the end of the file.
             Ok(count) if count % ALIGN != 0 && read + count < wanted => {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -52,9 +52,9 @@ fn read_direct(file: &std::fs::File, offset: u64, buf: &mut [u8]) -> io::Result<
     Ok(())
 }
 
-/// Drops what is cached of a part before it is read.
+/// Evicts a range from the page cache, then reads it.
 fn read_dropping(file: &std::fs::File, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-    // A file system may know no such advice either: then the cache is read.
+    // If the file system does not support this advice either, the read comes from the cache.
     let _ = fadvise(file, offset, std::num::NonZeroU64::new(buf.len() as u64), Advice::DontNeed);
     file.read_exact_at(buf, offset)
 }

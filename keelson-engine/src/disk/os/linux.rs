@@ -32,14 +32,14 @@ impl Os for Linux {
         const ALL: libc::c_uint = libc::SYNC_FILE_RANGE_WAIT_BEFORE
             | libc::SYNC_FILE_RANGE_WRITE
             | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        // SAFETY: it is given numbers alone, and the file is open.
+        // SAFETY: the call takes no pointers, and the file is open.
         if unsafe { libc::sync_file_range(file.as_raw_fd(), offset.cast_signed(), len.cast_signed(), ALL) }
             == 0
         {
             return Ok(());
         }
         let error = io::Error::last_os_error();
-        // Some file systems do not know it: then the sync has all to do.
+        // Some file systems do not support the call. The next sync then writes everything.
         let is_unknown = matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput);
         if is_unknown || error.kind() == io::ErrorKind::PermissionDenied && is_write_out_filtered() {
             Ok(())

@@ -33,7 +33,7 @@ pub(super) const NATIVE: &dyn Os = &Portable;
 #[cfg(test)]
 pub(crate) const BOTH: [&dyn Os; 2] = [NATIVE, &Portable];
 
-/// What a [`DirDisk`](super::DirDisk) needs beyond the standard library. Every error is the system's.
+/// The file operations that a [`DirDisk`](super::DirDisk) needs beyond the standard library. All errors come from the operating system.
 pub(crate) trait Os: Send + Sync + std::panic::RefUnwindSafe + std::fmt::Debug {
     /// Fills `buf` from the page cache, and returns whether all of it was there. `None` if the system or the file system has no such read.
     fn read_cached(&self, _file: &std::fs::File, _offset: u64, _buf: &mut [u8]) -> Option<bool> {

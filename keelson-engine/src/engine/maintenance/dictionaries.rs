@@ -40,7 +40,7 @@ pub(super) fn save(engine: &Engine, maintenance: &mut Maintenance) -> Result<Opt
     Ok(Some(Work::More))
 }
 
-/// The records with the marks of a flush, which has frozen `retired`; `None` if they stay as they are.
+/// The records after a flush that froze the set `retired`; `None` if they are unchanged.
 pub(super) fn with_retired(
     records: &[DictionaryRecord],
     retired: &BTreeSet<DictionaryId>,

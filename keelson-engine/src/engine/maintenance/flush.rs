@@ -25,11 +25,11 @@ use crate::table::reader::Table;
 pub(in super::super) struct Frozen {
     /// Newest first.
     pub(in super::super) memtables: Vec<Arc<Memtable>>,
-    /// What they and the tables hold together, exactly.
+    /// The exact applied position that these memtables and the tables cover.
     pub(in super::super) applied: Applied,
     /// The caller's state at `applied`.
     pub(in super::super) state: Arc<LazyLock<Bytes, Box<dyn FnOnce() -> Bytes + Send>>>,
-    /// The log is to be durable up to here before a table may rely on it.
+    /// The log must be durable up to this ticket before a table may refer to it.
     pub(in super::super) ticket: Ticket,
     /// Dictionaries that no write after `applied` uses.
     pub(in super::super) retired: BTreeSet<DictionaryId>,
@@ -94,13 +94,13 @@ fn plan(engine: &Engine, frozen: &Frozen) -> MergePlan {
         tombstones_held_above: engine.tombstones_held_above(),
         keeps_last_tombstones: engine.keeps_last_tombstones,
         table_bytes_max: engine.options.table_bytes,
-        // Values in the log that was just written have their segment's life before them.
+        // A flush moves no values: their segments are recent, and not yet due for reclamation.
         mover: Mover::new(engine.values.clone(), Arc::default(), 0),
         applied: frozen.applied.clone(),
     }
 }
 
-/// `newest`, of level 0, each for itself, and the rows from `level` on.
+/// One row for each level 0 table in `newest`, followed by the rows from `level` down.
 pub(super) fn rows(levels: &Levels, newest: &[Arc<Table>], level: u8) -> Vec<Vec<Arc<Table>>> {
     let newest = newest.iter().map(|table| vec![Arc::clone(table)]);
     let rows = (level..=BOTTOM).map(|level| levels.level(level).to_vec());

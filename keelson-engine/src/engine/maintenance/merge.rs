@@ -81,7 +81,7 @@ fn end(
     counters.merged_bytes.fetch_add(edit.added.iter().map(|table| table.len).sum(), Ordering::Relaxed);
     counters.moved_bytes.fetch_add(moved.bytes, Ordering::Relaxed);
     if !moved.damaged.is_empty() {
-        // What cannot be read stays where it is, so these files never become empty: nobody is to go on trying.
+        // Unreadable values cannot be moved, so these files never become empty. Stop trying to empty them.
         maintenance.damaged_files.extend(moved.damaged.keys());
         let rest = maintenance.victims.difference(&maintenance.damaged_files).copied().collect();
         maintenance.victims = Arc::new(rest);
@@ -101,7 +101,7 @@ fn give_up(maintenance: &mut Maintenance, inputs: &[Arc<Table>], error: Error) -
     Ok(Work::Damaged(error))
 }
 
-/// Tables change their level and nothing else.
+/// Moves tables to a lower level without rewriting them.
 fn descend(engine: &Engine, maintenance: &mut Maintenance, job: &Job) -> Result<Work> {
     let records = || job.tables().map(|table| table.record());
     let edit = Edit {
@@ -114,7 +114,7 @@ fn descend(engine: &Engine, maintenance: &mut Maintenance, job: &Job) -> Result<
     Ok(Work::More)
 }
 
-/// What is to be merged next, for the index's sake or to empty files of values.
+/// Chooses the next merge, either to maintain the index or to empty value files.
 fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job>> {
     let marks = Marks::now(engine, maintenance);
     if maintenance.contented.as_ref() == Some(&marks) && engine.erasure.lock().is_none() {
@@ -184,7 +184,7 @@ fn idle_job(
     job
 }
 
-/// Writes a table anew that points into one of `files`.
+/// A job that rewrites a table with pointers into one of `files`.
 fn emptying_job(
     levels: &Levels,
     files: &BTreeSet<crate::types::FileId>,
@@ -212,7 +212,7 @@ fn plan(engine: &Engine, maintenance: &Maintenance, job: Job) -> MergePlan {
     let applied = job.tables().map(|table| &table.footer().applied).max_by_key(|applied| applied.revision);
     MergePlan {
         level: job.level,
-        // What is left of level 0 is older only than what stays there.
+        // The remaining level 0 tables count as older only if the output stays in level 0.
         older: rows(&levels, if job.level == 0 { &newest[behind..] } else { &[] }, job.level + 1),
         compacted: engine.compacted(),
         tombstones_held_above: engine.tombstones_held_above(),

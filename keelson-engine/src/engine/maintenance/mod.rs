@@ -51,7 +51,7 @@ pub(super) use flush::Frozen;
 use merge::TableMerge;
 use reclaim::Marks;
 
-/// What the maintaining thread works on.
+/// The state of the maintenance thread.
 #[derive(Debug)]
 pub(super) struct Maintenance {
     pub(super) manifest: Manifest,
@@ -61,22 +61,21 @@ pub(super) struct Maintenance {
     merge: Option<TableMerge>,
     /// Files of values that are being emptied.
     victims: Arc<BTreeSet<FileId>>,
-    /// Tables that no view shows any more; their files go once no reader holds them and the manifest is
-    /// settled.
+    /// Tables that are no longer in the current view. Their files are removed once no reader holds them and the manifest is settled.
     retired: Vec<Arc<Table>>,
-    /// Runs that nothing points to any more; likewise.
+    /// Runs that nothing points to any more; removed under the same conditions.
     retired_runs: Vec<Arc<Run>>,
     /// Flushed memtables, until no reader holds them. Freeing one takes tens of milliseconds, which a serving thread must not spend.
     retired_memtables: Vec<Arc<Memtable>>,
-    /// Files of tables and runs that nobody reads, but an edit in doubt may name; they go once the manifest is settled.
+    /// Unused table and run files that a manifest edit with an unknown outcome may list. They are removed once the manifest is settled.
     doubtful: Vec<String>,
-    /// Whether the log's files have their turn before the tables.
+    /// Whether the next step maintains the log's files before the tables.
     is_turn_of_log: bool,
-    /// Whether the disk was full, and nothing has been handed back since: what writes ahead would take the room of what frees some.
+    /// Whether the disk was full and nothing has been released since. Preallocation would then take the space that reclamation needs.
     is_full: bool,
-    /// When nothing was found to merge or to move.
+    /// The marks at the last time that no merge or move was due.
     contented: Option<Marks>,
-    /// When nothing was found to hand back.
+    /// The marks at the last time that no file could be released.
     reclaimed: Option<Marks>,
     /// Tables that could not be read.
     damaged_tables: BTreeSet<u64>,
@@ -122,7 +121,7 @@ pub(super) fn step(engine: &Engine, budget: u64) -> Result<Work> {
     let maintenance = &mut *guard;
     maintenance.retired_memtables.retain(|memtable| Arc::strong_count(memtable) > 1);
     watch_space(engine)?;
-    // First, for all else takes space before it frees any.
+    // This comes first, because all other tasks consume space before they free any.
     if engine.is_short_of_space() && engine.log.give_up_file()? {
         return Ok(Work::More);
     }
@@ -131,7 +130,7 @@ pub(super) fn step(engine: &Engine, budget: u64) -> Result<Work> {
             engine.is_short.store(true, Ordering::Release);
             maintenance.is_full = true;
             engine.log.stop_filling();
-            // With that given up the same step may succeed.
+            // With the reserve released, the same step may succeed.
             if engine.log.release_reserve() { Ok(Work::More) } else { Err(Error::Full(file)) }
         }
         // Flushes and merges also read older tables that are not their inputs.
@@ -145,13 +144,13 @@ fn names_live_table(engine: &Engine, error: &Error) -> bool {
     engine.view().tables.iter().any(|table| crate::table::writer::file_name(table.record().uid) == *file)
 }
 
-/// Notes whether there is room on the disk, before it is used up.
+/// Updates the low-space flag, so that it is set before the disk is full.
 fn watch_space(engine: &Engine) -> Result<()> {
     let free = engine.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
     let low = engine.options.log.low_bytes();
     let was_short = engine.is_short.load(Ordering::Acquire);
     let is_short = if was_short {
-        // It takes more to be out of need than to get into it.
+        // Hysteresis: leaving the low-space state takes more free space than entering it.
         free < 2 * low || !engine.log.is_prepared()
     } else {
         free < low || !engine.log.can_prepare(free)
@@ -191,7 +190,7 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
     if engine.frozen.lock().is_none() {
         engine.reclaimed_upto.store(compacted, Ordering::Relaxed);
     }
-    // Nothing else waits for a file that cannot be removed.
+    // Reported last, so that a file that cannot be removed blocks no other task.
     removed?;
     erase::report(engine, maintenance)?;
     Ok(Work::Idle)
@@ -199,12 +198,12 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
 
 fn tables_step(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<Option<Work>> {
     let frozen = engine.frozen.lock().clone().filter(|frozen| engine.log.durable() >= frozen.ticket);
-    // After that: all dictionaries that the frozen memtables use are saved before their flush.
+    // After reading `frozen`, so that all dictionaries that those memtables use are saved before their flush.
     if let Some(work) = dictionaries::save(engine, maintenance)? {
         return Ok(Some(work));
     }
     let Some(frozen) = frozen else { return merge::step(engine, maintenance, budget) };
-    // A flush that would make too many tables that overlap waits for their merge, if there can be one.
+    // If level 0 has too many overlapping tables, the flush waits for a merge, provided that one is possible.
     let is_crowded = engine.view().tables.level(0).len() >= NEWEST_CROWDED;
     if maintenance.flush.is_none()
         && is_crowded
@@ -215,7 +214,7 @@ fn tables_step(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> R
     flush::step(engine, maintenance, &frozen, budget)
 }
 
-/// Makes `edit` durable and shows it to readers. What `flushed` has is in its tables.
+/// Makes `edit` durable and publishes it to readers. Its tables replace the memtables in `flushed`.
 fn commit(
     engine: &Engine,
     maintenance: &mut Maintenance,
@@ -233,7 +232,7 @@ fn commit(
         Ok(opened)
     });
     let (opened, runs) = committed.inspect_err(|_| maintenance.doubtful.extend(names))?;
-    // Before any reader meets a pointer into them.
+    // Register the runs before any reader can see a pointer into them.
     engine.values.runs.add(runs);
     let records = &maintenance.manifest.state().tables;
     let tables = records.iter().map(|record| {
@@ -253,7 +252,7 @@ fn commit(
     Ok(())
 }
 
-/// Opens what an edit adds; the names in the directory are durable afterwards.
+/// Syncs the directory, and opens the tables and runs that an edit adds.
 fn prepare(engine: &Engine, edit: &Edit) -> Result<(Vec<Arc<Table>>, Vec<Run>)> {
     if !edit.added.is_empty() || !edit.added_runs.is_empty() {
         engine.disk.sync_dir().map_err(|source| Error::io("data directory", &source))?;
@@ -267,11 +266,11 @@ fn prepare(engine: &Engine, edit: &Edit) -> Result<(Vec<Arc<Table>>, Vec<Run>)> 
     ))
 }
 
-/// Removes files of tables and runs that nobody reads and no manifest names, which is settled. One that cannot be removed now is
-/// tried again.
+/// Removes the table and run files that no reader holds and the manifest, which must be settled, does not list. A failed removal is retried
+/// later.
 ///
 /// # Errors
-/// [`Error::Io`] of one of those.
+/// [`Error::Io`] if a removal failed.
 fn remove_files(engine: &Engine, maintenance: &mut Maintenance) -> Result<()> {
     let tables = take_free(&mut maintenance.retired);
     let runs = take_free(&mut maintenance.retired_runs);
@@ -289,7 +288,7 @@ fn remove_files(engine: &Engine, maintenance: &mut Maintenance) -> Result<()> {
     removed
 }
 
-/// Takes out what nobody else holds.
+/// Removes and returns the elements that have no other reference.
 fn take_free<T>(retired: &mut Vec<Arc<T>>) -> Vec<Arc<T>> {
     let (held, free) = std::mem::take(retired).into_iter().partition(|one| Arc::strong_count(one) > 1);
     *retired = held;

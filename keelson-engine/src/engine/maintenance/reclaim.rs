@@ -24,13 +24,13 @@ use crate::space::{Occupied, live_bytes};
 use crate::table::levels::Levels;
 use crate::types::FileId;
 
-/// What decides which files are needed, and which are to be emptied. As long as it stays the same, so do the answers.
+/// The inputs that determine which files are needed and which to empty. While they are unchanged, so are those decisions.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Marks {
     /// Numbers and levels of the tables.
     tables: Vec<(u64, u8)>,
     compacted: i64,
-    /// Whether every byte is wanted back.
+    /// Whether maintenance reclaims all the space that it can.
     is_saving: bool,
     shrinking: Option<Shrinking>,
     /// The youngest sealed segment.
@@ -72,12 +72,12 @@ impl Marks {
         }
     }
 
-    /// Whether somebody needs the segment as log, whatever becomes of its values.
+    /// Whether the segment's log entries are needed, regardless of its values.
     fn need(&self, segment: &SegmentInfo) -> bool {
         self.need_here(segment) || self.may_be_lacked(segment)
     }
 
-    /// Whether this node needs it: to start, or for watches.
+    /// Whether this member needs the segment for recovery or for watches.
     pub(super) fn need_here(&self, segment: &SegmentInfo) -> bool {
         segment.groups.iter().any(|(group, _, last)| {
             let marks = self.groups.get(group).copied().unwrap_or_default();
@@ -85,7 +85,7 @@ impl Marks {
         })
     }
 
-    /// Whether it has entries that another node may lack.
+    /// Whether the segment has entries that another member may lack.
     pub(super) fn may_be_lacked(&self, segment: &SegmentInfo) -> bool {
         segment.groups.iter().any(|(group, _, last)| {
             let marks = self.groups.get(group).copied().unwrap_or_default();
@@ -94,8 +94,7 @@ impl Marks {
     }
 }
 
-/// Notes how many bytes of the log are kept only because another node may lack them. Values that are alive do not count:
-/// they are kept anyway.
+/// Records how many log bytes are kept only because another member may lack them. Live values do not count, since they are kept anyway.
 pub(super) fn note_held(engine: &Engine, marks: &Marks, levels: &Levels) {
     let sealed = engine.log.sealed();
     let held = sealed.iter().filter(|segment| marks.may_be_lacked(segment) && !marks.need_here(segment));
@@ -120,7 +119,7 @@ fn pointed_to(levels: &Levels) -> BTreeMap<FileId, u64> {
     live_bytes(levels.iter().map(|table| &table.footer().files))
 }
 
-/// Files that are kept for their values alone, but for those that cannot be emptied.
+/// The files that are kept only for their values, except those that cannot be emptied.
 pub(super) fn occupied(engine: &Engine, maintenance: &Maintenance, levels: &Levels) -> Vec<Occupied> {
     let marks = Marks::now(engine, maintenance);
     let live = pointed_to(levels);
@@ -144,7 +143,7 @@ pub(super) fn occupied(engine: &Engine, maintenance: &Maintenance, levels: &Leve
         .collect()
 }
 
-/// Hands back the segments and runs that nothing needs; `false` if there are none.
+/// Releases the segments and runs that are no longer needed; `false` if there are none.
 pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance) -> Result<bool> {
     let marks = Marks::now(engine, maintenance);
     if maintenance.reclaimed.as_ref() == Some(&marks) {

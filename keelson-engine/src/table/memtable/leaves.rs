@@ -16,7 +16,8 @@ use crate::table::{KeyRange, Version};
 
 /// Keys of a leaf, and leaves of a branch; a fuller one is split. Few in tests, so that there are many of both.
 const ITEMS_MAX: usize = if cfg!(test) { 6 } else { 128 };
-/// Versions of a key that a split looks at. One that comes and goes all the time may be in every split: its leaf forgets the past instead.
+/// Maximum versions of a key that a split examines. A key that is constantly created and deleted may be part of every split, so beyond this
+/// its leaf discards the past totals instead.
 const VERSIONS_MAX: usize = if cfg!(test) { 2 } else { 256 };
 
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ struct Branch {
     totals: Totals,
 }
 
-/// Keys that are next to each other. They are boxed: one in the middle moves half of the others, and these are pointers then.
+/// Adjacent keys. Slots are boxed, so that an insert in the middle shifts only pointers.
 #[derive(Debug)]
 struct Leaf {
     slots: Node<Box<Slot>>,
@@ -62,7 +63,7 @@ impl Keyed for Box<Slot> {
 }
 
 impl Leaves {
-    /// Whether the key is new here.
+    /// Inserts a version, and returns whether the key is new.
     ///
     /// # Panics
     /// If the version's revision is below that of the key's newest one.
@@ -108,7 +109,7 @@ impl Leaves {
 
     /// Sum of the weights of the versions at or below revision `main` in `range`, which is not empty.
     pub(super) fn weight(&self, range: &KeyRange, main: i64) -> i64 {
-        // The branch in which a bound lies, and the weight before it there.
+        // The branch that contains a bound, and the weight before the bound within that branch.
         let bound = |key: &[u8]| {
             let at = self.branch_of(key);
             (at, self.branches.get(at).map_or(0, |branch| branch.weight_below(key, main)))
@@ -154,14 +155,14 @@ impl Leaves {
         leaves.flat_map(|leaf| leaf.slots.items().iter().rev()).skip(slots_skipped).map(|slot| &**slot)
     }
 
-    /// The leaf that holds `start` if any does, and those behind it.
+    /// The leaf that would contain `start`, and all later leaves.
     fn leaves_from(&self, start: &[u8]) -> impl Iterator<Item = &Leaf> + Clone {
         let at = self.branch_of(start);
         let skip = self.branches.get(at).map_or(0, |branch| branch.leaves.holder(start));
         self.branches[at..].iter().flat_map(|branch| branch.leaves.items()).skip(skip)
     }
 
-    /// The branch that holds `key` if any does.
+    /// The branch that would contain `key`.
     fn branch_of(&self, key: &[u8]) -> usize {
         self.branches.partition_point(|branch| branch.leaves.first() <= key).saturating_sub(1)
     }
@@ -182,7 +183,7 @@ impl Branch {
             .unwrap_or_else(|| self.leaves.items().iter().map(|leaf| leaf.weight_at(main)).sum())
     }
 
-    /// The same of its keys below `key`.
+    /// Sum of the weights at or below revision `main` of the branch's keys below `key`.
     fn weight_below(&self, key: &[u8], main: i64) -> i64 {
         let (before, from) = self.leaves.items().split_at(self.leaves.holder(key));
         let slots = &from[0].slots;
@@ -209,11 +210,11 @@ impl Leaf {
         Leaf { slots: Node::new(slots), totals }
     }
 
-    /// Takes in a slot; if there are too many then, gives the leaf that comes next.
+    /// Inserts a slot. If the leaf overflows, returns a new leaf to place after it.
     fn insert(&mut self, position: usize, slot: Box<Slot>, is_last: bool) -> Option<Leaf> {
         let len = self.slots.items().len();
         if len == ITEMS_MAX && is_last && position == len {
-            // Ascending keys are common; they fill leaves instead of leaving halves behind.
+            // Ascending inserts are common. Starting a new leaf keeps this one full, where a split would leave it half empty.
             return Some(Leaf::new(vec![slot]));
         }
         self.totals.add(slot.newest_weight, slot.weight.into());

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-/// What has a key.
+/// An item with a sort key.
 pub(super) trait Keyed {
     fn key(&self) -> &Bytes;
 }
@@ -17,15 +17,15 @@ pub(super) trait Keyed {
 pub(super) struct Node<T> {
     /// The first item's key.
     first: Bytes,
-    /// What all keys here begin with: so many bytes of `first`.
+    /// Length of the prefix that all keys share.
     shared: usize,
-    /// The [`head`] of each item's key after that.
+    /// The [`head`] of each item's key, after the shared prefix.
     heads: Vec<u64>,
     items: Vec<T>,
 }
 
 impl<T: Keyed> Node<T> {
-    /// Of one item at least.
+    /// `items` must be sorted and not empty.
     pub(super) fn new(items: Vec<T>) -> Self {
         let first = items[0].key().clone();
         let shared = common(&first, items[items.len() - 1].key());
@@ -83,7 +83,7 @@ impl<T: Keyed> Node<T> {
         }
     }
 
-    /// The first item's key has become a smaller one.
+    /// Updates the node after its first item's key has decreased.
     pub(super) fn lower_first(&mut self) {
         let first = self.items[0].key().clone();
         let shared = common(&self.first[..self.shared], &first);
@@ -103,12 +103,12 @@ impl<T: Keyed> Node<T> {
         Node::new(upper)
     }
 
-    /// Takes all items out; new ones must come in their place.
+    /// Removes all items. The caller must refill or replace the node.
     pub(super) fn take(&mut self) -> Vec<T> {
         std::mem::take(&mut self.items)
     }
 
-    /// All keys begin alike for `shared` bytes only.
+    /// Shortens the shared prefix to `shared` bytes, and recomputes the heads.
     fn share(&mut self, shared: usize) {
         self.shared = shared;
         self.heads = self.items.iter().map(|item| head(&item.key()[shared..])).collect();
@@ -127,7 +127,7 @@ fn head(key: &[u8]) -> u64 {
     }
 }
 
-/// How many bytes both begin with.
+/// Length of the common prefix.
 fn common(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }

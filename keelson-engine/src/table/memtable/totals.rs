@@ -8,7 +8,7 @@
 /// Running totals of weights.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
-    /// A revision with a weight, and the total up to and with it. Revisions ascend.
+    /// Each revision that has a weight, with the running total including it, in ascending order.
     steps: Vec<(i64, i64)>,
     /// Below this revision the total is not known.
     known_from: i64,
@@ -18,7 +18,7 @@ impl Totals {
     /// Bytes that a weight takes here.
     pub(super) const STEP_BYTES: usize = size_of::<(i64, i64)>();
 
-    /// Of revisions and their weights, in any order; below `known_from` some are missing.
+    /// Builds the totals from `(revision, weight)` pairs in any order. The pairs may be incomplete below `known_from`.
     pub(super) fn of(mut weights: Vec<(i64, i64)>, known_from: i64) -> Self {
         weights.sort_unstable_by_key(|(main, _)| *main);
         let mut totals = Totals { steps: Vec::new(), known_from };
@@ -26,7 +26,7 @@ impl Totals {
         totals
     }
 
-    /// Of several parts together.
+    /// The combined totals of several parts.
     pub(super) fn joined<'t>(parts: impl Iterator<Item = &'t Totals> + Clone) -> Self {
         let known_from = parts.clone().map(|part| part.known_from).max().unwrap_or(0);
         Totals::of(parts.flat_map(Totals::weights).collect(), known_from)
