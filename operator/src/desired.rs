@@ -10,18 +10,18 @@ use crate::api::{Comparison, Desired, Match, NodeMigrationSpec, Span, Trait};
 use crate::cluster::Node;
 use crate::version;
 
-/// What a migration thinks of a node.
+/// The result of checking a node against a migration's requirements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Opinion {
-    /// It is as desired.
+    /// The node meets the requirements.
     Keep,
-    /// It is not, for these reasons.
+    /// The node does not meet them, for these reasons.
     Replace(Vec<String>),
-    /// Nothing is sure, for this reason.
+    /// The requirements cannot be evaluated, for this reason.
     Unknown(String),
 }
 
-/// Compares a node with what the migration, made at that time, wants.
+/// Checks a node against the requirements of a migration that was created at `made`.
 pub(crate) fn judge(migration: &NodeMigrationSpec, made: Option<Timestamp>, node: &Node) -> Opinion {
     let mut missed = Vec::new();
     let mut unknown = None;
@@ -34,7 +34,7 @@ pub(crate) fn judge(migration: &NodeMigrationSpec, made: Option<Timestamp>, node
         }
     }
     match (migration.matching, unknown) {
-        // These are sure, whatever else is unknown.
+        // These two cases are decided even if another requirement is unknown.
         (Match::All, _) if !missed.is_empty() => Opinion::Replace(missed),
         (Match::Any, _) if met => Opinion::Keep,
         (_, Some(reason)) => Opinion::Unknown(reason),
@@ -46,7 +46,7 @@ pub(crate) fn judge(migration: &NodeMigrationSpec, made: Option<Timestamp>, node
 /// Checks the parts of a requirement that depend on no node.
 ///
 /// # Errors
-/// The mistake. Such a requirement makes no node due.
+/// A description of the mistake. An invalid requirement makes no node due.
 pub(crate) fn validate(Desired { subject, operator, values }: &Desired) -> Result<(), String> {
     match (operator, &values[..]) {
         (Comparison::Exists | Comparison::DoesNotExist, _) => return Ok(()),
@@ -61,7 +61,7 @@ pub(crate) fn validate(Desired { subject, operator, values }: &Desired) -> Resul
     }
 }
 
-/// `None` if the node is like that, else what it is instead.
+/// `None` if the node meets the requirement, otherwise a description of the mismatch.
 fn holds(desired: &Desired, made: Option<Timestamp>, node: &Node) -> Result<Option<String>, String> {
     let Desired { subject, operator, values } = desired;
     validate(desired)?;
@@ -111,7 +111,7 @@ fn word(operator: Comparison) -> &'static str {
     }
 }
 
-/// What the node tells; `None` if a label, annotation or condition is not there.
+/// The value that the node reports; `None` if the label, annotation or condition is absent.
 fn read(subject: &Trait, made: Option<Timestamp>, node: &Node) -> Result<Option<String>, String> {
     let given = |text: &str| match text {
         "" => Err(format!("{} does not tell its {subject}", node.name)),
@@ -129,7 +129,7 @@ fn read(subject: &Trait, made: Option<Timestamp>, node: &Node) -> Result<Option<
         Trait::InstanceType => label("node.kubernetes.io/instance-type"),
         Trait::Zone => label("topology.kubernetes.io/zone"),
         Trait::Age => {
-            // As of the migration's begin: its own nodes never become too old for it.
+            // Measured at the migration's creation, so that its replacement nodes never become too old for it.
             let age = made.zip(node.started()).map(|(made, started)| made.duration_since(started));
             let seconds = age.map(|age| age.max(SignedDuration::ZERO).as_secs());
             let span = seconds.and_then(|seconds| u32::try_from(seconds).ok()).map(Span::from_seconds);

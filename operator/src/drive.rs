@@ -13,26 +13,26 @@ use crate::error::Error;
 use crate::hands::{Answer, carry_out};
 use crate::source::server;
 
-/// Pods of one node are looked at so often at most.
+/// Minimum interval between reads of the node's pods.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What is told while a drain runs.
+/// A progress event of a running drain.
 #[derive(Debug)]
 pub enum News<'a> {
-    /// What is to be done next, and who is held.
+    /// The next step, including the pods that are blocked.
     Step(&'a Step),
-    /// What came of one of its actions.
+    /// The outcome of one of the step's actions.
     Answer(&'a Action, &'a Answer),
     /// The cluster could not be read; it is tried again.
     Unreachable(&'a Error),
 }
 
-/// Drains a node. `begun` is the time now, from which on it is counted.
+/// Drains a node. `begun` is the current time; later times are measured from it.
 ///
-/// It ends when the node is empty, when its pods would never go, or when the drain was undone; the last step says which.
+/// Returns when the node is empty, when its pods can never be evicted, or when the drain was rolled back. The last step shows which.
 ///
 /// # Errors
-/// If the cluster cannot be read at first. Later it waits for it.
+/// If the first read of the cluster fails. Later failures are retried.
 pub async fn drain(
     client: &Client,
     order: &Order,
@@ -69,7 +69,7 @@ pub async fn drain(
                 tell(News::Answer(action, &answer));
             }
         }
-        // Nobody else says whose turn it is, or waits for another node.
+        // No controller will admit this drain again or wait for a replacement node.
         if !progress.phase.is_running() || matches!(progress.phase, Phase::Drained | Phase::Settling) {
             return Ok(step);
         }
@@ -79,10 +79,10 @@ pub async fn drain(
     }
 }
 
-/// Takes the lock off a node, whoever set it. `false` if there was none.
+/// Removes a node's drain lock, regardless of its holder. Returns `false` if there was none.
 ///
 /// # Errors
-/// If the node cannot be read, or is not unlocked.
+/// If the node cannot be read or unlocked.
 pub async fn undrain(client: &Client, name: &str) -> Result<bool, Error> {
     let refused = |reason| Error::Server { what: format!("unlock node {name}"), reason };
     loop {
@@ -96,7 +96,7 @@ pub async fn undrain(client: &Client, name: &str) -> Result<bool, Error> {
         };
         match carry_out(client, node, &Action::Unlock(Lock { since: Timestamp::now(), ..lock })).await {
             Answer::Accepted => return Ok(true),
-            // A kubelet writes its node all the time.
+            // Retry: the kubelet updates its node constantly, so conflicts are common.
             Answer::Refused(_) => tokio::time::sleep(PAUSE).await,
             Answer::Denied(reason) | Answer::Failed(reason) => return Err(refused(reason)),
             Answer::Gone => return Err(refused("it is gone".to_owned())),

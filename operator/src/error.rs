@@ -2,43 +2,43 @@
 
 use std::path::PathBuf;
 
-/// Sorted by who can help.
+/// An error of the operator, classified by its cause.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A file cannot be read.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// A manifest is not what it says that it is: whoever wrote it can mend it.
+    /// A manifest is invalid, and its author must correct it.
     #[error("{}: {object}: {reason}", path.display())]
     Manifest {
         /// The file.
         path: PathBuf,
         /// Kind and name, or the number of the document.
         object: String,
-        /// What is wrong.
+        /// A description of the mistake.
         reason: String,
     },
-    /// A node was named that is not there.
+    /// The named node does not exist.
     #[error("there is no node {0}")]
     NoSuchNode(String),
-    /// No API server is known, or not how to talk to it.
+    /// No API server is configured, or its configuration is invalid.
     #[error("no API server to ask: {0}. Name a kubeconfig in KUBECONFIG, or read manifests with -f")]
     Configuration(String),
-    /// The settings ask for something that cannot be.
+    /// The settings are invalid.
     #[error("settings: {0}")]
     Settings(String),
-    /// The API server did not answer as it should.
+    /// A request to the API server failed.
     #[error("cannot {what}: {reason}")]
     Server {
-        /// What was asked of it.
+        /// The operation that was attempted.
         what: String,
-        /// Its words.
+        /// The server's or the client's error message.
         reason: String,
     },
 }

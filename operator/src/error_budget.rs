@@ -16,17 +16,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Gives one back.
+/// Each interval of this length without errors restores one unit.
 const QUIET: Duration = Duration::from_secs(60);
 
 /// The pause between probes. A provider's doubles up to the maximum, since clouds meter requests for the whole account.
 pub(crate) const PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// Who may fail.
+/// A service that has its own error budget.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
-    /// The API server, when something is written.
+    /// The API server.
     ApiServer,
     /// The provider of that name.
     Provider(String),
@@ -50,7 +50,7 @@ struct Budget {
     closed: Option<(Instant, Duration)>,
 }
 
-/// The budgets of all scopes. Who has never failed has a full one.
+/// The budgets of all scopes. A scope that has never failed has a full budget.
 #[derive(Debug)]
 pub(crate) struct ErrorBudgets {
     size: u32,
@@ -58,7 +58,7 @@ pub(crate) struct ErrorBudgets {
 }
 
 impl ErrorBudgets {
-    /// `size` errors in a row are forgiven; at least one is.
+    /// Requests pause after `size` consecutive errors; a `size` of 0 counts as 1.
     pub(crate) fn new(size: u32) -> Self {
         Self { size: size.max(1), by_scope: BTreeMap::new() }
     }
@@ -99,7 +99,7 @@ impl ErrorBudgets {
         }
     }
 
-    /// Notes an answer or an error. `true` if the scope is now left alone, or is not any more.
+    /// Records a success or an error. Returns `true` if that starts or ends a pause.
     pub(crate) fn note(&mut self, scope: &Scope, has_answered: bool, now: Instant) -> bool {
         let size = self.size;
         let budget = self.budget(scope, now);
@@ -116,7 +116,7 @@ impl ErrorBudgets {
         true
     }
 
-    /// What each has left, and whether it is left alone.
+    /// Each scope with its remaining budget, and whether its requests are paused.
     pub(crate) fn all(&mut self, now: Instant) -> Vec<(Scope, u32, bool)> {
         let scopes: Vec<Scope> = self.by_scope.keys().cloned().collect();
         let mut all = Vec::new();

@@ -12,35 +12,35 @@ use crate::api::{Drain, OptOut, Verdict};
 use crate::cluster::{Cluster, Phase, Pod, Sums};
 use crate::pdb::{self, Judged, Standing};
 
-/// A pod that is not gone so long after its time will not go by itself.
+/// A pod that still exists this long after its deletion timestamp counts as stuck.
 const LATE: SignedDuration = SignedDuration::from_secs(60);
 
-/// What would become of a pod.
+/// The predicted outcome for a pod when its node is drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Fate {
-    /// It is evicted at once, or has ended already.
+    /// It can be evicted now, or is already terminating or finished.
     Goes,
-    /// It belongs to the node: of a DaemonSet, or the kubelet's own.
+    /// It stays on the node: a DaemonSet's pod or a static pod.
     Stays,
-    /// It is evicted once others are healthy.
+    /// It can be evicted once other replicas are healthy.
     Waiting,
-    /// Others should be healthy, and don't get there; or it should be gone, and is not.
+    /// Other replicas fail to become healthy, or the pod fails to terminate.
     Stuck,
-    /// Its PDB lets none go, however healthy all are.
+    /// Its PDB allows no eviction, even if all replicas are healthy.
     Never,
-    /// Its PDB cannot be worked out, or it has two.
+    /// Its PDB cannot be evaluated, or more than one selects it.
     Misconfigured,
-    /// It asks to be left alone.
+    /// It opts out of eviction.
     OptOut,
-    /// Nobody would make it again.
+    /// It has no controller to recreate it.
     Unmanaged,
-    /// It would lose files.
+    /// It would lose the data in an emptyDir volume.
     EmptyDir,
 }
 
 impl Fate {
-    /// Whether waiting alone would not help, so that the node is not begun, or only on trial.
+    /// Whether waiting alone cannot help, so that the drain does not start, or starts only as a trial.
     #[must_use]
     pub fn bars_node(self) -> bool {
         match self {
@@ -60,35 +60,35 @@ impl Fate {
     }
 }
 
-/// What would become of one pod, and why.
+/// The predicted outcome for one pod, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PodPlan {
     /// As `namespace/name`.
     pub pod: String,
-    /// What would become of it.
+    /// The predicted outcome.
     pub fate: Fate,
-    /// Why, unless it simply goes.
+    /// The reason, unless the pod is simply evicted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The PDBs that were asked, with their sums. More than one is a mistake.
+    /// The PDBs that select the pod, with their counts. More than one is a misconfiguration.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pdbs: Vec<PdbSums>,
 }
 
-/// A PDB by name, and what it comes to.
+/// A PDB's name and pod counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PdbSums {
     /// As `namespace/name`.
     pub name: String,
-    /// In pods.
+    /// The PDB's pod counts.
     #[serde(flatten)]
     pub sums: Sums,
 }
 
-/// How many pods each PDB still lets go, by its `namespace/name`.
+/// The evictions that each PDB still allows, by its `namespace/name`.
 pub(crate) type Left = BTreeMap<String, u32>;
 
-/// All PDBs of a cluster, worked out.
+/// The evaluated PDBs of a cluster.
 pub(crate) struct Evictions<'a> {
     by_namespace: BTreeMap<&'a str, Vec<Judged<'a>>>,
     now: Timestamp,
@@ -117,7 +117,7 @@ impl<'a> Evictions<'a> {
         there.filter(|judged| judged.pdb.selects(pod)).collect()
     }
 
-    /// What would become of `pod`, if those before it had used up what is not `left`.
+    /// Predicts the outcome for `pod`. `left` has the evictions that earlier pods have not used, and is updated.
     pub(crate) fn plan(&self, pod: &Pod, drain: &Drain, left: &mut Left) -> PodPlan {
         let plan = |fate, reason| PodPlan {
             pod: format!("{}/{}", pod.namespace, pod.name),
@@ -145,7 +145,7 @@ impl<'a> Evictions<'a> {
         PodPlan { pdbs, ..plan(fate, reason) }
     }
 
-    /// What is clear before any PDB is asked.
+    /// The outcome, if it does not depend on any PDB.
     fn without_pdbs(&self, pod: &Pod, drain: &Drain) -> Option<(Fate, Option<String>)> {
         let because = |fate, reason: &str| Some((fate, Some(reason.to_owned())));
         if pod.phase == Phase::Finished {
@@ -180,12 +180,12 @@ impl<'a> Evictions<'a> {
             let until = pod.opt_out_until().map(|until| format!(" until {until}")).unwrap_or_default();
             return because(Fate::OptOut, &format!("asks to be left alone by {annotation}{until}"));
         }
-        // It serves nobody yet, so no PDB is asked.
+        // A pending pod serves no traffic yet, so PDBs do not apply.
         (pod.phase == Phase::Pending).then_some((Fate::Goes, None))
     }
 }
 
-/// What the API server's eviction would say.
+/// Predicts the response of the Eviction API.
 fn by_pdb(judged: &Judged<'_>, pod: &Pod, left: &mut Left) -> (Fate, Option<String>) {
     let Judged { pdb, sums, standing, reason, .. } = judged;
     let id = pdb.id();

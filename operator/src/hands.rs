@@ -19,25 +19,25 @@ use crate::cluster::{EXCLUDE_FROM_LOAD_BALANCERS, EXCLUDED_BY_US, Node, Notice, 
 use crate::drain::{Action, LOCK, Lock, PodId, TAINT};
 use crate::error::with_sources;
 
-/// Who writes, in `metadata.managedFields`.
+/// The operator's field manager name in `metadata.managedFields`.
 pub const MANAGER: &str = "keelson-operator";
 
-/// What came of a write.
+/// The outcome of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// It was accepted; for a pod: it has been told to end.
+    /// The write was accepted. A pod is now terminating.
     Accepted,
-    /// What it was meant for is gone, or another one has its name.
+    /// The target no longer exists, or another object has its name.
     Gone,
-    /// Not now, in the API server's words: a disruption budget or an admission webhook says so, or the node has changed meanwhile.
+    /// Rejected for now, with the API server's message: by a disruption budget or an admission webhook, or because the node has changed.
     Refused(String),
-    /// Somebody does not allow it: an admission webhook, or the operator's role. The API server itself is well.
+    /// Not allowed, by an admission webhook or the operator's role. The API server itself is healthy.
     Denied(String),
-    /// The API server has other troubles, or its answer was lost: it may have been done.
+    /// The API server failed, or the response was lost. The write may have been applied.
     Failed(String),
 }
 
-/// Carries out one action, decided on when the node was like that.
+/// Executes one action. `node` is the state on which the action was decided.
 pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer {
     let result = match action {
         Action::Lock(lock) => patch_node(client, node, locked(node, lock)).await,
@@ -51,7 +51,7 @@ pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer 
         Ok(()) => Answer::Accepted,
         Err(kube::Error::Api(status)) => match status.code {
             404 => Answer::Gone,
-            // Another one has its name.
+            // Another pod has the same name.
             409 if is_for_pod => Answer::Gone,
             409 => Answer::Refused(words(&status)),
             // "Try again later", whether from a disruption budget, a webhook or flow control.
@@ -64,14 +64,14 @@ pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer 
     }
 }
 
-/// Whether a disruption budget refuses, and not a server that is overloaded or broken. With two budgets it answers 500.
+/// Whether a disruption budget rejected the request, as opposed to an overloaded or broken server. With two budgets the status is 500.
 fn is_by_budget(status: &Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     causes.into_iter().any(|cause| cause.reason == "DisruptionBudget")
         || status.message.contains("more than one PodDisruptionBudget")
 }
 
-/// Whether the API server works, and what it was asked for is not allowed as it is. Other writes may be.
+/// Whether the API server is healthy, but does not allow this request. Other writes may succeed.
 pub(crate) fn is_denied(status: &Status) -> bool {
     // A webhook chooses its own status code, and one that is down shows as 500.
     let is_by_webhook =
@@ -94,7 +94,7 @@ pub(crate) async fn patch_node(client: &Client, node: &Node, mut patch: Value) -
     Api::<core::Node>::all(client.clone()).patch(&node.name, &params, &Patch::Merge(patch)).await.map(drop)
 }
 
-/// The change that locks a node. A list is replaced whole, so it brings the taints of others too.
+/// The patch that locks a node. A merge patch replaces a whole list, so it includes the other taints too.
 fn locked(node: &Node, lock: &Lock) -> Value {
     let mut taints = others_taints(node);
     taints.push(Taint { key: TAINT.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() });
@@ -105,7 +105,7 @@ fn locked(node: &Node, lock: &Lock) -> Value {
     })
 }
 
-/// The change that takes it back. After a restart it also clears what was about the previous boot.
+/// The patch that unlocks a node. After a restart it also clears the marks of the previous boot.
 fn unlocked(node: &Node, lock: &Lock) -> Value {
     let mut taints = others_taints(node);
     let mut patch = json!({ "metadata": { "annotations": { LOCK: null } } });

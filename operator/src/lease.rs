@@ -16,23 +16,23 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::control::Clock;
 
-/// Others may begin once the record has not changed for so long.
+/// The lease duration: another replica may take over once the record has not changed for this long.
 const LASTS: Duration = Duration::from_secs(15);
-/// The holder stops if it could not renew for so long.
+/// The holder steps down if it cannot renew for this long.
 const RENEWS: Duration = Duration::from_secs(10);
-/// It is looked at so often.
+/// The interval between attempts to acquire or renew.
 const LOOKS: Duration = Duration::from_secs(2);
 
 /// A candidate for a Lease.
 pub struct Elector {
     api: Api<Lease>,
     name: String,
-    /// Another one for each process.
+    /// Unique per process.
     identity: String,
     clock: Clock,
-    /// The record as it was seen last, and since when it is so.
+    /// The last observed record, and when it was first observed.
     seen: RefCell<Option<(LeaseSpec, Instant)>>,
-    /// The Lease as this replica wrote it last: it is renewed without being read, unless somebody else writes it.
+    /// The Lease as this replica last wrote it. It is renewed without a read, unless another writer has changed it.
     held: RefCell<Option<Lease>>,
     answered_at: Cell<Instant>,
 }
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Elector {
 }
 
 impl Elector {
-    /// For the Lease of that name in that namespace.
+    /// Creates a candidate for the Lease `name` in `namespace`.
     #[must_use]
     pub fn new(client: Client, namespace: &str, name: &str, identity: &str, clock: Clock) -> Self {
         Self {
@@ -61,19 +61,19 @@ impl Elector {
         }
     }
 
-    /// How long the API server has not answered.
+    /// The time since the API server last responded.
     pub fn silent_for(&self) -> Duration {
         self.answered_at.get().elapsed()
     }
 
-    /// Waits until this replica is the one that works.
+    /// Waits until this replica is the leader.
     pub async fn acquire(&self) {
         while !timeout(RENEWS, self.try_hold()).await.unwrap_or(false) {
             sleep(LOOKS).await;
         }
     }
 
-    /// Looks at the Lease again and again, and leaves it to others: so it is known whether the API server answers. Never ends.
+    /// Polls the Lease without acquiring it, to track whether the API server responds. Never returns.
     pub async fn look_on(&self) {
         loop {
             if matches!(timeout(RENEWS, self.api.get_opt(&self.name)).await, Ok(Ok(_))) {
@@ -83,7 +83,7 @@ impl Elector {
         }
     }
 
-    /// Returns once this replica must not work any more.
+    /// Renews the Lease, and returns once this replica must stop leading.
     pub async fn keep(&self) {
         let mut renewed = Instant::now();
         loop {
@@ -97,14 +97,14 @@ impl Elector {
         }
     }
 
-    /// Lets another replica begin at once.
+    /// Releases the Lease, so that another replica can take over at once.
     pub async fn release(&self) {
         if let Ok(Some(lease)) = self.api.get_opt(&self.name).await
             && holder(&lease) == self.identity
         {
             let spec =
                 LeaseSpec { holder_identity: Some(String::new()), ..lease.spec.clone().unwrap_or_default() };
-            // If that fails, others begin when its time is over.
+            // If this fails, another replica takes over when the Lease expires.
             let _ = self.write(lease, spec).await;
         }
     }
@@ -154,7 +154,7 @@ impl Elector {
         self.write(lease, spec).await
     }
 
-    /// Of two that write at the same time one is refused.
+    /// Updates the Lease. Of two concurrent updates, the API server rejects one.
     async fn write(&self, lease: Lease, spec: LeaseSpec) -> bool {
         let new = Lease { spec: Some(spec.clone()), ..lease };
         let Ok(written) = self.api.replace(&self.name, &PostParams::default(), &new).await else {
@@ -166,7 +166,7 @@ impl Elector {
         true
     }
 
-    /// Whether the holder has given up, or has not been heard of for its time.
+    /// Whether the holder has released the Lease, or has not renewed it for the lease duration.
     fn is_over(&self, spec: &LeaseSpec) -> bool {
         let mut seen = self.seen.borrow_mut();
         let since = match &*seen {

@@ -11,26 +11,26 @@ use crate::pdb::{Judged, Standing};
 use crate::plan::{due, lifetime};
 use crate::{desired, window};
 
-/// Something that should be changed.
+/// A configuration problem and its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Finding {
-    /// How bad it is.
+    /// The problem's severity.
     pub severity: Severity,
-    /// What is to be changed, as `Kind namespace/name`.
+    /// The object to change, as `Kind namespace/name`.
     pub object: String,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub problem: String,
-    /// What would be better.
+    /// The suggested fix.
     pub remedy: String,
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
     /// Nodes with these pods can't be drained.
     Blocks,
-    /// Drains work, and may do harm.
+    /// Drains work, but may cause an outage.
     Risks,
 }
 
@@ -166,7 +166,7 @@ fn doubly_guarded(cluster: &Cluster, evictions: &Evictions<'_>) -> Vec<Finding> 
     findings
 }
 
-/// A workload that is replicated to be always there, and that nothing keeps from being evicted whole.
+/// Reports a replicated workload without a PDB, whose replicas could all be evicted at once.
 fn unguarded(workload: &Workload, cluster: &Cluster) -> Option<Finding> {
     if workload.replicas < 2 || cluster.pdbs.iter().any(|pdb| pdb.selects_pods_of(workload)) {
         return None;

@@ -70,7 +70,7 @@ fn without_invalid_entries(list: &str) -> Option<String> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Done,
-    /// Something stands in the way of a drain.
+    /// A drain is blocked.
     Blocked,
 }
 
@@ -133,7 +133,7 @@ fn run(command: Command) -> Result<Outcome, Error> {
             let settings = config.as_deref().map(Settings::read).transpose()?.unwrap_or_default();
             let client = server::connect(context.as_deref()).await?;
             let clock = report::clock();
-            // A process that starts anew in the same pod is another one.
+            // A restarted process in the same pod must have a different identity.
             let identity = format!("{name}_{:x}", clock().as_microsecond());
             let report = Report::new(Rc::clone(&clock), report::stdout_lines(), &name);
             let namespace = client.default_namespace().to_owned();
@@ -148,7 +148,7 @@ fn run(command: Command) -> Result<Outcome, Error> {
     }
 }
 
-/// Lets a replica work until the process is told to end.
+/// Runs a replica until the process receives SIGTERM or SIGINT.
 async fn serve(replica: &Replica, listen: SocketAddr, observe_only: bool) -> Result<(), Error> {
     use tokio::signal::unix::{SignalKind, signal};
     let cannot = |error: std::io::Error| Error::Settings(format!("cannot listen on {listen}: {error}"));
@@ -199,6 +199,6 @@ fn print(output: Output, value: &impl Serialize, text: &impl Display) {
 
 fn say(text: &impl Display) {
     let mut out = std::io::stdout().lock();
-    // Who closed the other end, as `head` does, does not want to know.
+    // Errors are ignored: a reader such as `head` may have closed the pipe.
     let _ = write!(out, "{text}").and_then(|()| out.flush());
 }

@@ -18,7 +18,7 @@ const HOUR: SignedDuration = SignedDuration::from_hours(1);
 /// The label values of a metric without labels. As a vector it has no series until it is set.
 const UNLABELED: &[&str] = &[];
 
-/// All of them. What is counted since the start of the process is lost with it, as everywhere in Prometheus.
+/// The operator's metrics. As usual in Prometheus, counters reset when the process restarts.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -26,7 +26,7 @@ pub struct Metrics {
     drain_seconds: IntCounterVec,
     evictions: IntCounterVec,
     forced_deletions: IntCounterVec,
-    /// 1 if this replica is the one that works.
+    /// 1 if this replica is the leader.
     leader: IntGauge,
     plan: PlanGauges,
     /// When drains ended, with their policies: those of the last hour.
@@ -128,7 +128,7 @@ fn encode(registry: &Registry) -> String {
     TextEncoder::new().encode_to_string(&registry.gather()).expect("a registry gathers only valid families")
 }
 
-/// What each scope has left, and its name.
+/// Encodes the remaining error budget of each named scope.
 pub(crate) fn error_budgets(left: impl Iterator<Item = (String, u32)>) -> String {
     let registry = Registry::new();
     let opts = opts("error_budget", "Consecutive errors that are still tolerated; at 0, retries slow down.");
@@ -140,18 +140,18 @@ pub(crate) fn error_budgets(left: impl Iterator<Item = (String, u32)>) -> String
 }
 
 impl Metrics {
-    /// Whether this replica is the one that works.
+    /// Whether this replica is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.leader.get() == 1
     }
 
-    /// Notes whether it is. What one that does not work any more knew of the pools is another one's to tell.
+    /// Records whether this replica leads, and clears the pool gauges, which only the current leader reports.
     pub(crate) fn lead(&self, does: bool) {
         self.leader.set(does.into());
         self.plan.reset();
     }
 
-    /// Notes what an action came to.
+    /// Counts the outcome of an action.
     pub(crate) fn acted(&self, action: &Action, answer: &Answer) {
         let result = match answer {
             Answer::Accepted => "accepted",
@@ -167,7 +167,7 @@ impl Metrics {
         }
     }
 
-    /// Notes the end of a drain.
+    /// Counts a drain that has ended or was rolled back.
     pub(crate) fn moved(&self, drain: &NodeDrain, new: &NodeDrainStatus) {
         let (progress, old) = (new.progress, drain.status.as_ref().map(|status| status.progress.phase));
         if old == Some(progress.phase) || !(progress.phase.is_final() || progress.phase == Phase::Undone) {
@@ -185,7 +185,7 @@ impl Metrics {
         }
     }
 
-    /// Notes how all nodes stand.
+    /// Updates the pool gauges from a plan.
     pub(crate) fn planned(&self, cluster: &Cluster, plan: &Plan, now: Timestamp) {
         let gauges = &self.plan;
         gauges.reset();
@@ -218,7 +218,7 @@ impl Metrics {
         gauges.planned_at.with_label_values(UNLABELED).set(now.as_second());
     }
 
-    /// All series, as Prometheus reads them.
+    /// All series, in Prometheus' text format.
     #[must_use]
     pub fn text(&self) -> String {
         encode(&self.registry)

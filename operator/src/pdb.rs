@@ -9,34 +9,34 @@ use serde::Serialize;
 
 use crate::cluster::{Needs, Pdb, Phase, Pod, Sums, Workload};
 
-/// A pod that has not become ready for so long will not do so by itself.
+/// A pod that is still not ready at this age counts as stuck.
 const BECOMES_READY: SignedDuration = SignedDuration::from_mins(10);
 
-/// What a budget lets happen.
+/// Whether a budget allows evictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Standing {
-    /// Some may go now.
+    /// It allows an eviction now.
     Allows,
-    /// None now, but pods are on their way to being healthy.
+    /// It allows none now, but pods are becoming healthy.
     Waiting,
-    /// None, and the pods that should be healthy don't get there.
+    /// It allows none, and its unhealthy pods fail to become ready.
     Stuck,
-    /// None, even if all are healthy.
+    /// It allows none, even if all pods are healthy.
     Never,
-    /// None, since the budget cannot be worked out.
+    /// It allows none, because it cannot be evaluated.
     Misconfigured,
 }
 
-/// A budget and what it comes to.
+/// An evaluated budget.
 #[derive(Debug, Clone)]
 pub(crate) struct Judged<'a> {
     pub(crate) pdb: &'a Pdb,
     pub(crate) sums: Sums,
     pub(crate) standing: Standing,
-    /// Why none may go.
+    /// The reason why no eviction is allowed.
     pub(crate) reason: String,
-    /// It selects pods, or a workload whose pods it will.
+    /// Whether it selects any pod, or the pod template of a workload.
     pub(crate) selects_any: bool,
 }
 
@@ -58,7 +58,7 @@ impl Pdb {
     }
 }
 
-/// Works a budget out, from what the disruption controller has counted, or else from pods and workloads as it would.
+/// Evaluates a budget from the disruption controller's counts, or else computes those from the pods and workloads.
 pub(crate) fn judge<'a>(pdb: &'a Pdb, pods: &[Pod], workloads: &[Workload], now: Timestamp) -> Judged<'a> {
     let pods: Vec<&Pod> =
         pods.iter().filter(|pod| pdb.selects(pod) && pod.phase != Phase::Finished).collect();
@@ -76,7 +76,7 @@ fn stand(pdb: &Pdb, sums: Sums, pods: &[&Pod], now: Timestamp) -> (Standing, Str
         return (Standing::Misconfigured, format!("cannot be worked out: {message}"));
     }
     if expected == 0 && pods.is_empty() {
-        // Whatever it selects is scaled to nothing.
+        // The selected workloads are scaled to zero.
         return (Standing::Allows, String::new());
     }
     if expected == 0 {
@@ -98,7 +98,7 @@ fn stand(pdb: &Pdb, sums: Sums, pods: &[&Pod], now: Timestamp) -> (Standing, Str
     };
     let few = format!("has {healthy} healthy of {expected}, and needs {desired}");
     match unhealthy.iter().find(|pod| !on_its_way(pod)) {
-        // One that comes up is enough to let another go.
+        // Stuck only if no pod is recovering: one that becomes ready is enough to allow another eviction.
         Some(pod) if !unhealthy.iter().any(on_its_way) => {
             (Standing::Stuck, format!("{few}: {} does not become ready", pod.name))
         }
@@ -110,7 +110,7 @@ fn is_healthy(pod: &Pod) -> bool {
     pod.ready && pod.gone_by.is_none()
 }
 
-/// As the disruption controller does it; where there are no pods yet, as if all were there and healthy.
+/// Computes the counts as the disruption controller does. If no pods exist yet, it assumes that all replicas exist and are healthy.
 fn count(needs: Needs, pods: &[&Pod], replicas: impl Iterator<Item = u32>) -> Sums {
     let number = |pods: usize| u32::try_from(pods).unwrap_or(u32::MAX);
     let wanted: u32 = replicas.sum();

@@ -28,10 +28,10 @@ const CONNECTIONS_MAX: usize = 64;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A path, and where its status code and text go.
+/// A request's path, and the channel for its status code and body.
 type Query = (String, oneshot::Sender<(u16, String)>);
 
-/// Serves for ever. `answer` gets a path, and gives a code and a text.
+/// Serves requests forever. `answer` maps a path to a status code and a body.
 pub(crate) async fn serve(listener: &TcpListener, answer: impl Fn(&str) -> (u16, String)) {
     let (sender, mut queries) = mpsc::channel::<Query>(CONNECTIONS_MAX);
     let router = Router::new().route("/", get(handle)).route("/{*path}", get(handle)).with_state(sender);

@@ -22,18 +22,18 @@ use crate::eviction::PodPlan;
 use crate::hands::Answer;
 use crate::text::word;
 
-/// Events that wait for the API server. When it is away for longer, the oldest are lost.
+/// Maximum number of queued events. During a longer outage of the API server, the oldest are dropped.
 const WAITING: usize = 100;
 
-/// Where lines go.
+/// The sink for log lines.
 pub type Lines = Rc<dyn Fn(&Value)>;
 
-/// Tells people.
+/// Writes log lines, and publishes Kubernetes events.
 #[derive(Clone)]
 pub struct Report {
     clock: Clock,
     lines: Lines,
-    /// This replica.
+    /// This replica's name.
     instance: String,
     events: Rc<(RefCell<VecDeque<Pending>>, Notify)>,
 }
@@ -45,7 +45,7 @@ impl std::fmt::Debug for Report {
 }
 
 impl Report {
-    /// For the replica of that name.
+    /// Creates the reporter for the replica named `instance`.
     #[must_use]
     pub fn new(clock: Clock, lines: Lines, instance: &str) -> Self {
         Self { clock, lines, instance: instance.to_owned(), events: Rc::default() }
@@ -59,12 +59,12 @@ impl Report {
         (self.lines)(&line);
     }
 
-    /// Something that people need not see to.
+    /// Logs a message that needs no action.
     pub fn info(&self, message: &str) {
         self.say("info", message, &Value::Null);
     }
 
-    /// Something that lasts only if people don't see to it.
+    /// Logs a problem that may need attention.
     pub fn warn(&self, message: &str, reason: &str) {
         self.say("warn", message, &json!({ "reason": reason }));
     }
@@ -75,7 +75,7 @@ impl Report {
         self.event(drain, true, "ProviderWarning", warning);
     }
 
-    /// A drain is to get another status.
+    /// Reports the changes from a drain's current status to `new`.
     pub(crate) fn moved(&self, drain: &NodeDrain, new: &NodeDrainStatus) {
         let old = drain.status.clone().unwrap_or_default();
         let phase = new.progress.phase;
@@ -135,7 +135,7 @@ impl Report {
         }
     }
 
-    /// A node is to go, and is not begun because of this pod: waiting would not help.
+    /// Reports that a due node's drain cannot start because of this pod, and that waiting will not help.
     pub(crate) fn blocked(&self, node: &Node, held: &PodPlan) {
         let (why, reason) = (word(held.fate), held.reason.as_deref().unwrap_or_default());
         let more = json!({ "node": node.name, "pod": held.pod, "why": why, "reason": reason });
@@ -145,7 +145,7 @@ impl Report {
         self.add(pod(&held.pod), true, "DrainBlocked", &note);
     }
 
-    /// An action has been carried out.
+    /// Reports an accepted eviction or deletion.
     pub(crate) fn acted(&self, drain: &NodeDrain, action: &Action, answer: &Answer) {
         let (pod, message) = match (action, answer) {
             (Action::Evict(pod), Answer::Accepted) => (pod, "pod goes"),
@@ -187,7 +187,7 @@ impl Report {
         added.notify_one();
     }
 
-    /// Sends events to the API server. Never ends.
+    /// Sends events to the API server. Never returns.
     pub async fn send(&self, client: &Client) {
         let (waiting, added) = &*self.events;
         let mut sender = Sender::new(client, &self.instance);
@@ -217,7 +217,7 @@ fn pod(id: &str) -> ObjectReference {
     ObjectReference { api_version, kind, namespace, name, ..ObjectReference::default() }
 }
 
-/// The event of a phase, and what it says if there is nothing special.
+/// The reason and the default message of the event for a phase.
 fn event(phase: Phase) -> Option<(&'static str, &'static str)> {
     match phase {
         Phase::Draining => Some(("DrainStarted", "takes no more pods, and its pods go")),
@@ -236,17 +236,17 @@ fn event(phase: Phase) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// A time for people who read lines.
+/// A sink that writes each log line to standard output.
 #[must_use]
 pub fn stdout_lines() -> Lines {
     Rc::new(|line: &Value| {
         use std::io::Write as _;
-        // Nobody is left to be told of it.
+        // There is nowhere to report this error.
         let _ = writeln!(std::io::stdout().lock(), "{line}");
     })
 }
 
-/// The machine's clock.
+/// The system clock.
 #[must_use]
 pub fn clock() -> Clock {
     Rc::new(Timestamp::now)

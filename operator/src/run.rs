@@ -20,23 +20,23 @@ use crate::proxy::process_environment;
 use crate::report::Report;
 use crate::steer::Limits;
 
-/// A worker that has ended nothing for so long while there is work hangs, and a new start may help.
+/// The liveness probe fails once the workers have made no progress for this long, since a restart may help.
 const HANGS: Duration = Duration::from_secs(300);
 
-/// Without an answer of the API server for so long, nothing that this replica knows is sure.
+/// The replica is unready once the API server has not responded for this long, since its cache may be stale.
 const SILENT: Duration = Duration::from_secs(30);
 
-/// What holds for the whole cluster, from a file in YAML.
+/// Cluster-wide settings, from a YAML file.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Settings {
-    /// Nodes of the whole cluster that may be away at once: a number or a share.
+    /// Maximum unavailable nodes in the whole cluster: a number or a percentage.
     pub max_unavailable: Share,
-    /// Pods may be deleted where a deadline asks for it. The role must allow it too.
+    /// Whether pods may be deleted at a forced deadline. The operator's role must allow it too.
     pub force: bool,
-    /// Who turns machines off, by the names that policies use.
+    /// The providers that terminate machines, by the names that policies use.
     pub providers: BTreeMap<String, Provider>,
-    /// Errors in a row after which the API server or a provider is asked seldom, until it answers.
+    /// Consecutive errors after which requests to the API server or a provider are throttled, until one succeeds.
     pub error_budget: u32,
 }
 
@@ -55,7 +55,7 @@ impl Settings {
     /// Reads a file.
     ///
     /// # Errors
-    /// [`Error::File`], and [`Error::Manifest`] if it says something else than settings.
+    /// [`Error::File`], and [`Error::Manifest`] if the file does not contain valid settings.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = std::fs::read(path).and_then(|bytes| crate::source::document::read_text(bytes.as_slice()));
         let text = text.map_err(|source| Error::File { path: path.to_owned(), source })?;
@@ -75,7 +75,7 @@ impl Settings {
     }
 }
 
-/// One of several that are ready to work.
+/// One replica of the operator. It reconciles while it is the leader.
 pub struct Replica {
     client: Client,
     controller: Controller,
@@ -91,10 +91,10 @@ impl std::fmt::Debug for Replica {
 }
 
 impl Replica {
-    /// Not started yet. `identity` is another one for each process.
+    /// Creates a replica without starting it. `identity` must be unique per process.
     ///
     /// # Errors
-    /// [`Error::Configuration`] if a provider cannot be reached as it is described.
+    /// [`Error::Settings`] if a provider's configuration is invalid.
     pub fn new(
         client: Client,
         settings: Settings,
@@ -111,7 +111,7 @@ impl Replica {
         Ok(Self { controller: replica.controller.with_provider_names(names), ..replica })
     }
 
-    /// The same with providers that are there already.
+    /// Creates a replica with providers that are already built.
     #[must_use]
     pub fn with(
         client: Client,
@@ -130,7 +130,8 @@ impl Replica {
         Self { client, controller, elector, metrics, report }
     }
 
-    /// Works whenever it is this replica's turn. Never ends; drop it to stop, and then [`release`](Self::release) the Lease.
+    /// Watches the cluster, and reconciles whenever this replica leads. Never returns; drop it to stop, and then [`release`](Self::release)
+    /// the Lease.
     pub async fn run(&self) {
         tokio::join!(self.controller.watch(), self.report.send(&self.client), self.campaign());
     }
@@ -151,22 +152,22 @@ impl Replica {
         }
     }
 
-    /// Follows the cluster, and only says what it would do. Never ends.
+    /// Watches the cluster, and only logs what it would do. Never returns.
     pub async fn observe(&self) {
         tokio::join!(self.controller.watch(), self.controller.observe(), self.elector.look_on());
     }
 
-    /// Lets another replica begin at once.
+    /// Releases the Lease, so that another replica can take over at once.
     pub async fn release(&self) {
         self.elector.release().await;
     }
 
-    /// Answers probes and Prometheus. Never ends.
+    /// Serves the health probes and metrics. Never returns.
     pub async fn serve(&self, listener: &TcpListener) {
         probes::serve(listener, |path| self.answer(path)).await;
     }
 
-    /// What a path of the HTTP server says.
+    /// The status code and body for a path of the HTTP server.
     #[must_use]
     pub fn answer(&self, path: &str) -> (u16, String) {
         let well = |trouble: Option<String>| match trouble {

@@ -13,9 +13,9 @@ use crate::steer::Change;
 /// A plan as text.
 #[derive(Debug)]
 pub struct PlanText<'a> {
-    /// What to show.
+    /// The plan to show.
     pub plan: &'a Plan,
-    /// Every pod by name, not only those that something holds.
+    /// Whether to list every pod, rather than only the blocked ones.
     pub all_pods: bool,
 }
 
@@ -47,7 +47,7 @@ impl fmt::Display for PlanText<'_> {
     }
 }
 
-/// `3 now, 1 later`, without those that are none.
+/// Formats counts as `3 now, 1 later`, omitting zeros.
 fn nonzero(counts: &[(usize, &str)]) -> String {
     let told: Vec<String> = counts
         .iter()
@@ -108,7 +108,7 @@ pub(crate) fn word(fate: Fate) -> &'static str {
     }
 }
 
-/// What is to be written, in a line.
+/// Describes the change in one line.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -167,23 +167,23 @@ impl fmt::Display for FindingsText<'_> {
     }
 }
 
-/// Tells of a drain, and of nothing twice in a row.
+/// Formats a drain's progress, without repeating unchanged lines.
 #[derive(Debug)]
 pub struct DrainText<'a> {
     node: &'a str,
     phase: Phase,
-    /// What was said last about who or what holds it.
+    /// The last reported reasons why the drain is blocked.
     held: Vec<String>,
 }
 
 impl<'a> DrainText<'a> {
-    /// For the drain of this node.
+    /// Creates the formatter for the drain of `node`.
     #[must_use]
     pub fn new(node: &'a str) -> Self {
         Self { node, phase: Phase::Pending, held: Vec::new() }
     }
 
-    /// What is new in the news, line by line.
+    /// The lines to print for an event; empty if it brings nothing new.
     pub fn tell(&mut self, news: &News<'_>) -> String {
         let lines = match news {
             News::Step(step) => self.step(step),
@@ -193,7 +193,7 @@ impl<'a> DrainText<'a> {
             News::Answer(Action::Delete(pod, grace), Answer::Accepted) => {
                 vec![format!("{}/{} is deleted, with {grace} s to end", pod.namespace, pod.name)]
             }
-            // The node shows it, or the next look finds them gone.
+            // The next step shows the result: the node has changed, or the pod is gone.
             News::Answer(_, Answer::Accepted | Answer::Gone) => Vec::new(),
             News::Answer(
                 Action::Evict(pod) | Action::Delete(pod, _),

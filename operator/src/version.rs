@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-/// A part of a version; the order of the variants is theirs.
+/// A component of a version. The variants are declared in sort order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Part<'a> {
     Draft,
@@ -17,7 +17,7 @@ enum Part<'a> {
     Number(usize, &'a str),
 }
 
-/// Which of two versions is the later one. A `v` before the number means nothing.
+/// Compares two versions, ignoring a leading `v`.
 pub(crate) fn compare(one: &str, other: &str) -> Ordering {
     parts(one).cmp(parts(other))
 }
@@ -29,7 +29,7 @@ pub(crate) fn is_version(text: &str) -> bool {
         && !text.split('.').any(|part| part.eq_ignore_ascii_case("x"))
 }
 
-/// The first version that a text tells, as `24.04.1` in `Ubuntu 24.04.1 LTS`.
+/// The first version in a text, such as `24.04.1` in `Ubuntu 24.04.1 LTS`.
 pub(crate) fn first_in(text: &str) -> Option<&str> {
     text.split_whitespace()
         .map(|word| word.trim_matches(|c: char| !c.is_ascii_alphanumeric()))
@@ -68,7 +68,7 @@ fn parts(version: &str) -> impl Iterator<Item = Part<'_>> {
     })
 }
 
-/// Splits off the characters that belong to the first one.
+/// Splits `text` after its leading run of characters that satisfy `belongs`.
 fn run(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|c| !belongs(c)).unwrap_or(text.len()))
 }

@@ -19,25 +19,25 @@ pub struct Span {
 }
 
 impl Span {
-    /// As seconds.
+    /// The length in seconds.
     #[must_use]
     pub const fn seconds(self) -> i64 {
         self.seconds as i64
     }
 
-    /// For sums with times.
+    /// The length as a duration, for arithmetic with timestamps.
     #[must_use]
     pub const fn duration(self) -> SignedDuration {
         SignedDuration::from_secs(self.seconds as i64)
     }
 
-    /// So many seconds.
+    /// A span of `seconds` seconds.
     #[must_use]
     pub const fn from_seconds(seconds: u32) -> Self {
         Self { seconds }
     }
 
-    /// So many hours.
+    /// A span of `hours` hours.
     #[must_use]
     pub const fn from_hours(hours: u32) -> Self {
         Self { seconds: hours * 3600 }
@@ -106,17 +106,17 @@ impl JsonSchema for Span {
     }
 }
 
-/// So many things, or so many of a hundred: `3` or `10%`.
+/// A count or a percentage: `3` or `10%`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// This number, of however many.
+    /// An absolute number.
     Count(u32),
-    /// Of a hundred; may be above 100.
+    /// A percentage, which may exceed 100.
     Percent(u32),
 }
 
 impl Share {
-    /// Of `total`, rounded up, as Kubernetes does it in disruption budgets.
+    /// This share of `total`, rounded up as in Kubernetes' disruption budgets.
     #[must_use]
     pub fn rounded_up(self, total: u32) -> u32 {
         match self {
@@ -127,7 +127,7 @@ impl Share {
         }
     }
 
-    /// Of `total`, rounded down, but at least 1 unless the share is nothing: else small pools would never move.
+    /// This share of `total`, rounded down. A nonzero percentage yields at least 1, since small pools could otherwise never be drained.
     #[must_use]
     pub fn at_least_one(self, total: u32) -> u32 {
         match self {
@@ -194,7 +194,7 @@ impl JsonSchema for Share {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        // Said, so that nobody adds the opposite: null is no share.
+        // Stated explicitly, so that the schema is not made nullable later: null is not a valid share.
         json_schema!({ "x-kubernetes-int-or-string": true, "nullable": false, "minimum": 0, "pattern": "^[0-9]+%$" })
     }
 }

@@ -56,7 +56,7 @@ pub struct NodeDrainSpec {
     pub keep_machine: bool,
 }
 
-/// What the API server refuses, in CEL.
+/// CEL validation rules that the API server enforces.
 fn rules() -> Value {
     json!([{
         "rule": "self.node == oldSelf.node && oldSelf.causes.all(old, self.causes.exists(new, new.kind == old.kind))",
@@ -86,9 +86,9 @@ pub struct Cause {
 }
 
 impl Cause {
-    /// So many a drain has at most: the API server refuses more.
+    /// Maximum number of causes of a drain, enforced by the API server.
     pub(crate) const MAX: usize = 16;
-    /// Characters of a reason, likewise.
+    /// Maximum length of a reason in characters, enforced by the API server.
     pub(crate) const REASON_MAX: usize = 1024;
 }
 
@@ -113,7 +113,7 @@ pub enum CauseKind {
 }
 
 impl CauseKind {
-    /// Whether a policy or a migration gives it, and may take it back.
+    /// Whether a policy or a migration adds this cause, and may withdraw it.
     #[must_use]
     pub fn is_by_policy(self) -> bool {
         matches!(self, Self::Migration | Self::Age | Self::Deadline)
@@ -152,7 +152,7 @@ pub struct NodeDrainStatus {
 }
 
 impl NodeDrainStatus {
-    /// The same, with its conditions as the rest of it says.
+    /// Returns the status with its conditions derived from the other fields.
     #[must_use]
     pub fn with_conditions(mut self, now: Timestamp) -> Self {
         let phase = self.progress.phase;
@@ -237,13 +237,13 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Nothing more will happen.
+    /// Whether the phase is terminal.
     #[must_use]
     pub fn is_final(self) -> bool {
         matches!(self, Self::Done | Self::Failed)
     }
 
-    /// It is its turn: the node is away, or about to be.
+    /// Whether the drain is admitted and in progress, so that the node is unavailable or about to be.
     #[must_use]
     pub fn is_running(self) -> bool {
         !self.is_final() && !matches!(self, Self::Pending | Self::Undone)
@@ -305,7 +305,7 @@ impl Condition {
         )
     }
 
-    /// Notes how something stands. `now` counts only if that is new.
+    /// Adds or updates a condition. `now` becomes its transition time only if its status changes.
     pub fn set(
         all: &mut Vec<Self>,
         kind: &str,

@@ -138,7 +138,7 @@ pub struct Desired {
     pub values: Vec<String>,
 }
 
-/// What the API server refuses, in CEL.
+/// CEL validation rules that the API server enforces.
 fn rules() -> Value {
     let rule = |rule: &str, message: &str| json!({ "rule": rule, "message": message });
     json!([

@@ -28,17 +28,18 @@ pub use policy::{
 };
 pub use selector::{Expression, Labels, Relation, Selector};
 
-/// Annotation of a node: when its drain is due, as `TIME` or `TIME/BOOT`: an RFC 3339 time, and the first characters of the
-/// boot ID that it is meant for. People may set it.
+/// Node annotation with the time at which its drain is due, as `TIME` or `TIME/BOOT`: an RFC 3339 time, and a prefix of the boot ID to
+/// which it applies. Users may set it.
 pub const EXPIRES_AT: &str = "ops.keelson.dev/expires-at";
 
-/// Annotation of a node that was restarted during a drain, or came back as a new machine under an old name: since when, as `TIME/BOOT`.
+/// Node annotation with the start of the node's age, as `TIME/BOOT`. Set if the node was restarted during a drain, or came back as a new
+/// machine under its old name.
 pub const SINCE: &str = "ops.keelson.dev/since";
 
 /// Annotation of a pod that must not be evicted, or of a node that policies must not drain, if `true`.
 pub const DO_NOT_DISRUPT: &str = "ops.keelson.dev/do-not-disrupt";
 
-/// The definitions of all kinds, to be applied to an API server.
+/// The CustomResourceDefinitions of all kinds.
 #[must_use]
 pub fn definitions() -> [CustomResourceDefinition; 3] {
     [NodePolicy::crd(), NodeMigration::crd(), NodeDrain::crd()].map(|mut definition| {
@@ -50,7 +51,7 @@ pub fn definitions() -> [CustomResourceDefinition; 3] {
     })
 }
 
-/// Takes out formats of numbers that Kubernetes does not know, and warns of.
+/// Removes the integer formats that Kubernetes does not know and warns about.
 fn keep_known_formats(schema: &mut JSONSchemaProps) {
     if schema.format.as_ref().is_some_and(|format| format.starts_with("uint")) {
         schema.format = None;

@@ -104,7 +104,7 @@ pub struct NodePolicyStatus {
 }
 
 impl NodePolicy {
-    /// Those that select a node with these labels. Only one alone holds for it.
+    /// The policies that select a node with these labels. A policy applies only if it is the only one.
     #[must_use]
     pub fn selecting<'a>(policies: &'a [Self], labels: &Labels) -> Vec<&'a Self> {
         policies.iter().filter(|policy| policy.spec.nodes.means_node(labels)).collect()

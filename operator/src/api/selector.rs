@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Labels, or annotations.
 pub type Labels = BTreeMap<String, String>;
 
-/// Label of nodes that run the cluster itself, often with the only copy of its store.
+/// Label of control plane nodes, which often have the only copy of the cluster's store.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// A label selector. All requirements must be met; an empty selector matches all objects.
@@ -51,15 +51,15 @@ pub enum Relation {
 }
 
 impl Selector {
-    /// Whether something with these labels is selected.
+    /// Whether an object with these labels matches.
     #[must_use]
     pub fn matches(&self, labels: &Labels) -> bool {
         self.match_labels.iter().all(|(key, value)| labels.get(key) == Some(value))
             && self.match_expressions.iter().all(|expression| expression.holds(labels))
     }
 
-    /// Whether a node with these labels is meant. One of the control plane is only if its label is asked for: no pod there would
-    /// keep its machine from being turned off, since its kubelet runs them from files.
+    /// Whether a node with these labels is selected. A control plane node is selected only if the selector names its label: it runs static
+    /// pods, none of which would block the termination of its machine.
     #[must_use]
     pub fn means_node(&self, labels: &Labels) -> bool {
         let asks_for = |key| {

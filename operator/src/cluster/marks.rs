@@ -28,7 +28,7 @@ const GKE_SPOT: [&str; 2] = ["cloud.google.com/gke-spot", "cloud.google.com/gke-
 pub(crate) struct Notice {
     pub(crate) taint: &'static str,
     pub(crate) kind: CauseKind,
-    /// From the taint to the machine's end, if that is known.
+    /// Seconds from the taint to the machine's termination, if known.
     pub(crate) seconds: Option<i64>,
     /// The provider must not terminate the machine: it returns from maintenance, or a lifecycle hook ends it.
     pub(crate) keeps_machine: bool,

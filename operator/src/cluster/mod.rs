@@ -34,7 +34,7 @@ pub struct Cluster {
     pub migrations: Vec<NodeMigration>,
     pub drains: Vec<NodeDrain>,
     pub attachments: Vec<Attachment>,
-    /// Providers that have failed too often, by their names: machines cannot be turned off now.
+    /// Names of the providers that have failed too often, and are not used to terminate machines for now.
     pub failing_providers: BTreeSet<String>,
 }
 
@@ -43,22 +43,22 @@ pub struct Cluster {
 #[allow(missing_docs)]
 pub struct Node {
     pub name: String,
-    /// Tells machines apart that had the same name. Empty in manifests that were written by hand.
+    /// Distinguishes nodes that had the same name. Empty in handwritten manifests.
     pub uid: String,
-    /// Another one after each start of the machine.
+    /// Changes with each boot of the machine.
     pub boot_id: String,
-    /// Another one after each change of the object.
+    /// Changes with each update of the object.
     pub resource_version: String,
     pub created: Option<Timestamp>,
     pub labels: Labels,
     /// Its annotations, and the operator's own notes under keys that begin with `hint:`.
     pub annotations: Labels,
-    /// Takes new pods: nobody has cordoned it.
+    /// Whether the node is not cordoned.
     pub schedulable: bool,
     pub taints: Vec<Taint>,
-    /// The machine's name at its provider.
+    /// The machine's ID at its cloud provider.
     pub provider_id: Option<String>,
-    /// By type, as `True`, `False` or `Unknown`.
+    /// The status of each condition, by type: `True`, `False` or `Unknown`.
     pub conditions: Labels,
     pub kernel: String,
     pub os_image: String,
@@ -68,7 +68,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its kubelet says that it is ready.
+    /// Whether the node's `Ready` condition is true.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.conditions.get("Ready").is_some_and(|status| status == "True")
@@ -80,7 +80,7 @@ impl Node {
         self.schedulable && self.is_ready() && !self.is_closed_by_others()
     }
 
-    /// Where it stands, if anybody says so.
+    /// The node's zone label, if it has one.
     #[must_use]
     pub fn zone(&self) -> Option<&str> {
         self.labels.get("topology.kubernetes.io/zone").map(String::as_str)
@@ -93,30 +93,30 @@ impl Node {
 pub struct Pod {
     pub namespace: String,
     pub name: String,
-    /// Tells it from others that had or will have its name.
+    /// Distinguishes pods that have the same name at different times.
     pub uid: String,
     pub created: Option<Timestamp>,
     /// Its labels, and the operator's own notes under keys that begin with `hint:`, which no valid selector matches.
     pub labels: Labels,
-    /// Where it runs; `None` until it is scheduled.
+    /// The pod's node; `None` until it is scheduled.
     pub node: Option<String>,
     pub phase: Phase,
     pub ready: bool,
-    /// Since when the scheduler has found no node for it.
+    /// The time since which the pod has been unschedulable.
     pub homeless_since: Option<Timestamp>,
-    /// It was told to end, and is to be gone by then.
+    /// The deletion timestamp of a terminating pod, by which it should be gone.
     pub gone_by: Option<Timestamp>,
-    /// Seconds that it is given to end.
+    /// The termination grace period, seconds.
     pub grace: u32,
-    /// What keeps it from vanishing once it has ended.
+    /// Finalizers, which keep the object after the pod has terminated.
     pub finalizers: Vec<String>,
-    /// What makes it again when it is gone.
+    /// The controller that recreates the pod.
     pub controller: Option<Controller>,
-    /// The kubelet's own, from a file on the node.
+    /// Whether it mirrors a static pod, which the kubelet runs from a file.
     pub is_mirror: bool,
     /// It has an emptyDir that its annotations do not declare expendable.
     pub has_empty_dir: bool,
-    /// The annotation by which it asks to be left alone.
+    /// The annotation by which it opts out of eviction.
     pub opt_out: Option<&'static str>,
 }
 
@@ -130,18 +130,18 @@ pub struct Attachment {
     pub volume: String,
 }
 
-/// How far a pod is.
+/// The phase of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Not all of its containers have started.
     Pending,
-    /// They have.
+    /// All of its containers have started.
     Running,
-    /// They have ended for good.
+    /// Its containers have terminated and will not restart.
     Finished,
 }
 
-/// What owns a pod.
+/// The controller that owns a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Controller {
@@ -151,7 +151,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Whether its pods belong to their nodes: they are never evicted, since they would come back at once.
+    /// Whether it is a DaemonSet. Its pods are never evicted, since they would be recreated on the same node at once.
     #[must_use]
     pub fn is_daemon_set(&self) -> bool {
         self.kind == "DaemonSet" && self.api_version == "apps/v1"
@@ -167,11 +167,11 @@ pub struct Pdb {
     /// `None` selects nothing, an empty one everything.
     pub selector: Option<Selector>,
     pub needs: Needs,
-    /// Whether pods that are not ready may always go, or only while enough others are healthy.
+    /// Whether unready pods may always be evicted, rather than only while enough others are healthy.
     pub unready_may_go: bool,
-    /// What the disruption controller has counted, if it has seen the budget as it is now.
+    /// The disruption controller's counts, if it has observed the budget's current generation.
     pub counted: Option<Sums>,
-    /// Why it can't count.
+    /// The reason why the budget cannot be evaluated.
     pub sync_failed: Option<String>,
 }
 
@@ -180,29 +180,29 @@ impl Pdb {
     pub(crate) const UNSET: &str = "it sets neither minAvailable nor maxUnavailable";
 }
 
-/// What a PDB asks for.
+/// The requirement of a PDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
-    /// So many pods stay healthy.
+    /// The number of pods that must stay healthy.
     MinAvailable(Share),
-    /// So many pods may be away.
+    /// The number of pods that may be unavailable.
     MaxUnavailable(Share),
 }
 
-/// The sums of a PDB, in pods.
+/// The pod counts of a PDB.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Sums {
-    /// Healthy now.
+    /// Pods that are healthy now.
     pub healthy: u32,
-    /// To stay healthy.
+    /// Pods that must stay healthy.
     pub desired: u32,
-    /// There when all is well.
+    /// Pods that are expected in total.
     pub expected: u32,
-    /// May be evicted now.
+    /// Evictions that are allowed now.
     pub allowed: u32,
 }
 
-/// What keeps a number of equal pods: a Deployment, a StatefulSet, or a ReplicaSet of its own.
+/// A controller of identical replicas: a Deployment, a StatefulSet, or a standalone ReplicaSet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Workload {
@@ -210,6 +210,6 @@ pub struct Workload {
     pub namespace: String,
     pub name: String,
     pub replicas: u32,
-    /// What its pods are labelled with.
+    /// The labels of its pod template.
     pub pod_labels: Labels,
 }

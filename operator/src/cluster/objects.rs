@@ -20,12 +20,12 @@ fn created(meta: &ObjectMeta) -> Option<Timestamp> {
     meta.creation_timestamp.as_ref().map(|Time(at)| *at)
 }
 
-/// Objects in manifests may leave their namespace to whoever applies them.
+/// Manifests may omit the namespace, which is then chosen when they are applied.
 fn namespace(meta: &mut ObjectMeta) -> String {
     meta.namespace.take().unwrap_or_else(|| "default".to_owned())
 }
 
-/// Counts are never negative in what an API server has admitted.
+/// The API server never admits a negative count.
 fn count(number: Option<i32>, unless_given: u32) -> u32 {
     number.map_or(unless_given, |number| u32::try_from(number).unwrap_or(0))
 }
@@ -131,7 +131,8 @@ impl From<VolumeAttachment> for Attachment {
     }
 }
 
-/// What an API server has admitted can be read; anything else asks for everything, so that nothing is evicted by mistake.
+/// Parses a PDB's amount. Anything that the API server admits is valid; other values get the strictest fallback, so that nothing is evicted
+/// by mistake.
 fn share(given: IntOrString, unreadable: Share) -> Share {
     match given {
         IntOrString::Int(number) => u32::try_from(number).map_or(unreadable, Share::Count),
@@ -151,7 +152,7 @@ impl From<PodDisruptionBudget> for Pdb {
             (None, None) => Needs::MaxUnavailable(Share::Count(0)),
         };
         let generation = pdb.metadata.generation;
-        // Before that its numbers are those of an older budget, or zeros.
+        // Until the controller has observed this generation, the counts are those of an older spec, or zeros.
         let seen = |seen| generation.is_none_or(|now| now == seen);
         let status = pdb.status.filter(|status| status.observed_generation.is_some_and(seen));
         Self {
@@ -218,7 +219,7 @@ impl From<StatefulSet> for Workload {
 }
 
 impl Workload {
-    /// A ReplicaSet that stands for itself; `None` if a Deployment stands for it.
+    /// A standalone ReplicaSet as a workload; `None` if it has a controller, such as a Deployment.
     pub(crate) fn from_replica_set(given: ReplicaSet) -> Option<Self> {
         if given.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true)) {
             return None;

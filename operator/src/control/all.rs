@@ -62,7 +62,7 @@ impl Controller {
             match self.write(change).await {
                 Ok(()) => {}
                 Err(Trouble::Failed(reason)) => return Err(Trouble::Failed(reason)),
-                // What does not depend on it can still be written.
+                // Changes that do not depend on the failed one can still be written.
                 Err(one) => trouble = Some(one),
             }
         }
@@ -96,7 +96,7 @@ impl Controller {
         failing.count()
     }
 
-    /// Says who keeps nodes from being begun, and each once.
+    /// Reports the pods that keep drains from starting, once per node and pod.
     fn tell_blocked(&self, plan: &Plan) {
         let cluster = self.store.look();
         let mut blocking = BTreeSet::new();
@@ -172,7 +172,7 @@ impl Controller {
         known.ok_or(Trouble::Stale)
     }
 
-    /// Gives a node its turn. Its drain may have been made before, by a replica that then died.
+    /// Admits a node's drain. The NodeDrain may already exist, created by a replica that then crashed.
     async fn admit(&self, admission: Admission) -> Result<(), Trouble> {
         let Admission { drain: name, exists, node, causes, status } = admission;
         let drain = if exists {

@@ -16,13 +16,13 @@ use crate::steer::Wait;
 /// The delay before a provider is called again starts at one second and doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// Characters that are kept of an error.
+/// Maximum characters kept of an error message.
 const MESSAGE_MAX: usize = 1024;
 
 /// The `Waiting` reason of a drain whose provider returned an error.
 pub(super) const PROVIDER_ERROR: &str = "ProviderError";
 
-/// By the drain's name.
+/// The failed requests of each drain, by the drain's name.
 pub(super) type ByDrain = BTreeMap<String, Attempts>;
 
 #[derive(Debug, Default)]

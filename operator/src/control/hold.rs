@@ -16,7 +16,7 @@ use crate::plan::Plan;
 use crate::steer::Change;
 
 impl Controller {
-    /// If voluntary work is on hold, the time until it is to check again.
+    /// If voluntary work is on hold, the time until the next check.
     pub(super) fn hold(&self) -> Option<Duration> {
         let pause = self.errors.borrow_mut().pause(&Scope::ApiServer, Instant::now());
         pause.or(self.store.stale().map(|_| PAUSE))
@@ -50,7 +50,7 @@ impl Controller {
     }
 }
 
-/// Whether the machine ends even without the drain.
+/// Whether the machine will be terminated even without the drain.
 pub(super) fn is_involuntary(causes: &[Cause]) -> bool {
     causes.iter().any(|cause| cause.kind == CauseKind::Interruption || cause.gone_at.is_some())
 }

@@ -16,7 +16,7 @@ use super::Key;
 use crate::api::{NodeDrain, NodeMigration, NodePolicy};
 use crate::cluster::{Attachment, Cluster, Node, Pdb, Pod};
 
-/// What is kept of objects of one kind.
+/// The cached form of the objects of one kind.
 pub(super) trait Kept: Clone + PartialEq + 'static {
     type Object: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static;
 
@@ -28,25 +28,25 @@ pub(super) trait Kept: Clone + PartialEq + 'static {
         0
     }
     fn all(cluster: &mut Cluster) -> &mut Vec<Self>;
-    /// Whose state depends on it.
+    /// The keys to reconcile when this object changes.
     fn wakes(&self, cluster: &Cluster) -> Vec<Key>;
-    /// Whether it is the same for all that anybody decides.
+    /// Whether the two are equal in all fields that affect decisions.
     fn is_like(&self, other: &Self) -> bool {
         self == other
     }
-    /// Takes over from the stored object what a late event must not revert.
+    /// Copies from the cached object the fields that a late event must not revert.
     fn inherit(&mut self, _stored: &Self) {}
 }
 
-/// An object that cannot be read, as if it were not there.
+/// An object that cannot be parsed, and is treated as absent.
 #[derive(Debug, Clone)]
 pub(super) struct Odd {
     pub(super) metadata: ObjectMeta,
     pub(super) reason: String,
 }
 
-/// An object of our own kinds as the API server gives it. The definition of another version may have admitted what this one does not know,
-/// and that must not hide all others of its kind.
+/// One of the operator's custom resources, or the error from parsing it. Another version's CRD may have admitted content that this version
+/// does not know, and one such object must not hide all others of its kind.
 #[derive(Debug, Clone)]
 pub(super) struct Given<K>(Result<K, Box<Odd>>);
 
@@ -91,7 +91,7 @@ impl<K: Resource<DynamicType = ()>> Resource for Given<K> {
     }
 }
 
-/// Not comparable versions, which only a strange API server gives, count as new.
+/// Parses a resource version. A non-numeric one, which only an unusual API server returns, counts as the newest.
 pub(super) fn number(version: &str) -> u64 {
     version.parse().unwrap_or(u64::MAX)
 }
@@ -122,7 +122,7 @@ impl Kept for Node {
         keys
     }
     fn is_like(&self, other: &Self) -> bool {
-        // A kubelet writes its node all the time.
+        // The kubelet updates its node constantly, so the resource version is ignored.
         Self { resource_version: other.resource_version.clone(), ..self.clone() } == *other
     }
 }
@@ -164,7 +164,7 @@ impl Kept for Pdb {
     fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
         &mut cluster.pdbs
     }
-    /// Pods that it held may go now.
+    /// Pods that the budget blocked may be evictable now.
     fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
         let held = cluster.drains.iter().filter(|drain| {
             drain

@@ -48,28 +48,28 @@ use crate::report::Report;
 use crate::steer::Limits;
 use store::Store;
 
-/// Drains that are seen to at the same time. A slow webhook or provider occupies one worker for each drain that it affects.
+/// Drains that are reconciled concurrently. A slow webhook or provider occupies one worker for each drain that it affects.
 const WORKERS: usize = 64;
 
-/// After a change everything is looked at so much later, with what else has changed.
+/// Delay between a change and the cluster-wide reconciliation, so that several changes are batched.
 const GATHER: Duration = Duration::from_secs(1);
 
-/// Everything is looked at so often at least.
+/// Maximum interval between cluster-wide reconciliations.
 const RESYNC: Duration = Duration::from_secs(300);
 
 /// A replica is unready once a kind has been stale this long. One failed watch recovers sooner.
 const STALE_MAX: Duration = Duration::from_secs(10);
 
-/// What a worker sees to.
+/// A unit of work in the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Key {
-    /// Policies, migrations, and whose turn it is.
+    /// The cluster-wide reconciliation: policies, migrations, and the admission of drains.
     All,
     /// The drain of that name.
     Drain(String),
 }
 
-/// Tells the time: the machine's, or a test's.
+/// The time source: the system clock, or a test's.
 pub type Clock = Rc<dyn Fn() -> Timestamp>;
 
 /// Carries out policies, migrations and drains.
@@ -82,15 +82,15 @@ pub struct Controller {
     metrics: Rc<Metrics>,
     store: Store,
     queue: Queue<Key>,
-    /// Drains that were written without an answer.
+    /// Drains whose last write failed, and may or may not have been applied.
     uncertain: RefCell<BTreeSet<String>>,
     errors: RefCell<ErrorBudgets>,
     attempts: RefCell<attempts::ByDrain>,
     /// The names in `providers`, if they were given.
     provider_names: Option<BTreeSet<String>>,
-    /// UIDs of nodes that are not begun, and the pods that people were told to be the reason.
+    /// The node UIDs and pods that have already been reported as blocking a drain.
     blocking: RefCell<BTreeSet<(String, String)>>,
-    /// When a worker got an answer, or ended its work, last.
+    /// When a worker last got a response or finished a reconciliation.
     worked_at: Cell<Instant>,
 }
 
@@ -100,22 +100,22 @@ impl std::fmt::Debug for Controller {
     }
 }
 
-/// Why a piece of work is to be done again.
+/// The reason why a reconciliation must be retried.
 #[derive(Debug)]
 enum Trouble {
-    /// Somebody else has written meanwhile: soon there is news of it.
+    /// The object was changed concurrently. A watch event for that will arrive soon.
     Stale,
-    /// It is not allowed as it is: later and later, and others are not to blame.
+    /// This request is not allowed. It is retried with backoff, and not charged to an error budget.
     Denied(String),
-    /// The API server or a provider does not do what it should: later and later.
+    /// The API server or a provider failed. The request is retried with backoff.
     Failed(String),
 }
 
-/// When to look again, if nothing happens before.
+/// The delay until the next reconciliation, unless an event triggers one earlier.
 type Work = Result<Option<Duration>, Trouble>;
 
 impl Controller {
-    /// Not started yet.
+    /// Creates a controller without starting it.
     #[must_use]
     pub fn new(
         client: Client,
@@ -162,7 +162,7 @@ impl Controller {
         Self { provider_names: Some(names.into_iter().collect()), ..self }
     }
 
-    /// Follows the cluster, and changes nothing. Never ends.
+    /// Keeps the cache current, and writes nothing. Never returns.
     pub async fn watch(&self) {
         tokio::join!(
             self.follow::<Node>(),
@@ -198,7 +198,8 @@ impl Controller {
         })
     }
 
-    /// How long no worker has got an answer, though one has begun something. Every call has its time, so it is never long.
+    /// How long a reconciliation has been running without any worker making progress. Every request has a timeout, so this is normally
+    /// short.
     pub fn stands_still(&self) -> Duration {
         self.queue.metrics().longest_running_processor.min(self.worked_at.get().elapsed())
     }
@@ -207,7 +208,7 @@ impl Controller {
         self.errors.borrow_mut().start_request(scope, Instant::now());
     }
 
-    /// Notes whether somebody who was asked has answered.
+    /// Records a request's success or failure in the error budget of `scope`.
     fn heard(&self, scope: &Scope, has_answered: bool) {
         self.worked_at.set(Instant::now());
         if !self.errors.borrow_mut().note(scope, has_answered, Instant::now()) {
@@ -229,12 +230,12 @@ impl Controller {
         self.queue.add(Key::All);
     }
 
-    /// Does what is to be done. Only one replica may; when it may not any more, drop this.
+    /// Runs the workers. Only the leader may call this, and it must drop the future when it loses leadership.
     pub async fn lead(&self) {
         while self.store.unread().is_some() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        // Another replica may have written what a watch has not brought yet.
+        // The previous leader may have made writes that the watches have not delivered yet.
         while let Err(error) = self.read_again().await {
             self.report.warn("cannot read nodes and drains", &error);
             tokio::time::sleep(GATHER).await;
@@ -244,7 +245,7 @@ impl Controller {
         join_all((0..WORKERS).map(|_| self.work())).await;
     }
 
-    /// Says what it would write, and each thing once.
+    /// A dry run: logs each change that it would write, once.
     pub async fn observe(&self) {
         while self.store.unread().is_some() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -265,7 +266,7 @@ impl Controller {
         }
     }
 
-    /// What the queue and the error budgets tell Prometheus.
+    /// The metrics of the queue and the error budgets, in Prometheus' text format.
     pub(crate) fn metrics(&self) -> String {
         let errors = self.errors.borrow_mut().all(Instant::now());
         let errors = errors.into_iter().map(|(scope, left, _)| (scope.to_string(), left));
@@ -273,7 +274,7 @@ impl Controller {
     }
 
     async fn read_again(&self) -> Result<(), String> {
-        // A watch has told of those that cannot be read.
+        // The watches have already reported the unreadable objects.
         let wake = |keys| self.wake(keys);
         watch::refresh::<Node>(&self.client, &self.store, &wake, &|_| {}).await?;
         watch::refresh::<NodeDrain>(&self.client, &self.store, &wake, &|_| {}).await?;
@@ -320,7 +321,7 @@ impl Controller {
     }
 }
 
-/// A worker that is dropped in the middle of its work leaves the key to those that come after it.
+/// Marks the key as done on drop, so that a worker cancelled in mid-work does not keep it from later workers.
 struct Done<'a> {
     queue: &'a Queue<Key>,
     key: &'a Key,
@@ -332,7 +333,7 @@ impl Drop for Done<'_> {
     }
 }
 
-/// How long everything may be left alone. Never nothing: what is due stays so until it is written, and that may fail or not be wanted.
+/// The delay until the next cluster-wide reconciliation. Never zero: a change stays due until it is written, which may fail or be skipped.
 fn pause(look_again: Option<Timestamp>, now: Timestamp) -> Duration {
     until(look_again, now).unwrap_or(RESYNC).clamp(GATHER, RESYNC)
 }

@@ -27,7 +27,7 @@ const IN_FLIGHT: usize = 16;
 /// A node whose machine ends this soon is excluded from load balancers even if it is not empty.
 const ENDS_SOON: SignedDuration = SignedDuration::from_secs(120);
 
-/// A drain as it is seen at one moment.
+/// A drain's current state and its next step.
 struct Look {
     drain: NodeDrain,
     order: Order,
@@ -51,7 +51,7 @@ impl Controller {
         };
         let was = look.drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
         if look.step.progress.phase != was && is_empty(look.step.progress.phase) {
-            // A watch may be late, and what runs on the node would end with its machine.
+            // The cache may lag, and any pod still on the node would be killed with its machine.
             self.read_pods(&look.order.node).await?;
             match self.look(name, now) {
                 Some(again) => look = again,
@@ -109,7 +109,7 @@ impl Controller {
         Ok(until(again, now))
     }
 
-    /// What is known of a drain now, and what follows.
+    /// Reads a drain's state from the cache, and computes its next step.
     fn look(&self, name: &str, now: Timestamp) -> Option<Look> {
         let cluster = self.store.look();
         let Some(drain) = cluster.drains.iter().find(|drain| drain.name_any() == name) else {
@@ -189,7 +189,7 @@ impl Controller {
             let now = self.now();
             match answer {
                 Answer::Accepted => {
-                    // Until the watch tells of it, it would be evicted again.
+                    // Mark the pod as terminating, or it would be evicted again until the watch reports that.
                     self.store.mark(|cluster| {
                         if let Some(pod) = cluster.pods.iter_mut().find(|pod| pod.uid == id.uid) {
                             let gone_by =
@@ -253,7 +253,7 @@ impl Controller {
         change(self.attempts.borrow_mut().entry(drain.name_any()).or_default())
     }
 
-    /// Records a failure, and has the drain looked at again at once so that its status shows it.
+    /// Records a failure, and requeues the drain at once so that its status shows it.
     pub(super) fn fail(&self, drain: &NodeDrain, reason: &'static str, message: &str) -> Option<Duration> {
         self.report.warn("will be tried again", message);
         self.remember(drain, |attempts| attempts.fail(drain, reason, message, self.now()));

@@ -49,7 +49,7 @@ impl Store {
         self.cluster.borrow()
     }
 
-    /// For marks that a watch will bring anyway.
+    /// Changes the cache directly, for example to apply a change before a watch delivers it.
     pub(super) fn mark(&self, change: impl FnOnce(&mut Cluster)) {
         change(&mut self.cluster.borrow_mut());
     }
@@ -72,7 +72,7 @@ impl Store {
         self.kind::<T, _>(|kind| kind.stale_since = kind.stale_since.or(Some(Instant::now())));
     }
 
-    /// Returns the work that may have waited for it.
+    /// Marks the kind as current. Returns the keys to reconcile if it was stale.
     pub(super) fn set_current<T: Kept>(&self) -> Vec<Key> {
         self.kind::<T, _>(|kind| kind.stale_since.take()).map(|_| self.keys()).unwrap_or_default()
     }

@@ -37,7 +37,7 @@ const WATCH_MARGIN: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// Never ends. `wake` gets the keys of what depends on a change, `fail` what went wrong.
+/// Keeps one kind current; never returns. `wake` receives the keys that a change affects, and `fail` the errors.
 pub(super) async fn follow<T: Kept>(
     client: &Client,
     store: &Store,

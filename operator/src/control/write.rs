@@ -16,10 +16,10 @@ use crate::error::with_sources;
 use crate::error_budget::Scope;
 use crate::hands::{MANAGER, is_denied};
 
-/// Keeps a drain until its node is as it was.
+/// Finalizer that keeps a drain until its node has been restored.
 pub(super) const FINALIZER: &str = "ops.keelson.dev/undo";
 
-/// An API server that has not answered by then will not do so; a slow one takes ten seconds for an eviction.
+/// Timeout of a request to the API server. A slow server takes ten seconds for an eviction.
 pub(super) const ANSWERS: Duration = Duration::from_secs(30);
 
 pub(super) fn post() -> PostParams {
@@ -27,7 +27,7 @@ pub(super) fn post() -> PostParams {
 }
 
 impl Controller {
-    /// Waits for an answer, but not for ever.
+    /// Awaits a request with a timeout, classifies its error, and updates the error budget.
     pub(super) async fn answer<T>(&self, call: impl Future<Output = kube::Result<T>>) -> Result<T, Trouble> {
         self.start_request(&Scope::ApiServer);
         let answer = match timeout(ANSWERS, call).await {
@@ -45,7 +45,7 @@ impl Controller {
         Api::all(self.client.clone())
     }
 
-    /// Notes what was written, or that nobody knows whether it was.
+    /// Caches the written drain, or after an error records that the outcome is unknown.
     fn written(&self, name: &str, result: Result<NodeDrain, Trouble>) -> Result<NodeDrain, Trouble> {
         match result {
             Ok(drain) => {
@@ -60,7 +60,7 @@ impl Controller {
         }
     }
 
-    /// Reads drains whose last write had no answer.
+    /// Reads again the drains whose last write has an unknown outcome.
     pub(super) async fn make_certain(&self) -> Result<(), Trouble> {
         let names: Vec<String> = self.uncertain.borrow().iter().cloned().collect();
         for name in names {
@@ -101,7 +101,7 @@ impl Controller {
         self.written(&name, patched)
     }
 
-    /// A drain that runs is kept until it is undone.
+    /// Adds or removes the finalizer, which keeps a deleted running drain until it is rolled back.
     pub(super) async fn keep(&self, drain: &NodeDrain, keep: bool) -> Result<NodeDrain, Trouble> {
         let mut finalizers: Vec<&str> = drain.finalizers().iter().map(String::as_str).collect();
         finalizers.retain(|finalizer| *finalizer != FINALIZER);

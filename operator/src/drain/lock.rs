@@ -12,27 +12,27 @@ use crate::cluster::Node;
 /// The annotation that is the lock.
 pub const LOCK: &str = "ops.keelson.dev/drain";
 
-/// Taint of a node that is drained. It goes with the lock.
+/// Taint of a node that is being drained. It is added and removed with the lock.
 pub const TAINT: &str = "ops.keelson.dev/draining";
 
-/// Who drains a node, and since when.
+/// The record of the drain that holds a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Lock {
     /// Name of the drain.
     pub by: String,
-    /// UID of the node that was locked. A new machine may get the object of an old one, with all that is written on it.
+    /// UID of the node that was locked. A new machine may inherit an old one's Node object, including its annotations.
     pub uid: String,
-    /// Its boot ID then.
+    /// The node's boot ID when it was locked.
     pub boot: String,
     /// When it was locked.
     pub since: Timestamp,
-    /// Somebody had cordoned it before, and it stays so.
+    /// Whether the node was already cordoned. It then stays cordoned after the unlock.
     pub was_cordoned: bool,
 }
 
 impl Lock {
-    /// Whether somebody drains by hand, without a [`NodeDrain`](crate::api::NodeDrain): their names have no spaces.
+    /// Whether the lock belongs to a manual drain without a [`NodeDrain`](crate::api::NodeDrain). Only those have a space in their name.
     #[must_use]
     pub fn is_by_hand(&self) -> bool {
         self.by.contains(' ')
@@ -41,7 +41,7 @@ impl Lock {
     /// The lock on a node.
     ///
     /// # Errors
-    /// The text of an annotation that is none of ours.
+    /// The annotation's text, if it is not a valid lock.
     pub fn on(node: &Node) -> Result<Option<Self>, String> {
         let Some(annotation) = node.annotations.get(LOCK) else {
             return Ok(None);

@@ -48,29 +48,29 @@ pub use lock::{LOCK, Lock, TAINT};
 pub use order::{MachineEnds, Order, Overdue};
 pub(crate) use refusals::{REFUSED, Refusals};
 
-/// How soon to look again while pods end, and while only others can help.
+/// Polling intervals: while pods terminate, and while the drain waits for outside intervention.
 const SOON: SignedDuration = SignedDuration::from_secs(5);
 const SELDOM: SignedDuration = SignedDuration::from_secs(60);
 
 const WITHDRAWN: &str = "is no longer to be drained: the request or notice was withdrawn";
 
-/// Something to be done in the cluster. All of it may be done again without harm.
+/// A change to make in the cluster. Every action is idempotent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Cordon, taint and annotate the node, if it is still as it was read.
     Lock(Lock),
-    /// Take back what the lock did, if the node is still as it was read. If the machine has restarted, its age counts from the
-    /// `since` given here.
+    /// Revert the lock, if the node is unchanged since it was read. If the machine has restarted, its age counts from the `since` given
+    /// here.
     Unlock(Lock),
-    /// Ask for the pod's eviction; a refusal is an answer like others.
+    /// Request the pod's eviction. A rejection is a normal outcome.
     Evict(PodId),
-    /// Delete the pod, with so many seconds to end.
+    /// Delete the pod, with this grace period in seconds.
     Delete(PodId, u32),
     /// Delete the node, if it is still as it was read.
     Remove,
 }
 
-/// One pod, and none that has its name later.
+/// Identifies one pod, as opposed to a later pod with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub struct PodId {
@@ -79,25 +79,26 @@ pub struct PodId {
     pub uid: String,
 }
 
-/// What is to be done now.
+/// The next step of a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// To be stored first.
+    /// The new progress, which must be stored first.
     pub progress: Progress,
-    /// Then to be done, in any order.
+    /// The actions to execute afterwards, in any order.
     pub actions: Vec<Action>,
-    /// The provider is to turn the machine off. Ask it until it says that the machine is gone: [`after_termination`].
+    /// Whether to request termination from the provider. Repeat the request until it reports that the machine is gone, then call
+    /// [`after_termination`].
     pub turn_off: bool,
-    /// When to look again at the latest, if nothing is heard of the node or its pods.
+    /// The latest time for the next step, if the node and its pods do not change before.
     pub look_again: Option<Timestamp>,
-    /// Pods that don't go now, and why.
+    /// Pods that cannot be evicted now, with the reasons.
     pub held: Vec<PodPlan>,
-    /// What else stands in the way.
+    /// Any other reason why the drain waits or has ended.
     pub reason: Option<String>,
 }
 
 impl Progress {
-    /// The same, from now on in another phase.
+    /// The progress after entering `phase` at `now`; unchanged if it is in that phase already.
     #[must_use]
     pub fn to(self, phase: Phase, now: Timestamp) -> Self {
         if phase == self.phase {
@@ -108,13 +109,13 @@ impl Progress {
     }
 }
 
-/// The machine of this drain is gone, as its provider says: to be stored before anything else is done.
+/// The progress once the provider has reported that the machine is gone. Store it before any further action.
 #[must_use]
 pub fn after_termination(progress: Progress, now: Timestamp) -> Progress {
     if progress.phase == Phase::Terminating { progress.to(Phase::Removing, now) } else { progress }
 }
 
-/// What to do next.
+/// Computes the next step of a drain.
 ///
 /// The cluster must have the node, its pods, its attached volumes, and the PDBs of their namespaces.
 #[must_use]
@@ -138,7 +139,7 @@ pub(crate) fn step_after(
         return match progress.phase {
             Phase::Done | Phase::Failed | Phase::Settling => to(progress.phase),
             Phase::Pending | Phase::Admitted | Phase::Undone => done("does not exist"),
-            // The machine may live on without its node.
+            // The machine may still be running although its Node is gone.
             Phase::Terminating => Step { turn_off: true, ..to(Phase::Terminating).soon(now) },
             _ => to(gone),
         };
@@ -168,7 +169,7 @@ pub(crate) fn step_after(
             actions.push(Action::Remove);
             Step { actions, ..to(Phase::Removing).soon(now) }
         }
-        // Without the lock nobody knows whether it is still the same machine.
+        // Without the lock, the Node may belong to another machine by now, so it is not deleted.
         (Phase::Removing, None) => to(gone),
         (_, Some(lock)) if order.is_withdrawn => {
             Step { reason: Some(WITHDRAWN.to_owned()), ..drain.unlock(Phase::Undoing, lock) }
@@ -183,12 +184,12 @@ pub(crate) fn step_after(
             Phase::Pending | Phase::Admitted | Phase::Undone | Phase::Draining | Phase::Detaching,
             Some(lock),
         ) => drain.empty(lock),
-        // Whoever took the lock off an empty node has seen to it.
+        // Removing the lock from an empty node means that its machine has been dealt with.
         (Phase::Renewed | Phase::Drained, None) => to(Phase::Done),
         (Phase::Undoing, None) => drain.undone(),
         (_, None) if order.is_withdrawn => done(WITHDRAWN),
         (Phase::Pending | Phase::Undone, None) => to(progress.phase),
-        // One that was unlocked may have pods again, so a machine that is still there is emptied anew.
+        // An unlocked node may have pods again, so if its machine still exists it is drained again.
         (Phase::Admitted | Phase::Draining | Phase::Detaching | Phase::Terminating, None) => match by_another
         {
             Some(by) => Step { reason: Some(format!("is drained by {by}")), ..to(Phase::Pending) },
@@ -214,7 +215,7 @@ impl Step {
     }
 }
 
-/// A drain that is not over, and what it sees.
+/// An unfinished drain, and the inputs of its next step.
 struct Running<'a> {
     order: &'a Order,
     progress: Progress,
@@ -234,7 +235,7 @@ impl Running<'_> {
         Step { look_again, reason: Some(reason), ..self.to(self.progress.phase) }
     }
 
-    /// Locks the node, unless a pod would make that useless. Then the turn passes to another one.
+    /// Locks the node, unless a pod would block the drain. In that case the drain returns to `Pending`, and another can be admitted.
     fn begin(&self) -> Step {
         let pods = self.pods(None);
         let held: Vec<PodPlan> = pods
@@ -257,7 +258,7 @@ impl Running<'_> {
         Step { progress, actions: vec![Action::Lock(lock)], ..self.to(Phase::Draining).soon(self.now) }
     }
 
-    /// Notes how many pods are left, and when that changed last.
+    /// Records how many pods are left, and when that number last changed.
     fn count(&self, progress: Progress, pods: usize) -> Progress {
         let pods_left = u32::try_from(pods).unwrap_or(u32::MAX);
         let has_moved = pods_left != progress.pods_left || progress.moved_at.is_none();
@@ -265,7 +266,8 @@ impl Running<'_> {
         Progress { pods_left, moved_at, ..progress }
     }
 
-    /// No pod is left to wait for. Volumes that are still attached could not be used elsewhere for minutes if the machine just vanished.
+    /// The step once no pod is left. It waits for volumes to detach: if the machine vanished first, they would be unusable elsewhere for
+    /// minutes.
     fn emptied(&self, held: Vec<PodPlan>) -> Step {
         let progress = self.count(self.progress, 0);
         let since = progress.since.filter(|_| progress.phase == Phase::Detaching).unwrap_or(self.now);
@@ -295,7 +297,7 @@ impl Running<'_> {
         Step { actions: vec![Action::Unlock(lock)], ..self.to(phase).soon(self.now) }
     }
 
-    /// The node is as it was found.
+    /// The step after a rollback has restored the node.
     fn undone(&self) -> Step {
         if self.order.is_withdrawn {
             return Step { reason: Some(WITHDRAWN.to_owned()), ..self.to(Phase::Done) };

@@ -5,35 +5,35 @@ use jiff::Timestamp;
 
 use crate::api::{Drain, Span};
 
-/// What is asked for: one machine, emptied.
+/// The parameters for draining one machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
-    /// Names the drain on the node.
+    /// The drain's name, which the node's lock records.
     pub name: String,
     /// The node's name.
     pub node: String,
-    /// Its UID: another machine under that name is not meant.
+    /// The node's UID, so that another machine with the same name is not drained.
     pub uid: String,
-    /// How long it may take.
+    /// The drain's timeout.
     pub deadline: Span,
-    /// The provider takes the machine then, so it may not take longer.
+    /// The time at which the provider terminates the machine, which caps the deadline.
     pub gone_at: Option<Timestamp>,
-    /// What happens at the deadline.
+    /// The action to take at the deadline.
     pub overdue: Overdue,
-    /// What becomes of pods that an eviction would harm.
+    /// The options for pods that an eviction would harm.
     pub drain: Drain,
-    /// Who turns the empty machine off.
+    /// How the drained machine is terminated.
     pub machine_ends: MachineEnds,
-    /// Another node is to take its place.
+    /// Whether a replacement node is expected.
     pub is_replaced: bool,
-    /// The node is what was wanted, without a new start of its machine.
+    /// Whether the node now meets its migrations' requirements, without a restart.
     pub is_as_desired: bool,
-    /// Nobody wants it any more. From `Terminating` on it ends all the same.
+    /// Whether the drain was cancelled. From `Terminating` on, it completes regardless.
     pub is_withdrawn: bool,
 }
 
 impl Order {
-    /// To empty a node for somebody who sees to the machine.
+    /// The order for a manual drain, after which the user handles the machine.
     #[must_use]
     pub fn by_hand(name: &str, node: &str, uid: &str) -> Self {
         Self {
@@ -52,27 +52,27 @@ impl Order {
     }
 }
 
-/// Who turns an empty machine off.
+/// How a drained machine is terminated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MachineEnds {
-    /// Somebody, or it is started anew.
+    /// A user or another tool terminates or restarts it.
     ByHand,
-    /// This provider, when it is told to.
+    /// The named provider terminates it on request.
     ByProvider(String),
 }
 
-/// What happens at the deadline.
+/// The action to take at a drain's deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overdue {
-    /// The node takes pods again. After a pause the drain begins anew, so often.
+    /// The node is uncordoned, and the drain is retried after a backoff.
     Undo {
-        /// The pause.
+        /// The delay before a retry.
         backoff: Span,
-        /// Times that it is undone before it has failed.
+        /// Number of rollbacks after which the drain fails.
         max: u32,
     },
-    /// What is left is deleted, whatever disruption budgets say.
+    /// The remaining pods are deleted, bypassing disruption budgets.
     Force,
-    /// Nothing: evictions go on.
+    /// Evictions continue past the deadline.
     Persist,
 }

@@ -46,7 +46,7 @@ impl Leaving<'_> {
 }
 
 impl<'a> Running<'a> {
-    /// The pods that are to leave the node, and what would become of each now.
+    /// The pods that must leave the node, each with its predicted outcome.
     pub(super) fn pods(&self, lock: Option<&Lock>) -> Vec<Leaving<'a>> {
         let mut pods: Vec<(&Pod, bool)> = self
             .cluster
@@ -55,7 +55,7 @@ impl<'a> Running<'a> {
             .filter(|pod| pod.node.as_ref() == Some(&self.node.name) && pod.phase != PodPhase::Finished)
             .map(|pod| (pod, lock.is_some_and(|lock| has_returned(pod, lock))))
             .collect();
-        // What a PDB allows goes first to the pods that can use it.
+        // The evictions that a PDB allows go first to the pods that can use them.
         pods.sort_by_key(|(pod, has_returned)| {
             (*has_returned, self.refusals.of(pod).map(|last| last.retry_at))
         });
@@ -70,7 +70,7 @@ impl<'a> Running<'a> {
             .collect()
     }
 
-    /// Lets the pods of the locked node go, until none is left or the time is over.
+    /// Evicts the pods of the locked node, until none is left or the deadline has passed.
     pub(super) fn empty(&self, lock: Lock) -> Step {
         let deadline = lock.since + self.order.deadline.duration();
         let deadline = self.order.gone_at.map_or(deadline, |gone_at| gone_at.min(deadline));
@@ -105,7 +105,7 @@ impl<'a> Running<'a> {
             match self.deletion_at(leaving, deadline) {
                 Some(at) if at <= self.now => {
                     let left = u32::try_from(deadline.duration_since(self.now).as_secs()).unwrap_or(0);
-                    // With none at all the pod would be forgotten while its containers may still run.
+                    // At least one second: with no grace period, the Pod is removed while its containers may still run.
                     actions.push(Action::Delete(id(leaving.pod), left.min(leaving.pod.grace).max(1)));
                 }
                 later => {
@@ -140,13 +140,13 @@ impl<'a> Running<'a> {
             .collect()
     }
 
-    /// What to report of a pod that the drain does not wait for; `None` if it does.
+    /// The report for a pod that the drain no longer waits for; `None` if it still does.
     fn leave_behind(&self, leaving: &Leaving<'_>, deadline: Timestamp) -> Option<PodPlan> {
         let Leaving { pod, plan, .. } = leaving;
         let is_late = self.now >= deadline && !matches!(self.order.overdue, Overdue::Undo { .. });
         let report = |fate, reason: String| Some(PodPlan { fate, reason: Some(reason), ..plan.clone() });
         let Some(gone_by) = pod.gone_by else {
-            // It ends with the machine, so its PDB must allow that.
+            // The pod will be killed with the machine, so its PDB must allow that.
             if leaving.has_returned && (plan.fate == Fate::Goes || is_late) {
                 return report(
                     Fate::Stays,

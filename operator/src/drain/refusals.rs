@@ -13,7 +13,7 @@ use crate::cluster::Pod;
 /// How the reason of a held pod begins if a request for it was refused.
 pub(crate) const REFUSED: &str = "refused: ";
 
-/// Characters that are kept of a response.
+/// Maximum characters kept of a response.
 const MESSAGE_MAX: usize = 512;
 
 /// The last refusal for each pod of one drain, by UID.

@@ -24,19 +24,20 @@ const LAST_CALL: SignedDuration = SignedDuration::from_mins(10);
 
 pub(super) struct Candidate<'a> {
     pub(super) node: &'a Node,
-    /// The one that selects it. Of several, none holds.
+    /// The policy that selects the node; `None` if none or several do.
     pub(super) policy: Option<&'a NodePolicy>,
-    /// Its drain that is not over.
+    /// The node's unfinished drain.
     pub(super) drain: Option<&'a NodeDrain>,
     /// A PDB allows no eviction of one of its pods, so its drain is a trial. Set by the caller, which sees pods.
     pub(super) needs_trial: bool,
     by_hand: bool,
     causes: Vec<Cause>,
-    /// Why there are no more causes.
+    /// Explanations of why other causes do not apply.
     notes: Vec<String>,
 }
 
-/// Its place among those that are due: interruptions first, then by hand, trials last, and otherwise by what its policy looks at, then by name.
+/// The sort key among due nodes: interruptions first, then manual drains, trials last, and otherwise by the policy's precedence, then by
+/// name.
 pub(super) type Place<'a> = ([bool; 3], Vec<Rank<'a>>, &'a str);
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -75,16 +76,16 @@ impl<'a> Candidate<'a> {
         let open = || of_node().filter(|drain| !phase(drain).is_final());
         let drain = open().max_by_key(|drain| phase(drain).is_running());
         let is_meant = |drain: &&NodeDrain| drain.spec.uid.as_ref().is_none_or(|uid| *uid == node.uid);
-        // One drain stands for all of them, so what any of them says counts.
+        // One drain handles the node for all of its NodeDrains, so the causes of each count.
         for drain in open().filter(is_meant) {
             let standing = drain.spec.causes.iter().filter(|cause| !node.has_withdrawn(cause));
             causes.extend(standing.filter_map(|cause| given(drain, cause, now)));
         }
-        // Once it is written into a drain, the time that is left gets shorter.
+        // Prefer a cause already recorded in a drain: its termination time is fixed, so the time left counts down.
         let is_given = |new: &Cause| causes.iter().any(|old| (old.kind, &old.by) == (new.kind, &new.by));
         let new: Vec<Cause> = by_taints(node, now).filter(|cause| !is_given(cause)).collect();
         causes.extend(new);
-        // What was tried with this very machine is not tried again by itself.
+        // A cause for which this machine already has a finished drain is not retried automatically.
         for over in of_node().filter(|drain| phase(drain).is_final() && is_about(drain, node)) {
             let before = causes.len();
             causes.retain(|cause| {
@@ -109,7 +110,7 @@ impl<'a> Candidate<'a> {
         Self { node, policy, drain, needs_trial: false, by_hand, causes, notes }
     }
 
-    /// When it goes, if its pods and the budgets let it; and why.
+    /// When the node is drained, if its pods and the budgets allow it, with the reasons.
     pub(super) fn turn(&self, now: Timestamp) -> (Turn, Vec<String>) {
         if let Some(status) = self.drain.and_then(|drain| drain.status.as_ref())
             && status.progress.phase.is_running()
@@ -142,7 +143,7 @@ impl<'a> Candidate<'a> {
         if self.is_asked_for(now) {
             return (Turn::Now, reasons);
         }
-        // A machine that is taken away does not wait longer than that.
+        // A machine that will be terminated anyway waits no longer than this.
         let latest = self.at_latest().map(|latest| latest.max(from));
         if let Some(again) = self.pauses_until().filter(|again| *again > now)
             && latest.is_none_or(|latest| again < latest)
@@ -177,7 +178,7 @@ impl<'a> Candidate<'a> {
         (turn, reasons)
     }
 
-    /// What keeps a node that is due from being drained, apart from windows, pods and budgets.
+    /// The obstacle to draining a due node, other than windows, pods and budgets.
     fn obstacle(&self, now: Timestamp) -> Option<(Turn, String)> {
         let is_manual = self.causes.iter().any(|cause| cause.kind == CauseKind::Manual);
         if let Some(claim) = self.node.claim().filter(|_| !is_manual) {
@@ -203,7 +204,7 @@ impl<'a> Candidate<'a> {
         (again > now).then(|| (Turn::Blocked, format!("an attempt was undone; the next is at {again}")))
     }
 
-    /// When it may be tried again after it was undone.
+    /// The end of the backoff after a rollback.
     pub(super) fn pauses_until(&self) -> Option<Timestamp> {
         let status = self.drain?.status.as_ref()?;
         let (progress, deadline) = (status.progress, self.deadline());
@@ -214,13 +215,13 @@ impl<'a> Candidate<'a> {
             .then_some(progress.since? + deadline.undo_backoff.duration())
     }
 
-    /// Somebody asks for it now: windows are not looked at. If it was undone, it pauses all the same.
+    /// Whether a drain is explicitly requested now, so that windows do not apply. The backoff after a rollback still does.
     pub(super) fn is_asked_for(&self, now: Timestamp) -> bool {
         let pauses = self.pauses_until().is_some_and(|again| again > now);
         self.by_hand || self.causes.iter().any(|cause| !cause.kind.is_by_policy()) && !pauses
     }
 
-    /// Whether its machine is taken away if it does not go now.
+    /// Whether the drain must start now, because the machine is about to be terminated.
     pub(super) fn must_go(&self, now: Timestamp) -> bool {
         self.at_latest().is_some_and(|latest| latest <= now)
     }
@@ -243,12 +244,12 @@ impl<'a> Candidate<'a> {
         self.urgent_at().is_some_and(|at| at <= now)
     }
 
-    /// Whether anything wants it drained now.
+    /// Whether any cause is due now.
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
         self.by_hand || self.causes.iter().any(|cause| cause.at <= now)
     }
 
-    /// Whether its pods go in the end, whatever they or their budgets say.
+    /// Whether its pods will be removed eventually, regardless of opt-outs and disruption budgets.
     pub(super) fn is_forced(&self, now: Timestamp, may_force: bool) -> bool {
         let ends = |cause: &Cause| cause.gone_at.is_some() || cause.kind == CauseKind::Interruption;
         let is_taken = self.causes.iter().any(|cause| cause.at <= now && ends(cause));
@@ -268,7 +269,7 @@ impl<'a> Candidate<'a> {
         .collect()
     }
 
-    /// The migrations among them.
+    /// The names of the migrations among the due causes.
     pub(super) fn migrations(&self, now: Timestamp) -> impl Iterator<Item = &str> {
         let due =
             self.causes.iter().filter(move |cause| cause.kind == CauseKind::Migration && cause.at <= now);
@@ -324,7 +325,7 @@ impl<'a> Candidate<'a> {
     }
 }
 
-/// A cause that somebody wrote into a drain. What policies and migrations wrote is asked of them again.
+/// Converts an explicitly requested cause of a drain. Causes from policies and migrations are re-evaluated instead.
 fn given(drain: &NodeDrain, cause: &api::Cause, now: Timestamp) -> Option<Cause> {
     let name = drain.metadata.name.clone().unwrap_or_default();
     let by = cause.by.clone().unwrap_or(name);

@@ -12,22 +12,22 @@ use crate::api::{CauseKind, EXPIRES_AT, MigrationPhase, NodeMigration, NodePolic
 use crate::cluster::{MACHINE, Node};
 use crate::desired::{self, Opinion};
 
-/// One reason for a node to go.
+/// One reason to drain a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cause {
     pub(crate) kind: CauseKind,
     /// The policy, the migration, or the taint.
     pub(crate) by: String,
-    /// From when on.
+    /// The time from which the drain is due.
     pub(crate) at: Timestamp,
-    /// The machine is taken away soon after this moment, so the drain must have begun.
+    /// The latest time to start the drain, because the machine is terminated soon after.
     pub(crate) at_latest: Option<Timestamp>,
-    /// When it is taken away.
+    /// The time at which the machine is terminated.
     pub(crate) gone_at: Option<Timestamp>,
     pub(crate) reason: String,
 }
 
-/// All reasons for a node to go now or later, and what kept other reasons from being looked at.
+/// All current and future causes for draining a node, and notes on why others were skipped.
 pub(crate) fn causes(
     node: &Node,
     policy: Option<&NodePolicy>,
@@ -64,7 +64,7 @@ pub(crate) fn causes(
     (causes, notes)
 }
 
-/// What taints say of a node's end.
+/// The causes from a node's notice taints.
 pub(crate) fn by_taints(node: &Node, now: Timestamp) -> impl Iterator<Item = Cause> {
     node.notices().map(move |notice| Cause {
         kind: notice.kind,
@@ -76,27 +76,27 @@ pub(crate) fn by_taints(node: &Node, now: Timestamp) -> impl Iterator<Item = Cau
     })
 }
 
-/// Whether a migration looks at a node that has that policy.
+/// Whether a migration selects a node that has this policy.
 pub(crate) fn concerns(migration: &NodeMigration, node: &Node, policy: Option<&NodePolicy>) -> bool {
     let name = policy.and_then(|policy| policy.metadata.name.as_deref());
     let wanted = migration.spec.policy.as_deref();
     let nodes = &migration.spec.nodes;
-    // A policy has asked for its control planes already.
+    // If a policy selects a control plane node, it has already named that label explicitly.
     let is_meant = if name.is_some() { nodes.matches(&node.labels) } else { nodes.means_node(&node.labels) };
     is_meant && (wanted.is_none() || wanted == name)
 }
 
-/// What a migration thinks of a node.
+/// Checks a node against a migration's requirements.
 pub(crate) fn opinion(migration: &NodeMigration, node: &Node, now: Timestamp) -> Opinion {
     desired::judge(&migration.spec, Some(made(migration, now)), node)
 }
 
-/// One that is only a file yet would begin now.
+/// The migration's creation time; `now` for one that exists only in a file.
 fn made(migration: &NodeMigration, now: Timestamp) -> Timestamp {
     migration.metadata.creation_timestamp.as_ref().map_or(now, |made| made.0)
 }
 
-/// Whether all nodes have been as desired at some time. Nodes that come later are others' to see to.
+/// Whether the migration has completed: at some time all its nodes met the requirements. Nodes that join later are ignored.
 pub(crate) fn is_over(migration: &NodeMigration) -> bool {
     let generation = migration.metadata.generation.unwrap_or_default();
     migration.status.as_ref().is_some_and(|status| {
@@ -118,7 +118,7 @@ fn by_age(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause> {
     })
 }
 
-/// For a machine that its provider takes away, or whose time was set by hand.
+/// The cause for a preemptible machine, or for one whose drain time is annotated.
 fn by_lifetime(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause> {
     let gone_at =
         policy.spec.lifetime.zip(node.started()).map(|(lifetime, since)| since + lifetime.max.duration());
@@ -132,15 +132,15 @@ fn by_lifetime(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause
         }
     };
     let at = at_latest.map_or(at, |latest| at.min(latest));
-    // One that lives longer than was said is not taken away at a time that anybody knows: its pods need not be hurried.
+    // A machine that outlives its stated lifetime has no known termination time, so its evictions need not be hurried.
     let gone_at = gone_at.filter(|gone_at| *gone_at > now);
     Some(Cause { kind: CauseKind::Deadline, by: name(policy), at, at_latest, gone_at, reason })
 }
 
-/// Draws the moment at which a machine is drained, before its provider takes it away.
+/// Picks the time at which a preemptible machine is drained, before its provider terminates it.
 ///
-/// One that is past its moment when it is first seen gets another in the time that is left: so when policies come to a
-/// cluster that has run for long, its nodes don't go all at once.
+/// If that time has passed when the node is first seen, another is picked within the remaining time. So applying a policy to a long-running
+/// cluster does not drain all its nodes at once.
 fn draw(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Timestamp> {
     let (since, ages) = (node.started()?, drain_ages(&policy.spec)?);
     let (first, latest) = (since + ages.earliest, since + ages.latest);
@@ -151,7 +151,7 @@ fn draw(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Timestamp> {
     Some(now + part(latest.duration_since(now), node))
 }
 
-/// The time that an annotation gives, unless the machine has started anew since.
+/// The time in an annotation, unless the machine has rebooted since it was set.
 fn for_this_boot(node: &Node, annotation: &str) -> Option<Timestamp> {
     let annotation = node.annotations.get(annotation)?;
     let (time, boot) = annotation.split_once('/').unwrap_or((annotation, ""));
@@ -187,7 +187,7 @@ pub(crate) fn annotations(
     written
 }
 
-/// A node's own part of a length of time, evenly spread over nodes: from nothing to all of it.
+/// The node's jitter: a fraction of `of`, uniformly distributed over nodes.
 fn part(of: SignedDuration, node: &Node) -> SignedDuration {
     let identity = if node.uid.is_empty() { &node.name } else { &node.uid };
     let seconds = u64::try_from(of.as_secs()).unwrap_or(0);
@@ -199,7 +199,7 @@ fn name(policy: &NodePolicy) -> String {
     policy.metadata.name.clone().unwrap_or_default()
 }
 
-/// For people: a node's age in whole days, or in hours if it has not even two days.
+/// A node's age for messages: in whole days, or in hours if it is less than two days.
 fn age(node: &Node, now: Timestamp) -> Option<Span> {
     let seconds = u32::try_from(now.duration_since(node.started()?).as_secs().max(0)).ok()?;
     let unit = if seconds >= 2 * 24 * 3600 { 24 * 3600 } else { 3600 };

@@ -8,10 +8,10 @@ use jiff::{SignedDuration, Timestamp};
 use crate::api::{CauseKind, NodeDrain, NodePolicy, Phase};
 use crate::cluster::Cluster;
 
-/// A pod without a node for so long is more than the scheduler's usual delay.
+/// A pod that is unschedulable for this long is beyond the scheduler's usual delay.
 const HOMELESS: SignedDuration = SignedDuration::from_secs(60);
 
-/// The reason why nothing new begins in a pool; machines that are taken away anyway are drained all the same.
+/// The reason why no new drain starts in a pool. Machines that will be terminated anyway are still drained.
 pub(crate) fn halted(
     cluster: &Cluster,
     policy: &NodePolicy,
@@ -42,7 +42,7 @@ pub(crate) fn halted(
     if u32::try_from(failed).unwrap_or(u32::MAX) > allowed {
         return Some(format!("failed drains: {failed}, and {allowed} are allowed; delete them to go on"));
     }
-    // Pods that were homeless before would be so without us, and after a while whatever comes is not our doing.
+    // Only running and recent drains count: pods that became unschedulable before them, or long after, have another cause.
     let recent = now - policy.spec.settle.duration();
     let first = ours
         .iter()

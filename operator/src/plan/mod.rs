@@ -28,67 +28,67 @@ use candidate::Candidate;
 use hosts::Hosts;
 use room::Room;
 
-/// What is asked, apart from what the cluster's own policies say.
+/// The inputs of a plan, other than the cluster's state.
 #[derive(Debug, Clone)]
 pub struct Question {
-    /// The time that is meant.
+    /// The time to plan for.
     pub at: Timestamp,
-    /// Nodes to drain by hand, whatever policies and windows say. If there are any, only they are planned.
+    /// Nodes to drain manually, regardless of policies and windows. If there are any, only they are planned.
     pub by_hand: Vec<String>,
-    /// Nodes of the whole cluster that may be away at once.
+    /// Maximum number of unavailable nodes in the whole cluster.
     pub max_unavailable: Share,
-    /// Pods may be deleted where a deadline asks for it, so that those that never go block no node.
+    /// Whether pods may be deleted at a forced deadline. Pods that cannot be evicted then do not block such a drain.
     pub may_force: bool,
 }
 
-/// What would happen.
+/// The planned outcome for each node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Plan {
-    /// The time that is meant.
+    /// The time that the plan is for.
     pub at: Timestamp,
-    /// Who goes now, who is next, who goes later, who is blocked, and who stays.
+    /// The nodes in this order: running, starting now, queued, due later, blocked, and staying.
     pub nodes: Vec<NodePlan>,
 }
 
-/// What would happen to one node.
+/// The plan for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NodePlan {
     /// Its name.
     pub node: String,
-    /// The policy that holds for it.
+    /// The policy that applies to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// When it would go.
+    /// When it would be drained.
     pub turn: Turn,
-    /// Why it is to go at all, or why not.
+    /// The reasons why it is or is not drained.
     pub reasons: Vec<String>,
-    /// What would become of its pods, if there is a reason for it to go.
+    /// The predicted outcome for its pods, if it has a cause to be drained.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pods: Vec<PodPlan>,
-    /// The reasons that hold now, as a NodeDrain tells them.
+    /// The causes that are due now, in the form that a NodeDrain stores.
     #[serde(skip)]
     pub causes: Vec<Cause>,
-    /// Its drain must have begun by then, since its machine is taken away.
+    /// The latest time to start its drain, because its machine will be terminated.
     #[serde(skip)]
     pub at_latest: Option<Timestamp>,
 }
 
-/// When a node would go.
+/// When a node would be drained.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(tag = "state", rename_all = "camelCase")]
 pub enum Turn {
-    /// It goes already.
+    /// Its drain is in progress.
     Running {
-        /// How far that is.
+        /// The drain's phase.
         phase: Phase,
     },
-    /// Now.
+    /// Its drain can start now.
     Now,
-    /// Once others are back.
+    /// It is queued until a budget has room.
     Next {
-        /// How many others that are due come first.
+        /// Number of due nodes ahead of it.
         after: usize,
-        /// The budget that has no room.
+        /// The budget that is exhausted.
         limit: String,
     },
     /// At this time, if nothing changes.
@@ -96,13 +96,13 @@ pub enum Turn {
         /// When it is due and a window is open.
         at: Timestamp,
     },
-    /// Not before somebody changes something: waiting would not make its pods go.
+    /// It is blocked until a user intervenes; waiting would not help.
     Blocked,
-    /// There is no reason for it to go.
+    /// It has no cause to be drained.
     Stays,
 }
 
-/// Answers the question. Nodes that are asked for and not there are left out.
+/// Computes the plan. Requested nodes that do not exist are omitted.
 #[must_use]
 pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
     plan_with(cluster, question, &BTreeSet::new(), &BTreeMap::new()).0

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use crate::api::{Budget, Share};
 use crate::cluster::Node;
 
-/// What is left of all budgets.
+/// The remaining capacity of all budgets.
 pub(crate) struct Room<'a> {
     nodes: u32,
     away: u32,
-    /// Those of them that are drained, or whose place is still empty.
+    /// The unavailable nodes that are being drained, or removed and not yet replaced.
     draining: u32,
     away_max: Share,
     /// By the name of the policy; nodes without one are a pool too.
@@ -29,12 +29,12 @@ struct Pool<'a> {
 }
 
 impl<'a> Room<'a> {
-    /// Of no nodes yet, `away_max` of which may be away.
+    /// Starts with no nodes counted. `away_max` is the cluster-wide limit on unavailable nodes.
     pub(crate) fn new(away_max: Share) -> Self {
         Self { nodes: 0, away: 0, draining: 0, away_max, pools: BTreeMap::new() }
     }
 
-    /// Counts a node, with the name of its policy; also one that is gone and that another is to replace.
+    /// Counts a node in its policy's pool. Removed nodes that await a replacement are counted too.
     pub(crate) fn count(
         &mut self,
         zone: Option<&'a str>,
@@ -57,12 +57,12 @@ impl<'a> Room<'a> {
         self.pools.get(&policy).map_or(0, |pool| pool.nodes)
     }
 
-    /// Lets a node go, if the budgets have room for it.
+    /// Counts a node's drain against the budgets, if they have room for it.
     ///
-    /// `must_go` if its machine is taken away otherwise: then the budgets may be exceeded by `overBudget`.
+    /// With `must_go`, for a machine that is about to be terminated, the budgets may be exceeded by `overBudget`.
     ///
     /// # Errors
-    /// The budget that has no room.
+    /// A description of the exhausted budget.
     pub(crate) fn take(
         &mut self,
         node: &'a Node,
@@ -82,7 +82,7 @@ impl<'a> Room<'a> {
         Ok(())
     }
 
-    /// Lets a node go whatever the budgets say, and counts it against them.
+    /// Counts a node's drain against the budgets, even if that exceeds them.
     pub(crate) fn take_anyway(&mut self, node: &'a Node, policy: Option<&'a str>) {
         self.drain(policy);
         if node.is_available() {
@@ -106,7 +106,7 @@ impl<'a> Room<'a> {
 }
 
 impl Pool<'_> {
-    /// `over` nodes more than the budget says may be away.
+    /// Checks the pool's budget, which may be exceeded by `over` nodes.
     fn has_room(&self, node: &Node, policy: Option<&str>, budget: &Budget, over: u32) -> Result<(), String> {
         let pool = policy.map_or_else(|| "no policy".to_owned(), |name| format!("policy {name}"));
         let max = budget.max_unavailable.at_least_one(self.nodes).saturating_add(over);

@@ -18,10 +18,10 @@ use tokio::time::timeout;
 
 use super::Request;
 
-/// How it says that the machine is about to go.
+/// The exit code for a termination in progress.
 const UNDER_WAY: i32 = 3;
 
-/// It is killed after that, and asked again later.
+/// The program is killed after this time, and run again later.
 const LASTS: Duration = Duration::from_secs(60);
 
 /// How long standard error is still read after a failure. A leftover child may keep the pipe open indefinitely.
@@ -30,11 +30,11 @@ const STDERR_GRACE: Duration = Duration::from_secs(1);
 /// How much of the end of standard error is kept.
 const STDERR_BYTES_MAX: usize = 800;
 
-/// Which program.
+/// Configuration of the exec provider.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Exec {
-    /// Its path and its arguments.
+    /// The program's path and its arguments.
     pub command: Vec<String>,
 }
 

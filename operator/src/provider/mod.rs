@@ -29,16 +29,16 @@ pub use exec::Exec;
 pub use gce::Gce;
 pub use webhook::Webhook;
 
-/// Looks up a variable of the environment; an empty one is none.
+/// Looks up an environment variable; an empty one counts as unset.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// What a provider is asked, as JSON.
+/// A request to a provider, which is sent as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Request {
-    /// What is to be done: always `terminate`.
+    /// The requested action: always `terminate`.
     pub action: String,
-    /// The same for each repetition, and for nothing else: a UUID.
+    /// A UUID that is the same for each retry of this request, and unique otherwise.
     pub idempotency_key: String,
     /// The name of the NodeDrain.
     pub drain: String,
@@ -47,12 +47,12 @@ pub struct Request {
     /// The machine, as the node's `spec.providerID` names it.
     #[serde(rename = "providerID")]
     pub provider_id: String,
-    /// Its zone, if the node tells it.
+    /// The machine's zone, if the node reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// When the node was cordoned for this machine. A machine that was created later only has the same name.
+    /// When the node was cordoned for this machine. A machine with the same name that was created later is a different one.
     pub since: String,
-    /// Another machine is to take its place. If not, its group is to get smaller.
+    /// Whether the machine should be replaced. Otherwise its group should shrink.
     pub replace: bool,
     /// Whether the cluster still has the node.
     #[serde(skip)]
@@ -95,7 +95,7 @@ pub(crate) enum Failure {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Provider {
-    /// A server that is asked by HTTP.
+    /// An HTTP server that receives the request.
     Webhook(Webhook),
     /// Google Compute Engine.
     Gce(Gce),
@@ -103,11 +103,11 @@ pub enum Provider {
     Ec2(Ec2),
     /// A program that gets the request on its standard input.
     Exec(Exec),
-    /// Another controller that looks for an annotation on the node, and takes the node away.
+    /// Another controller, which removes the nodes that have this annotation.
     Annotate {
-        /// Its key.
+        /// The annotation's key.
         key: String,
-        /// Its value.
+        /// The annotation's value.
         #[serde(default)]
         value: String,
     },
@@ -119,7 +119,7 @@ pub struct Providers {
     by_name: BTreeMap<String, Way>,
 }
 
-/// How one is reached.
+/// A configured provider's client.
 enum Way {
     Webhook(webhook::Reached),
     Gce(Box<gce::Reached>),
@@ -135,10 +135,10 @@ impl std::fmt::Debug for Providers {
 }
 
 impl Providers {
-    /// Those of the configuration; `client` is for nodes; `environment` is the only source of credentials and proxy settings.
+    /// Builds the configured providers. `client` is used for nodes, and `environment` is the only source of credentials and proxy settings.
     ///
     /// # Errors
-    /// What is wrong with one of them.
+    /// A description of the first invalid provider configuration.
     pub fn new(
         configured: BTreeMap<String, Provider>,
         client: &Client,
@@ -163,17 +163,17 @@ impl Providers {
         Ok(Self { by_name })
     }
 
-    /// One more: a webhook that is reached in another way.
+    /// Adds a webhook provider that sends its requests through `client`.
     #[must_use]
     pub fn and_webhook(mut self, name: &str, client: Client) -> Self {
         self.by_name.insert(name.to_owned(), Way::Webhook(webhook::Reached::through(client)));
         self
     }
 
-    /// Asks a provider for something, now. `true` once the machine is gone.
+    /// Sends a request to the named provider. Returns `true` once the machine is gone.
     ///
     /// # Errors
-    /// Its words, or why it cannot be asked. It may have been done all the same.
+    /// The provider's error, or the reason why it cannot be reached. The request may still have taken effect.
     pub async fn ask(&self, name: &str, request: &Request, now: Timestamp) -> Result<bool, String> {
         match self.terminate(name, request, now).await {
             Ok(outcome) => Ok(outcome.is_gone),

@@ -16,19 +16,19 @@ use super::{Request, hex};
 use crate::error::with_sources;
 use crate::proxy::Proxy;
 
-/// Where it is, and how it knows who asks.
+/// Configuration of the webhook provider.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Webhook {
     /// Its address, with `http:` or `https:`.
     pub url: String,
-    /// A file with the certificates of who vouches for it. Without it: those of the system.
+    /// A file with the CA certificates to trust. Defaults to the system's.
     pub ca_file: Option<PathBuf>,
     /// A file with the secret that signs requests.
     pub secret_file: Option<PathBuf>,
 }
 
-/// A webhook and the way to it.
+/// The client for a webhook.
 pub(super) struct Reached {
     transport: Transport,
     url: String,
@@ -69,7 +69,7 @@ impl Reached {
             .header("content-type", "application/json")
             .header("idempotency-key", &request.idempotency_key);
         if let Some(file) = &self.secret_file {
-            // Read each time, so that it can be changed.
+            // Read for each request, so that the secret can be rotated.
             let secret =
                 tokio::fs::read(file).await.map_err(|error| format!("{}: {error}", file.display()))?;
             let key = hmac::Key::new(hmac::HMAC_SHA256, secret.trim_ascii_end());

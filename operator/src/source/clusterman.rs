@@ -11,7 +11,7 @@ use crate::api::{
     Trait,
 };
 
-/// Its nodes have this label, unless they are configured to have another.
+/// Clusterman's default label for a node's pool.
 pub const POOL: &str = "clusterman.com/pool";
 
 const STATUS: &str = "clusterman.yelp.com/migration_status";
@@ -49,7 +49,7 @@ struct Condition {
 /// traits may also have our names.
 ///
 /// # Errors
-/// What is wrong with an argument, including what the API server would reject later.
+/// A description of an invalid argument, including one that the API server would reject later.
 pub fn migration(
     name: &str,
     pool: &str,
@@ -79,7 +79,7 @@ pub fn migration(
     let Desired { subject, operator, values } = &migration.spec.desired[0];
     let is_ordering = matches!(operator, Comparison::Lt | Comparison::Le | Comparison::Gt | Comparison::Ge);
     match subject {
-        // No node would ever be as desired.
+        // No node could ever meet this requirement.
         _ if values.iter().any(|value| value.trim().is_empty()) => {
             Err("the target has an empty value".to_owned())
         }

@@ -35,7 +35,7 @@ pub(crate) fn read_text(source: impl Read) -> io::Result<String> {
 /// # Errors
 /// The number of the first document that cannot be parsed, from 1, and why.
 pub(super) fn parse(text: &str) -> Result<Vec<Value>, (usize, String)> {
-    // A dump of a large cluster is JSON, and far sooner read as such.
+    // Dumps of large clusters are JSON, which the JSON parser reads much faster.
     if let Ok(values) = serde_json::Deserializer::from_str(text).into_iter().collect() {
         return Ok(values);
     }
@@ -58,7 +58,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Value>, (usize, String)> {
 /// The field that is wrong, and why.
 pub(super) fn typed<T: DeserializeOwned>(mut object: Value) -> Result<T, String> {
     let mut converted: Option<(String, String)> = None;
-    // Each round replaces one text, so there is an end.
+    // Each iteration converts one string, so the loop terminates.
     loop {
         let error = match serde_path_to_error::deserialize(&object) {
             Ok(typed) => return Ok(typed),

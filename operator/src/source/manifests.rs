@@ -26,7 +26,7 @@ const KINDS: [(&str, &str); 10] = [
     ("clusterman.yelp.com/v1", "NodeMigration"),
 ];
 
-/// Reads files, folders with all that is in them, and `-`, the standard input.
+/// Reads files, directories (recursively), and `-` for standard input.
 ///
 /// # Errors
 /// [`Error::File`], and [`Error::Manifest`] if an object of a kind that matters cannot be understood, or a path has no
@@ -102,7 +102,7 @@ fn add_documents(cluster: &mut Cluster, path: &Path, text: &str) -> Result<usize
     Ok(objects)
 }
 
-/// What is wrong with an object that is of no kind that matters as written; `None` if it is simply something else.
+/// Describes an object that looks like a mistyped relevant kind; `None` if it is simply of another kind.
 fn mistake(object: &Value, version: &str, kind: &str) -> Option<String> {
     if kind.is_empty() {
         return (!version.is_empty() && object["metadata"].is_object()).then(|| "it has no kind".to_owned());
@@ -127,7 +127,7 @@ fn add(cluster: &mut Cluster, path: &Path, mut object: Value) -> Result<(), Erro
     if let Some(Value::Array(items)) = object.get_mut("items").map(Value::take) {
         let of = kind.strip_suffix("List").unwrap_or_default();
         for mut item in items {
-            // The API server leaves out what the list says.
+            // The API server omits the kind and version of a list's items.
             if item["kind"].is_null() && item.is_object() {
                 item["kind"] = of.into();
                 item["apiVersion"] = version.as_str().into();

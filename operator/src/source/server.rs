@@ -17,10 +17,10 @@ use crate::cluster::{Cluster, Sums, Workload};
 use crate::error::{Error, with_sources};
 use crate::proxy::{self, Proxy, process_environment};
 
-/// Objects asked for at once.
+/// Objects per page of a list request.
 const PAGE: u32 = 500;
 
-/// A client of the API server that `kubectl` would ask, or of the one whose pod this runs in.
+/// Connects to the API server that `kubectl` would use, or to the in-cluster one when running in a pod.
 ///
 /// # Errors
 /// [`Error::Configuration`].
@@ -40,12 +40,12 @@ pub async fn connect(context: Option<&str>) -> Result<Client, Error> {
         let proxy = Proxy::from_environment(&process_environment).map_err(Error::Configuration)?;
         config.proxy_url = proxy.and_then(|proxy| proxy.for_target(&config.cluster_url));
     }
-    // It would try a refused eviction again for minutes. Whoever asks decides on that.
+    // kube would retry a rejected eviction for minutes. Callers decide on retries instead.
     config.default_retry = false;
     Client::try_from(config).map_err(|error| unknown(&error))
 }
 
-/// Reads everything that a plan depends on. Without the definitions of our kinds there are no policies.
+/// Reads everything that a plan depends on. If the CRDs are not installed, there are no policies.
 ///
 /// # Errors
 /// [`Error::Server`].
@@ -90,7 +90,7 @@ pub async fn read_around(client: &Client, name: &str) -> Result<Cluster, Error> 
         ..Cluster::default()
     };
     cluster.pdbs.retain(|pdb| cluster.pods.iter().any(|pod| pdb.selects(pod)));
-    // Only for a budget that is short of healthy pods it matters how the others are.
+    // Pods on other nodes matter only for a budget that is short of healthy pods.
     let is_short = |sums: &Sums| sums.allowed == 0 && sums.desired < sums.expected;
     let short: BTreeSet<String> = cluster
         .pdbs

@@ -12,7 +12,7 @@ use crate::eviction::{Fate, PodPlan};
 use crate::plan::{NodePlan, Plan, Turn, halt, replacement};
 use crate::text::word;
 
-/// Pods that a status names at most.
+/// Maximum number of pods that a status lists.
 const HELD: usize = 10;
 
 /// The reason and the message of a `Waiting` condition.
@@ -38,7 +38,7 @@ impl Wait {
     }
 }
 
-/// What keeps a node that is due from starting its drain.
+/// The reason why a due node's drain has not started.
 pub(super) fn of_node(node: &NodePlan) -> Option<Wait> {
     let reasons = node.reasons.join("; ");
     match &node.turn {
@@ -91,7 +91,7 @@ pub(crate) struct Stepped<'a> {
     pub(crate) step: &'a Step,
     pub(crate) cluster: &'a Cluster,
     pub(crate) limits: Limits,
-    /// What only the controller knows, such as a provider's error. It takes precedence.
+    /// An obstacle that only the controller knows, such as a provider's error. It takes precedence.
     pub(crate) obstacle: Option<Wait>,
 }
 
@@ -101,7 +101,7 @@ impl Stepped<'_> {
         let old = self.drain.status.clone().unwrap_or_default();
         let (was, phase) = (old.progress.phase, self.step.progress.phase);
         if phase == was && !phase.is_running() {
-            // What was said last stays true until something moves.
+            // The last status stays valid until the phase changes.
             return old;
         }
         // The pods that were left behind, or that caused an undo, stay on record.

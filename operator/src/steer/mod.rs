@@ -31,105 +31,105 @@ use crate::text::word;
 pub(crate) use explain::{Stepped, Wait};
 pub use order::order;
 
-/// Drains of a policy that are remembered, and how long.
+/// Number of finished drains that are kept per policy, and for how long.
 const HISTORY: usize = 50;
 const HISTORY_LASTS: SignedDuration = SignedDuration::from_hours(7 * 24);
 
-/// All drains may wait for one another so long, before the youngest gives way.
+/// After all drains have been blocked for this long, the newest is rolled back to break the deadlock.
 const DEADLOCK: SignedDuration = SignedDuration::from_mins(10);
 
-/// What holds for the whole cluster.
+/// Cluster-wide limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Nodes that may be away at once.
+    /// Maximum number of unavailable nodes.
     pub max_unavailable: Share,
-    /// Pods may be deleted where a deadline asks for it.
+    /// Whether pods may be deleted at a forced deadline.
     pub may_force: bool,
-    /// Errors in a row that the API server and each provider are forgiven.
+    /// The error budget of the API server and of each provider: the consecutive errors after which requests pause.
     pub errors: u32,
 }
 
-/// Something to be written. All of it may be written again without harm.
+/// A change to write to the API server. Every change is idempotent.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    /// It is this node's turn.
+    /// Admits a node's drain.
     Admit(Box<Admission>),
-    /// More speaks for a drain that is there, or the machine is gone sooner.
+    /// Updates an existing drain's causes: there are more, or the machine's termination time has changed.
     AddCauses {
-        /// The drain.
+        /// The drain's name.
         drain: String,
         /// All of its causes.
         causes: Vec<Cause>,
     },
-    /// How a drain stands, as only who sees all of them can say.
+    /// Updates a drain's status with a result that depends on all drains.
     Note {
-        /// The drain.
+        /// The drain's name.
         drain: String,
-        /// All of its status.
+        /// Its complete new status.
         status: Box<NodeDrainStatus>,
     },
-    /// A lock that no drain knows of, or that was meant for an older machine.
+    /// Removes a lock that belongs to no running drain, or to an earlier machine.
     Unlock {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// What is on it.
+        /// The lock to remove.
         lock: Lock,
     },
-    /// Nobody wants the drain any more, or it was over long ago. One that runs is undone by that.
+    /// Deletes a drain that is no longer wanted, or finished long ago. A running drain is rolled back.
     Delete {
-        /// The drain.
+        /// The drain's name.
         drain: String,
     },
-    /// When a machine is to be drained that is taken away later.
+    /// Updates a node's annotations, such as the drain time of a preemptible machine.
     Annotate {
-        /// The node.
+        /// The node's name.
         node: String,
         /// Keys and values. An empty value removes the annotation.
         annotations: Vec<(&'static str, String)>,
     },
-    /// How a policy's pool stands.
+    /// Updates a policy's status.
     Policy {
-        /// Its name.
+        /// The policy's name.
         name: String,
-        /// All of its status.
+        /// Its complete new status.
         status: NodePolicyStatus,
     },
-    /// How far a migration is.
+    /// Updates a migration's status.
     Migration {
-        /// Its name.
+        /// The migration's name.
         name: String,
-        /// All of its status.
+        /// Its complete new status.
         status: NodeMigrationStatus,
     },
 }
 
-/// A node whose turn it is.
+/// The admission of a node's drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Admission {
-    /// The name of its drain, which may be there already.
+    /// The name of the NodeDrain.
     pub drain: String,
-    /// It is.
+    /// Whether the NodeDrain already exists.
     pub exists: bool,
     /// The node's name.
     pub node: String,
-    /// Why it goes.
+    /// The causes of the drain.
     pub causes: Vec<Cause>,
-    /// To be stored last: then the node counts as away.
+    /// The status to store last. From then on, the node counts as unavailable.
     pub status: NodeDrainStatus,
 }
 
-/// What is to be written now, and when to look again if nothing happens.
+/// The changes to write now, and the time of the next evaluation.
 #[derive(Debug)]
 pub struct Steering {
-    /// What it is about.
+    /// The plan on which the changes are based.
     pub plan: Plan,
-    /// To be written one after the other.
+    /// The changes, to be written in order.
     pub changes: Vec<Change>,
-    /// When something becomes due.
+    /// The next time at which something becomes due.
     pub look_again: Option<Timestamp>,
 }
 
-/// Looks at all drains.
+/// Evaluates all drains, and returns the changes to write.
 #[must_use]
 pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
     steer_with(cluster, limits, &BTreeSet::new(), &BTreeMap::new(), now)
@@ -158,7 +158,7 @@ pub(crate) fn steer_with(
         let drain = open_drain(cluster, found);
         match &node.turn {
             Turn::Now => {
-                // First, since a machine that is taken away is drained in another way.
+                // Before the admission, since a termination time changes how the node is drained.
                 changes.extend(drain.and_then(|drain| add_causes(drain, &node.causes)));
                 let policy = node.policy.clone();
                 changes.push(Change::Admit(Box::new(admit(
@@ -174,7 +174,7 @@ pub(crate) fn steer_with(
             Turn::Later { at: due } => at(*due),
             Turn::Stays | Turn::Blocked | Turn::Next { .. } => {}
         }
-        // A drain that waits for its turn, and whose policy or migration has changed its mind.
+        // Delete a queued drain that its policy or migration no longer requests.
         if let Some(drain) = drain
             && node.causes.is_empty()
             && !phase(drain).is_running()
@@ -223,7 +223,7 @@ fn name_of(drain: &NodeDrain) -> String {
     drain.metadata.name.clone().unwrap_or_default()
 }
 
-/// The node's drain that is not over; the one that runs, if there are several.
+/// The node's unfinished drain; the running one, if there are several.
 fn open_drain<'a>(cluster: &'a Cluster, node: &Node) -> Option<&'a NodeDrain> {
     let of_node =
         cluster.drains.iter().filter(|drain| drain.spec.node == node.name && !phase(drain).is_final());
@@ -262,7 +262,7 @@ fn admit(
     }
 }
 
-/// More causes for a drain that is there: a machine that is taken away need not wait for what an older cause would.
+/// Adds new causes to an existing drain, so that a machine about to be terminated does not wait as it would for an older cause.
 fn add_causes(drain: &NodeDrain, causes: &[Cause]) -> Option<Change> {
     let is_known = |new: &&Cause| {
         let is_same = |old: &Cause| old.kind == new.kind && (old.by.is_none() || old.by == new.by);
@@ -279,7 +279,7 @@ fn delete(drain: &NodeDrain) -> Option<Change> {
     drain.metadata.deletion_timestamp.is_none().then(|| Change::Delete { drain: name_of(drain) })
 }
 
-/// Whether only migrations want it that are to be undone.
+/// Whether all of the drain's causes are migrations that are being undone.
 fn is_undone(cluster: &Cluster, drain: &NodeDrain) -> bool {
     drain.spec.causes.iter().all(|cause| {
         cluster.migrations.iter().any(|migration| {
@@ -288,7 +288,7 @@ fn is_undone(cluster: &Cluster, drain: &NodeDrain) -> bool {
     })
 }
 
-/// Whether nobody would take a lock off. Who drains by hand does so himself, unless the machine has started anew.
+/// Whether a lock has no running drain to remove it. A manual drain's lock is left to its user, unless the machine has rebooted.
 fn is_orphan(cluster: &Cluster, node: &Node, lock: &Lock) -> bool {
     let runs =
         |drain: &NodeDrain| phase(drain).is_running() && drain.metadata.name.as_ref() == Some(&lock.by);
@@ -296,7 +296,7 @@ fn is_orphan(cluster: &Cluster, node: &Node, lock: &Lock) -> bool {
     !cluster.drains.iter().any(runs) && (is_new || !lock.is_by_hand())
 }
 
-/// If no pod has gone from any of several nodes for long, each may wait for what another holds: the youngest is undone.
+/// Breaks a possible deadlock: if several drains have all been blocked for long, the newest voluntary one is rolled back.
 fn give_way(cluster: &Cluster, now: Timestamp) -> Option<Change> {
     let draining: Vec<(&NodeDrain, &NodeDrainStatus)> = cluster
         .drains
@@ -325,7 +325,7 @@ fn give_way(cluster: &Cluster, now: Timestamp) -> Option<Change> {
     Some(Change::Note { drain: name_of(drain), status: Box::new(status) })
 }
 
-/// Drains that were over long ago, or before many others of their policy.
+/// Deletes the finished drains that exceed the history's age limit, or its count limit per policy.
 fn forget(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
     let mut over: BTreeMap<Option<&str>, Vec<(Timestamp, &NodeDrain)>> = BTreeMap::new();
     for drain in &cluster.drains {

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::api::Cause;
 use crate::cluster::{Cluster, Node};
 
-/// As much of the node's name as people need to know it.
+/// Maximum characters of the node's name in a drain's name.
 const READABLE: usize = 40;
 
 /// [`name`], numbered if a finished drain has that already.
@@ -20,7 +20,7 @@ pub(super) fn unused(cluster: &Cluster, node: &Node, causes: &[Cause]) -> String
     name
 }
 
-/// The same for the same start of the same machine and the same first cause, so that two who make it make one.
+/// The name depends only on the machine, its boot and the first cause, so that concurrent creators produce a single NodeDrain.
 fn name(node: &Node, causes: &[Cause]) -> String {
     let mut hash = Xxh3::new();
     let cause = causes.first();

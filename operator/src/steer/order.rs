@@ -9,7 +9,7 @@ use crate::desired::Opinion;
 use crate::drain::{MachineEnds, Order, Overdue};
 use crate::plan::due;
 
-/// What the drain asks for now. Policies are read each time, so what people change there holds at once.
+/// The drain's current parameters. Policies are read on each call, so edits take effect at once.
 #[must_use]
 pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestamp) -> Order {
     let (spec, status) = (&drain.spec, drain.status.clone().unwrap_or_default());
@@ -19,12 +19,12 @@ pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestam
     let causes: Vec<&Cause> =
         spec.causes.iter().filter(|cause| node.is_none_or(|node| !node.has_withdrawn(cause))).collect();
     let has = |kind| causes.iter().any(|cause| cause.kind == kind);
-    // One that was over when the drain began was wrong, since the machine is still there.
+    // A termination time that had passed when the drain began was wrong, since the machine still exists.
     let was_ahead = |gone_at: &Timestamp| status.progress.begun_at.is_none_or(|begun_at| *gone_at > begun_at);
     let gone_at = causes.iter().filter_map(|cause| cause.gone_at).filter(was_ahead).min();
     let overdue = match (deadline.late, gone_at) {
         (Late::Force, _) | (_, Some(_)) if limits.may_force => Overdue::Force,
-        // What can be evicted before the machine goes had better be.
+        // Keep evicting as many pods as possible before the machine is terminated.
         (_, Some(_)) => Overdue::Persist,
         (_, None) if has(CauseKind::Interruption) => Overdue::Persist,
         (_, None) => Overdue::Undo { backoff: deadline.undo_backoff, max: deadline.max_undos },
@@ -60,7 +60,7 @@ pub(super) fn kept_for_others(drain: &NodeDrain, node: &Node) -> Option<&'static
     node.claim().or_else(|| taints?.first().copied())
 }
 
-/// The policy whose budget the drain uses, or the one that holds for its node.
+/// The policy whose budget the drain uses, or else the one that applies to its node.
 fn policy<'a>(cluster: &'a Cluster, noted: Option<&str>, node: Option<&Node>) -> Option<&'a NodePolicy> {
     let noted = noted.and_then(|name| {
         cluster.policies.iter().find(|policy| policy.metadata.name.as_deref() == Some(name))
@@ -71,7 +71,7 @@ fn policy<'a>(cluster: &'a Cluster, noted: Option<&str>, node: Option<&Node>) ->
     })
 }
 
-/// Whether all migrations that wanted the node gone are content with what it has become.
+/// Whether all causes are migrations whose requirements the node now meets.
 fn is_as_desired(drain: &NodeDrain, cluster: &Cluster, node: &Node, now: Timestamp) -> bool {
     drain.spec.causes.iter().all(|cause| {
         cause.kind == CauseKind::Migration

@@ -108,7 +108,7 @@ fn held_by_machine<'a>(cluster: &'a Cluster, policy: &str) -> Option<(&'a str, &
     })
 }
 
-/// Whether machines are taken away before their turn comes: plain arithmetic, days ahead.
+/// Predicts, possibly days ahead, whether a machine will be terminated before the budget lets its drain start.
 fn late<'a>(
     cluster: &Cluster,
     policy: &NodePolicy,
@@ -135,7 +135,7 @@ fn late<'a>(
     ))
 }
 
-/// How long drains of a policy take, from their turn to their end.
+/// The median duration of a policy's drains, from admission to completion.
 fn median(cluster: &Cluster, policy: Option<&String>) -> Option<SignedDuration> {
     let mut lasted: Vec<SignedDuration> = cluster
         .drains
@@ -249,7 +249,7 @@ fn drains_of<'a>(cluster: &'a Cluster, migration: &NodeMigration) -> impl Iterat
     })
 }
 
-/// What keeps the next node of a migration.
+/// The reason why a migration's next node waits.
 fn waits_for(plan: &Plan, migration: &str) -> Option<String> {
     let wants = |node: &&NodePlan| node.causes.iter().any(|cause| cause.by.as_deref() == Some(migration));
     plan.nodes.iter().filter(wants).find_map(|node| match &node.turn {
@@ -260,7 +260,7 @@ fn waits_for(plan: &Plan, migration: &str) -> Option<String> {
     })
 }
 
-/// The first of the pods that keep nodes of a migration from being begun.
+/// The reason and message for the first blocked node of a migration.
 fn blocked_by(plan: &Plan, migration: &str) -> Option<(&'static str, String)> {
     let wants = |node: &&NodePlan| node.causes.iter().any(|cause| cause.by.as_deref() == Some(migration));
     let mut blocked = plan.nodes.iter().filter(|node| node.turn == Turn::Blocked).filter(wants);

@@ -29,17 +29,17 @@ use api::Api;
 /// How many other nodes are looked up to check the account.
 const PEERS_MAX: usize = 20;
 
-/// Where the API is.
+/// Configuration of the Amazon EC2 provider.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Ec2 {
-    /// The region. Without it: what `AWS_REGION` says.
+    /// The region. Defaults to `AWS_REGION`.
     pub region: Option<String>,
     /// An address for all services, in place of Amazon's own.
     pub endpoint: Option<String>,
 }
 
-/// The API, and the cluster's nodes.
+/// The provider's clients for AWS and for the cluster's nodes.
 pub(super) struct Reached {
     api: Api,
     region: String,

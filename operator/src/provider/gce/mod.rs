@@ -34,13 +34,13 @@ use credentials::Credentials;
 /// A drain can end without a last call, when its node comes back as a new machine. Its attempt is dropped after this long.
 const ATTEMPT_TTL: SignedDuration = SignedDuration::from_hours(24);
 
-/// Where the API is.
+/// Configuration of the Compute Engine provider.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Gce {
-    /// The Compute Engine API: another address for private access.
+    /// The address of the Compute Engine API. Override it for private access.
     pub endpoint: String,
-    /// The metadata server, which says who asks.
+    /// The address of the metadata server, which issues access tokens.
     pub metadata: String,
 }
 
@@ -53,7 +53,7 @@ impl Default for Gce {
     }
 }
 
-/// The API, and what is in progress there.
+/// The API client, and the terminations in progress.
 pub(super) struct Reached {
     api: Api,
     /// By idempotency key, with the time of the last call.
