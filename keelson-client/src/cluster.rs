@@ -28,7 +28,7 @@ const DOUBLINGS_MAX: u32 = 6;
 /// `None` without authentication.
 pub(crate) type Token = Option<AsciiMetadataValue>;
 
-/// Decides after which failures a request is repeated.
+/// The kind of a request, which determines the failures after which it is retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
@@ -68,7 +68,7 @@ impl Call for TxnRequest {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
-    /// For one attempt.
+    /// The timeout of one attempt.
     pub(crate) request: Duration,
     /// No new round over the members starts later than this after the first attempt.
     pub(crate) retry: Duration,
@@ -192,7 +192,7 @@ impl Cluster {
         Err(Status::unavailable("the member rejected a token that it had just issued").into())
     }
 
-    /// The member's token. Logs in if there is none but `rejected`.
+    /// Returns the member's token. Logs in if none is cached, or the cached one is `rejected`.
     async fn token(
         &self,
         member: &Member,

@@ -39,20 +39,20 @@ pub enum Isolation {
     Serializable,
 }
 
-/// What a transaction wants to write: values; `None` deletes.
+/// A transaction's buffered writes, by key; `None` is a deletion.
 pub(crate) type Writes = BTreeMap<Bytes, Option<Bytes>>;
 
-/// What a transaction has read.
+/// A transaction's read set.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// Keys with their modification revisions.
     pub(crate) keys: BTreeMap<Bytes, i64>,
-    /// First keys and ends, as requests name them.
+    /// Ranges as the `key` and `range_end` of a request.
     pub(crate) ranges: BTreeSet<(Bytes, Bytes)>,
 }
 
 impl Reads {
-    /// The modification revision of a key, if it was read; 0: it was not there.
+    /// The modification revision of a key, if it was read; 0 if it did not exist.
     pub(crate) fn revision_of(&self, key: &Bytes) -> Option<i64> {
         let is_inside = |(start, end): &(Bytes, Bytes)| start <= key && (key < end || end[..] == [0]);
         let known = self.keys.get(key).copied();

@@ -183,7 +183,7 @@ impl Transaction {
     }
 }
 
-/// First key and end of all keys that begin with `prefix`, as requests name them.
+/// The `key` and `range_end` of a request for all keys with `prefix`.
 fn interval(prefix: &Bytes) -> (Bytes, Bytes) {
     let all = Bytes::from_static(b"\0");
     if prefix.is_empty() {

@@ -13,15 +13,15 @@ pub const POWER_SIGNAL: Option<c_int> = Some(libc::SIGPWR);
 /// Sets the time slice of the calling thread. Linux before 6.12 ignores it.
 pub fn set_thread_slice(nanos: u64) -> io::Result<()> {
     const SIZE: u32 = size_of::<libc::sched_attr>() as u32;
-    // SAFETY: numbers alone, for which zeros are right.
+    // SAFETY: the struct has only integer fields, for which zero is valid.
     let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
-    // SAFETY: the system writes so many bytes at most, and 0 is the calling thread.
+    // SAFETY: the kernel writes at most `SIZE` bytes, and 0 is the calling thread.
     if unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, SIZE, 0) } != 0 {
         return Err(io::Error::last_os_error());
     }
     attributes.size = SIZE;
     attributes.sched_runtime = nanos;
-    // SAFETY: the system reads as many bytes as `size` says.
+    // SAFETY: the kernel reads `size` bytes, which is the struct's size.
     if unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } != 0 {
         return Err(io::Error::last_os_error());
     }

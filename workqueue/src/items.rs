@@ -14,39 +14,39 @@ use tokio::time::Instant;
 
 use crate::metrics::Metrics;
 
-/// A delay that no process outlives, for those that reach beyond the clock.
+/// The delay that is used if the requested one overflows the clock. No process outlives it.
 const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 #[derive(Debug)]
 pub(crate) struct Items<T> {
     /// Handed out from the front. Invariant: dirty and not processing, each once.
     queue: VecDeque<T>,
-    /// What needs work, since when. Invariant: each is in `queue` or processing.
+    /// Items that need work, with the time they were added. Invariant: each is in `queue` or processing.
     dirty: BTreeMap<T, Instant>,
-    /// What a worker has, since when.
+    /// Items that workers are processing, with the time they started.
     processing: BTreeMap<T, Instant>,
-    /// What is to be added later, each at one time.
+    /// Delayed items, each with a single due time.
     delayed: BTreeMap<T, Instant>,
     /// `delayed`, the soonest first.
     timetable: BTreeSet<(Instant, T)>,
     intake: Intake,
-    /// All but what `metrics` reads off the other fields.
+    /// The metrics that `metrics` does not derive from the other fields.
     counted: Metrics,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Intake {
     Open,
-    /// Closed, and somebody waits until everything is done.
+    /// Closed, and a caller waits until all items are done.
     Draining,
     Closed,
 }
 
-/// What a worker that asks for an item is to do.
+/// The result of a worker's request for an item.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next<T> {
     Item(T),
-    /// Ask again after a change, or at this time.
+    /// Retry after a change, or at this time.
     Wait(Option<Instant>),
     End,
 }
@@ -127,7 +127,7 @@ impl<T: Clone + Ord> Items<T> {
         self.intake != Intake::Open
     }
 
-    /// Whether somebody who waits until everything is done must go on waiting.
+    /// Whether a shutdown with drain must keep waiting.
     pub(crate) fn is_draining(&self) -> bool {
         self.intake == Intake::Draining && !(self.queue.is_empty() && self.processing.is_empty())
     }
@@ -148,7 +148,7 @@ impl<T: Clone + Ord> Items<T> {
         }
     }
 
-    /// Adds what was to be added by now, as if somebody had done so in time.
+    /// Adds the delayed items that are due, each as of its due time.
     fn add_due(&mut self, now: Instant) {
         while self.timetable.first().is_some_and(|(at, _)| *at <= now) {
             let (at, item) = self.timetable.pop_first().expect("it has a first one");

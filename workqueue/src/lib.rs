@@ -55,12 +55,12 @@ pub use metrics::{Histogram, Metrics, exposition};
 pub struct Queue<T> {
     items: Mutex<Items<T>>,
     limiter: Mutex<Limiter<T>>,
-    /// Every change wakes all who wait. They are few, and a wake-up can't be lost with one that gives up waiting.
+    /// Every change wakes all waiters. They are few, and this way a cancelled waiter cannot swallow a wake-up.
     changed: Notify,
 }
 
 impl<T: Clone + Ord> Queue<T> {
-    /// An empty queue, which makes those wait that failed as `limits` say.
+    /// An empty queue that delays retries according to `limits`.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self {
@@ -77,12 +77,12 @@ impl<T: Clone + Ord> Queue<T> {
 
     /// Adds `item` once `delay` has passed.
     ///
-    /// If it waits already, the sooner time holds. Being added by others meanwhile does not end the wait.
+    /// If the item is already delayed, the earlier time applies. Adding it directly in the meantime does not cancel the delayed add.
     pub fn add_after(&self, item: T, delay: Duration) {
         self.change(|items, now| items.add_after(item, delay, now));
     }
 
-    /// Counts a failure of `item`, and adds it after the time that the [`Limits`] ask for.
+    /// Counts a failure of `item`, and adds it after the backoff that the [`Limits`] specify.
     pub fn add_rate_limited(&self, item: T) {
         let delay = self.limiter.lock().failed(&item, Instant::now());
         self.add_after(item, delay);
@@ -100,29 +100,28 @@ impl<T: Clone + Ord> Queue<T> {
 
     /// Waits for an item that needs work, and gives it to the caller alone until [`Self::done`].
     ///
-    /// `None` once the queue is shutting down and nothing is left to hand out: the worker ends. Nothing is lost if the
-    /// caller stops waiting.
+    /// Returns `None` once the queue is shutting down and empty; the worker should then exit. Cancelling the call loses no item.
     pub async fn get(&self) -> Option<T> {
         loop {
-            // From here on it notices changes, polled or not.
+            // The future receives notifications from its creation on, even before it is polled.
             let changed = self.changed.notified();
             let next = self.items.lock().next(Instant::now());
             match next {
                 Next::Item(item) => return Some(item),
                 Next::End => return None,
                 Next::Wait(None) => changed.await,
-                // Whether woken by a change or by time, it looks again.
+                // Check again after a change or the timeout.
                 Next::Wait(Some(until)) => _ = timeout_at(until, changed).await,
             }
         }
     }
 
-    /// The worker is through with `item`. If it was added meanwhile, it is queued again.
+    /// Marks `item` as processed. If it was added meanwhile, it is queued again.
     pub fn done(&self, item: &T) {
         self.change(|items, now| items.done(item, now));
     }
 
-    /// How many items wait for a worker; those that a delay holds back don't count.
+    /// Number of items that wait for a worker, excluding delayed ones.
     pub fn len(&self) -> usize {
         self.items.lock().len(Instant::now())
     }
@@ -132,7 +131,7 @@ impl<T: Clone + Ord> Queue<T> {
         self.len() == 0
     }
 
-    /// Takes nothing more. What is queued is still handed out; what a delay holds back is dropped.
+    /// Stops accepting items. Queued items are still handed out, and delayed ones are dropped.
     ///
     /// Also ends the wait of [`Self::shut_down_with_drain`].
     pub fn shut_down(&self) {
@@ -141,8 +140,7 @@ impl<T: Clone + Ord> Queue<T> {
 
     /// [Shuts down](Self::shut_down), and waits until workers are done with everything.
     ///
-    /// It waits for ever if a worker does not call [`Self::done`], or nobody calls [`Self::get`]; then
-    /// [`Self::shut_down`] ends it.
+    /// It waits forever if a worker does not call [`Self::done`], or no worker calls [`Self::get`]. [`Self::shut_down`] ends the wait.
     pub async fn shut_down_with_drain(&self) {
         self.change(|items, now| items.shut_down(true, now));
         loop {
@@ -159,7 +157,7 @@ impl<T: Clone + Ord> Queue<T> {
         self.items.lock().is_shutting_down()
     }
 
-    /// What has happened so far, and what is under way.
+    /// A snapshot of the queue's metrics.
     pub fn metrics(&self) -> Metrics {
         self.items.lock().metrics(Instant::now())
     }

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 pub struct Limits {
     /// Wait after an item's first failure; each further one doubles it.
     pub delay_min: Duration,
-    /// Longest wait that doubling leads to.
+    /// Maximum delay of the exponential backoff.
     pub delay_max: Duration,
-    /// Retries a second of all items together, once `burst` is used up. At least 1.
+    /// Retries per second across all items, once `burst` is used up. At least 1.
     pub retries_per_second: u32,
     /// Retries that may come at once after a quiet time.
     pub burst: u32,
@@ -33,7 +33,7 @@ impl Default for Limits {
 pub(crate) struct Limiter<T> {
     limits: Limits,
     failed: BTreeMap<T, Failures>,
-    /// Time until the burst is whole again, as of `at`: each retry adds its share of a second.
+    /// Time from `at` until the burst is fully restored. Each retry adds `1 / retries_per_second` seconds.
     owed: Duration,
     at: Instant,
 }
@@ -41,7 +41,7 @@ pub(crate) struct Limiter<T> {
 #[derive(Debug)]
 struct Failures {
     count: u32,
-    /// Wait after the next one.
+    /// The delay after the next failure.
     delay: Duration,
 }
 
@@ -51,9 +51,9 @@ impl<T: Clone + Ord> Limiter<T> {
         Self { limits, failed: BTreeMap::new(), owed: Duration::ZERO, at: now }
     }
 
-    /// Counts a failure of `item`; gives the time until it may be tried again.
+    /// Counts a failure of `item`, and returns the delay until its retry.
     ///
-    /// It takes its share of the common rate also when its own wait is the longer one.
+    /// The retry counts against the overall rate limit even if the item's own backoff is longer.
     pub(crate) fn failed(&mut self, item: &T, now: Instant) -> Duration {
         let Limits { delay_min, delay_max, .. } = self.limits;
         let failures =

@@ -7,19 +7,19 @@ use std::time::Duration;
 /// Figures of one queue, as of the moment when [`Queue::metrics`](crate::Queue::metrics) was called.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metrics {
-    /// Items that need work and that no worker has begun since (`workqueue_depth`).
+    /// Items that need work and that no worker has taken since they were added (`workqueue_depth`).
     pub depth: usize,
     /// Items marked as needing work, each once however often it was added (`workqueue_adds_total`).
     pub adds: u64,
-    /// Items added with a delay, be it none (`workqueue_retries_total`).
+    /// Items added with a delay, including a delay of zero (`workqueue_retries_total`).
     pub retries: u64,
     /// How long items waited for a worker (`workqueue_queue_duration_seconds`).
     pub queue_duration: Histogram,
-    /// How long workers had them (`workqueue_work_duration_seconds`).
+    /// How long workers took to process items (`workqueue_work_duration_seconds`).
     pub work_duration: Histogram,
-    /// For how long workers have had what they have now, in sum (`workqueue_unfinished_work_seconds`).
+    /// Total time spent so far on the items in progress (`workqueue_unfinished_work_seconds`).
     pub unfinished_work: Duration,
-    /// The longest of these times (`workqueue_longest_running_processor_seconds`).
+    /// The longest time spent so far on an item in progress (`workqueue_longest_running_processor_seconds`).
     pub longest_running_processor: Duration,
 }
 
@@ -40,7 +40,7 @@ const BOUNDS: [(Duration, &str); 10] = [
 /// Durations counted by decades, from 10 ns to 10 s.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram {
-    /// One for each bound, then what is longer.
+    /// One count per bound, and a last one for longer durations.
     counts: [u64; BOUNDS.len() + 1],
     sum: Duration,
 }
@@ -52,13 +52,13 @@ impl Histogram {
         self.sum += duration;
     }
 
-    /// How many durations there were.
+    /// Number of observed durations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// All of them together.
+    /// Sum of the observed durations.
     #[must_use]
     pub fn sum(&self) -> Duration {
         self.sum

@@ -29,9 +29,9 @@ use serde_saphyr::{
 
 /// Deepest nesting of lists and mappings.
 const DEPTH_MAX: usize = 128;
-/// Values that a text may have with its aliases expanded, beyond one for each of its bytes.
+/// Maximum values of a text with its aliases expanded, in addition to one per byte of the text.
 const EXTRA_NODES: usize = 250_000;
-/// Bytes that its values may have then, beyond twice its length.
+/// Maximum bytes of those values, in addition to twice the text's length.
 const EXTRA_BYTES: usize = 16 << 20;
 
 /// The documents of `text`, each parsed when it is requested. They end after the first error, which names the field and the line.
@@ -47,7 +47,7 @@ pub fn documents<T: DeserializeOwned>(text: &str) -> impl Iterator<Item = Result
             return None;
         }
         let parsed = documents.next()?.and_then(|document| match parse(&document.text, &mut left) {
-            // Again, so that the error counts lines from the start of the file.
+            // Parse again with padding, so that the error counts lines from the start of the file.
             Err(_) if document.lines_before > 0 => {
                 parse(&("\n".repeat(document.lines_before) + &document.text), &mut left)
             }
@@ -81,7 +81,7 @@ pub fn to_string(value: &impl Serialize) -> Result<String, String> {
     serde_saphyr::to_string_with_options(value, options).map_err(|error| error.to_string())
 }
 
-/// What the remaining documents of a text may expand to, together.
+/// The combined limits for the remaining documents of a text.
 #[derive(Clone, Copy)]
 struct Allowance {
     nodes: usize,

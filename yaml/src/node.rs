@@ -16,11 +16,11 @@ pub enum Node {
     Integer(i128),
     /// Any other number.
     Float(f64),
-    /// Includes what only YAML 1.1 takes for a number or a boolean: `1_000`, `010`, `yes`.
+    /// A string. This includes scalars that only YAML 1.1 reads as a number or a boolean: `1_000`, `010`, `yes`.
     Text(String),
     /// A sequence.
     List(Vec<Node>),
-    /// In the order of the file, with repeated keys and `<<` as written.
+    /// A mapping in file order, with repeated keys and `<<` as written.
     Mapping(Vec<(String, Node)>),
 }
 
