@@ -38,35 +38,39 @@ fn now() -> String {
 
 #[tokio::test]
 async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
-    let place = Place::new();
-    std::fs::create_dir(place.path("tmp")).unwrap();
-    // The member would repair entries that are still in its memory.
-    let (_member, address) = start(&place, &["--log-tail-bytes=1024"]);
-    let client = connect(address).await;
-    for marker in ["COMPACTED", "RETAINED"] {
-        put(&client, "/secrets/k", marker.to_owned() + &"v".repeat(marker.len() * 20)).await;
-    }
-    put(&client, "/secrets/other", "v".repeat(100_000)).await;
-    soon(client.kv().compact(pb::CompactionRequest { revision: 4, physical: false })).await.unwrap();
     let kinds = [("plain", "", ""), ("enc", "--recipients-file a.pub", "--identity a")];
-    rot(&place, "COMPACTED");
-    for (to, public, private) in kinds {
-        expect(
-            place.run(&format!("backup --endpoints {address} --to {to} {public}")),
-            Ok("No restore needs that data"),
-        );
-        expect(place.run(&format!("check {to} {private}")), Ok("all intact"));
-    }
-    rot(&place, "RETAINED");
-    for (to, public, private) in kinds {
+    // Each case has its own member, since a single member frees unneeded corrupt data once a backup has found it.
+    for ((to, public, private), is_needed) in kinds.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let place = Place::new();
+        std::fs::create_dir(place.path("tmp")).unwrap();
+        // The member would repair entries that are still in its memory.
+        let (_member, address) = start(&place, &["--log-tail-bytes=1024"]);
+        let client = connect(address).await;
+        let backup = format!("backup --endpoints {address} --to {to} {public}");
+        put(&client, "/secrets/first", "v".to_owned()).await;
+        if is_needed {
+            expect(place.run(&backup), Ok("to 2,"));
+        }
+        for marker in ["COMPACTED", "RETAINED"] {
+            put(&client, "/secrets/k", marker.to_owned() + &"v".repeat(marker.len() * 20)).await;
+        }
+        put(&client, "/secrets/other", "v".repeat(100_000)).await;
+        soon(client.kv().compact(pb::CompactionRequest { revision: 5, physical: false })).await.unwrap();
+        if !is_needed {
+            rot(&place, "COMPACTED");
+            expect(place.run(&backup), Ok("No restore needs that data"));
+            expect(place.run(&format!("check {to} {private}")), Ok("all intact"));
+            continue;
+        }
+        rot(&place, "RETAINED");
+        rot(&place, "COMPACTED");
         for clean in ["", "--clean"] {
-            let backup = format!("backup --endpoints {address} --to {to} --keep 1 {public} {clean}");
             expect(
-                place.run(&backup),
-                Err("the member's checkpoint is corrupt: corrupt data in 00000001.seg"),
+                place.run(&format!("{backup} --keep 1 {clean}")),
+                Err("the member's checkpoint is corrupt: corrupt data in 00000002.seg"),
             );
         }
-        expect(place.run(&format!("restore --from {to} {private} --data-dir {to}.data")), Ok("revision 4"));
+        expect(place.run(&format!("restore --from {to} {private} --data-dir {to}.data")), Ok("revision 2"));
     }
 }
 
