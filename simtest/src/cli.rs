@@ -247,14 +247,13 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
 
     use super::*;
 
     #[test]
     fn subcommands_and_flags_of_the_releases_exist() {
         compat::surface::assert_commands_exist("simtest", |words| {
-            Arguments::try_parse_from(words).expect_err("help").to_string()
+            Invocation::from_command_line(words).expect_err("help").to_string()
         });
     }
 
