@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The shortest time between two log lines about one cluster.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
-/// See the module's text.
+/// A client of one cluster that turns to another endpoint after a failure.
 #[derive(Debug)]
 pub(crate) struct Failover {
     cluster: Arc<Cluster>,

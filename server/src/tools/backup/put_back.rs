@@ -28,7 +28,8 @@ pub struct Back {
     pub revision: i64,
     /// What was, or would have been, done.
     pub counts: Counts,
-    /// Keys that were left alone: somebody changed them meanwhile, the change to a Kubernetes object is not safe, or, from [`put_back`] only, their lease no longer exists.
+    /// Skipped keys: another client changed them meanwhile, the change to a Kubernetes object is not safe,
+    /// or, from [`put_back`] only, their lease no longer exists.
     pub left: Vec<Bytes>,
 }
 

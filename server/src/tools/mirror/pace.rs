@@ -12,7 +12,7 @@ pub(super) const WINDOW_MAX: usize = 512;
 /// The smallest gap above zero.
 const GAP_MIN: Duration = Duration::from_micros(50);
 
-/// See the module's text.
+/// The limits on the mirror's requests to the target.
 pub(super) struct Pace {
     /// Requests that may be in flight.
     pub(super) window: usize,

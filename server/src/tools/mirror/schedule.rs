@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// Longer TTLs are scheduled as this one.
 const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// See the module's text.
+/// The order in which the target's leases are renewed.
 #[derive(Default)]
 pub(super) struct Schedule {
     /// The leases whose TTL is known. Invariant: each is in either `waiting` or `due`.

@@ -34,7 +34,7 @@ const QUEUE_BYTES_MAX: usize = 4 * WINDOW_BYTES_MAX;
 /// How often an idle target is checked for the writes of others.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// See the module's text.
+/// Writes the source's revisions to the target.
 pub(super) struct Writer<'a> {
     source: Failover,
     target: Failover,
