@@ -19,20 +19,21 @@ use tower::Service;
 use super::endpoint::Endpoint;
 use super::{ClientError, diagnosis};
 
-/// How long an endpoint may take to answer at all.
+/// The dial timeout, including the TLS handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it may take to respond to the first call. A member that has just started waits 5 s for a quorum before it does.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
-/// A connection on which nothing comes is asked whether it still is one; more often than every 5 s etcd does not like it.
+/// The interval of HTTP/2 keepalive pings. etcd rejects pings that are less than 5 s apart.
 const PING_EVERY: Duration = Duration::from_secs(10);
-/// Long, since the program may be writing to its disk meanwhile.
+/// Long, since the process may be blocked on disk writes meanwhile.
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes of one answer that a store may send ahead of what was read.
+/// The HTTP/2 flow-control window of one stream.
 const WINDOW_BYTES: u32 = 4 << 20;
-/// The same of all answers together. More, or a watch that nobody reads at the moment would keep back every other answer.
+/// The window of the connection. It exceeds a stream's, or a watch that is not being read would block all
+/// other responses.
 const ALL_WINDOWS_BYTES: u32 = 4 * WINDOW_BYTES;
 
-/// See the module's text. Cheap to clone.
+/// An HTTP/2 connection to one endpoint. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Connection {
     sender: http2::SendRequest<Body>,
@@ -109,12 +110,12 @@ impl Connection {
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_TIMEOUT);
         builder.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(ALL_WINDOWS_BYTES);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
-        // Its end is told to whoever waits for an answer.
+        // If the connection fails, pending requests get the error.
         tokio::spawn(connection);
         Ok(Connection { sender, base, token: None })
     }
 
-    /// Shows `token` with each request from now on.
+    /// Sends the auth `token` with each request from now on.
     pub(super) fn use_token(&mut self, token: &str) -> Result<(), ClientError> {
         let token = HeaderValue::from_str(token);
         self.token = Some(

@@ -20,7 +20,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::ClientError;
 
-/// See the module's text.
+/// A parsed endpoint address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Endpoint {
     address: Address,

@@ -60,7 +60,7 @@ impl Failover {
         Failover { cluster: Arc::clone(&self.cluster), client: Mutex::new(None) }
     }
 
-    /// The newest revision, as a quorum has it.
+    /// The current revision, by a linearizable read.
     pub(crate) async fn revision(&self) -> Result<i64> {
         self.call(async |client| client.revision().await).await
     }

@@ -40,19 +40,19 @@ use rpc::keelsonpb::sets_client::SetsClient;
 use rpc::keelsonpb::space_client::SpaceClient;
 use rpc::keelsonpb::versions_client::VersionsClient;
 
-/// How long a member may take to say whether it has a leader.
+/// The timeout of a status request, which shows whether a member has a leader.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why another store did not do what was asked.
+/// Why a request to a cluster failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
     /// The options cannot be used.
     #[error("{0}")]
     Options(String),
-    /// Nobody answers. Asking again may help.
+    /// No endpoint responds. A retry may succeed.
     #[error("cannot connect: {0}")]
     Unreachable(String),
-    /// It was refused, or the connection broke.
+    /// The server rejected the request, or the connection broke.
     // The commands print the name themselves.
     #[error("{}{}", .0.message().trim_start_matches("keelson: "), hint(.0.message()))]
     Refused(#[from] Status),
@@ -69,13 +69,13 @@ impl ClientError {
         self.has_message("revision has been compacted")
     }
 
-    /// Whether the same may succeed over a new connection.
+    /// Whether a retry on a new connection may succeed.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Options(_) => false,
             ClientError::Unreachable(_) => true,
-            // A token that ran out is renewed by connecting again.
+            // Reconnecting replaces an expired token.
             ClientError::Refused(status) => matches!(
                 status.code(),
                 tonic::Code::Unavailable
@@ -89,7 +89,7 @@ impl ClientError {
     }
 }
 
-/// What to do about an error that etcd tells in these words.
+/// Advice to append to one of etcd's error messages.
 fn hint(message: &str) -> &'static str {
     if message.contains("revision has been compacted") {
         ": use a newer revision"
@@ -104,7 +104,7 @@ fn hint(message: &str) -> &'static str {
 
 type Result<T> = std::result::Result<T, ClientError>;
 
-/// See the module's text.
+/// A client that is connected to one member.
 #[derive(Debug, Clone)]
 pub struct Client {
     endpoint: String,
@@ -113,8 +113,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the first of the endpoints that answers and knows a leader, or else to the first that answers; logs in if the options
-    /// name a user.
+    /// Connects to the first endpoint that responds and has a leader, or else to the first that responds.
+    /// Authenticates if the options name a user.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -154,12 +154,12 @@ impl Client {
         Ok(client)
     }
 
-    /// Whether the member can do more than tell what it has.
+    /// Whether the member has a leader, and so can serve more than local reads.
     async fn knows_leader(&self) -> bool {
         let mut maintenance = self.maintenance();
         match tokio::time::timeout(STATUS_TIMEOUT, maintenance.status(pb::StatusRequest {})).await {
             Ok(Ok(status)) => status.into_inner().leader != 0,
-            // It may want to know first who asks.
+            // It may require authentication first.
             Ok(Err(status)) => status.code() != tonic::Code::Unavailable,
             Err(_) => false,
         }
@@ -170,7 +170,7 @@ impl Client {
         let mut auth = AuthClient::new(self.connection.clone());
         match auth.authenticate(pb::AuthenticateRequest { name, password }).await {
             Ok(answer) => self.connection.use_token(&answer.into_inner().token),
-            // As etcdctl: a user is named where none is needed yet.
+            // As in etcdctl, credentials are ignored while authentication is disabled.
             Err(status) if status.message().contains("authentication is not enabled") => Ok(()),
             Err(status) if status.message() == "etcdserver: request timed out" => {
                 let message = format!(
@@ -204,43 +204,43 @@ impl Client {
         ))
     }
 
-    /// Keys. Answers may have any length.
+    /// The KV service, without a limit on the size of responses.
     #[must_use]
     pub fn kv(&self) -> KvClient<Connection> {
         KvClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    /// Watches, as [`Client::kv`].
+    /// The Watch service, without a limit on the size of responses.
     #[must_use]
     pub fn watch(&self) -> WatchClient<Connection> {
         WatchClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    /// Leases.
+    /// The Lease service.
     #[must_use]
     pub fn lease(&self) -> LeaseClient<Connection> {
         LeaseClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    /// The member that it is connected to.
+    /// The Maintenance service of the connected member.
     #[must_use]
     pub fn maintenance(&self) -> MaintenanceClient<Connection> {
         MaintenanceClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    /// The members, as the one that it is connected to knows them.
+    /// The member list, from the connected member's local state.
     pub(crate) async fn known_members(&self) -> Result<Vec<pb::Member>> {
         let request = pb::MemberListRequest { linearizable: false };
         Ok(ClusterClient::new(self.connection.clone()).member_list(request).await?.into_inner().members)
     }
 
-    /// Users and roles.
+    /// The Auth service.
     #[must_use]
     pub fn auth(&self) -> AuthClient<Connection> {
         AuthClient::new(self.connection.clone())
     }
 
-    /// Raft groups and who owns which keys. etcd has no such service.
+    /// Raft groups and their key ranges. etcd has no such service.
     #[must_use]
     pub fn groups(&self) -> GroupsClient<Connection> {
         GroupsClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
@@ -258,7 +258,7 @@ impl Client {
         PoliciesClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    /// Who loads the cluster. etcd has no such service.
+    /// The load by client and key. etcd has no such service.
     #[must_use]
     pub fn activity(&self) -> ActivityClient<Connection> {
         ActivityClient::new(self.connection.clone())
@@ -282,13 +282,13 @@ impl Client {
         BackupReportsClient::new(self.connection.clone())
     }
 
-    /// The files of the member that it is connected to. etcd has no such service.
+    /// Checkpoints of the connected member's files. etcd has no such service.
     #[must_use]
     pub fn backups(&self) -> BackupsClient<Connection> {
         BackupsClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    /// The newest revision, as a quorum has it.
+    /// The current revision, by a linearizable read.
     ///
     /// # Errors
     /// [`ClientError::Refused`].
@@ -299,12 +299,12 @@ impl Client {
     }
 }
 
-/// The interval of all keys that begin with `prefix`, as etcd's requests name it: first key and end.
+/// The `key` and `range_end` of a request for all keys that begin with `prefix`.
 #[must_use]
 pub fn interval(prefix: &[u8]) -> (Bytes, Bytes) {
     let all = Bytes::from_static(b"\0");
     let Some(last) = prefix.iter().rposition(|byte| *byte != 0xff) else {
-        // Nothing is behind them.
+        // The prefix has no successor, so the range is open-ended.
         return (if prefix.is_empty() { all.clone() } else { Bytes::copy_from_slice(prefix) }, all);
     };
     let mut end = prefix[..=last].to_vec();

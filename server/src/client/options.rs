@@ -9,19 +9,19 @@ use super::ClientError;
 use super::endpoint::Endpoint;
 use crate::tls::{PemFiles, ServerTrust, client_config};
 
-/// See the module's text.
+/// The endpoints, TLS settings and credentials of a client.
 #[derive(Clone, Default)]
 pub struct ClientOptions {
-    /// URLs, or `host:port`; the first that answers is taken. As in etcdctl, `host:port` and `unix://` use TLS if a CA or a
-    /// certificate is set, or `trusts_anybody`.
+    /// URLs, or `host:port`; the first that responds is used. As in etcdctl, `host:port` and `unix://` use
+    /// TLS if a CA or a certificate is set, or `trusts_anybody`.
     pub endpoints: Vec<String>,
-    /// Authorities that the store's certificate is checked by; `None`: those that the system trusts.
+    /// The CA file that verifies the server's certificate; `None` uses the system's CAs.
     pub trusted_ca: Option<PathBuf>,
-    /// What is shown to the store.
+    /// The client certificate.
     pub certificate: Option<PemPaths>,
     /// Name and password.
     pub user: Option<(String, String)>,
-    /// Take whatever certificate the store shows.
+    /// Skip the verification of the server's certificate.
     pub trusts_anybody: bool,
 }
 
@@ -51,7 +51,7 @@ impl ClientOptions {
         Endpoint::parse(endpoint, self.has_tls()).is_ok_and(|endpoint| endpoint.is_secure)
     }
 
-    /// What TLS is spoken with; `None` if no endpoint wants it.
+    /// The TLS configuration; `None` if no endpoint uses TLS.
     ///
     /// # Errors
     /// [`ClientError::Options`] with the file that cannot be used.

@@ -17,7 +17,7 @@ use super::identity::IdentityFlags;
 use super::progress::{Progress, Unit};
 use super::{Failure, bytes};
 
-/// What the flags do not say.
+/// The help text after the flags.
 const HOW: &str = "\
 Every backup is complete, but only files that earlier backups in the destination lack are copied. `keelson restore` can restore any
 revision between the last compaction and the backup. An interrupted backup needs no cleanup; the next one reuses its files.
@@ -78,7 +78,6 @@ struct Flags {
     store: StoreFlags,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let failed = |error: backup::BackupError| Failure::failed(&error);
@@ -110,7 +109,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         let mut client = Client::connect(&options).await?;
         let saved = loop {
             match backup::save_cluster_with(&client, &options, &mut catalogue, &how, &mut told).await {
-                // A member may lag or have corrupt data, and another not.
+                // If this member lags or has corrupt data, another may not.
                 Err(error)
                     if error.is_corrupt_member()
                         || matches!(&error, BackupError::Store(error) if error.is_transient()) =>
@@ -218,7 +217,7 @@ async fn report_stored(client: &Client) {
     );
 }
 
-/// Names what cannot be read, which does not keep anybody from the rest, and what other users can access.
+/// Warns of unreadable backups, which do not affect the others, and of files that other users can access.
 fn warn(catalogue: &Catalogue) {
     for warning in catalogue.permission_warnings() {
         eprintln!("keelson: warning: {warning}");

@@ -3,7 +3,7 @@
 use raft::Recovered;
 use server::backup::OFFLINE_BUMP;
 
-/// One line for each fact.
+/// The report of an offline backup, one line for each finding.
 pub(super) fn report(recovered: &Recovered) -> String {
     let Recovered { revision, highest, sets, unapplied, lost, revoked_keys, .. } = recovered;
     let mut lines = Vec::new();

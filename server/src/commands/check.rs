@@ -14,10 +14,10 @@ use raft::sets::SetId;
 use serde_json::json;
 use server::space::printable;
 
-/// Checks the directory; gives what to print, and whether all is whole.
+/// Checks the directory. Returns the report, and whether the directory is intact.
 ///
 /// # Errors
-/// [`engine::Error`] if it is no directory of a store, is in use, or cannot be read.
+/// [`engine::Error`] if it is not a data directory, is in use, or cannot be read.
 pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)> {
     let disk = super::open(directory)?;
     if let Some(report) = super::format1::report(&disk, json)? {
@@ -83,10 +83,10 @@ fn identity(reason: String) -> Damage {
     Damage { file: "IDENTITY".to_owned(), offset: 0, reason }
 }
 
-/// Says on stderr how far a long check has come: over one line of a terminal, else a line for each tenth.
+/// Prints the progress of a check to stderr: in place on a terminal, otherwise a line for every 10%.
 struct Teller {
     terminal: bool,
-    /// Stage and per cent (of a terminal) or tenth that were told last.
+    /// The last reported stage and progress: in percent on a terminal, otherwise in tenths.
     told: Option<(&'static str, u64)>,
 }
 
@@ -99,7 +99,7 @@ impl Teller {
         }
         self.told = Some((progress.stage, step));
         let text = format!("checking {}: {share} % ({})", progress.stage, progress.file);
-        // Who closed stderr does not want to know.
+        // Progress is dropped if stderr is closed.
         let _ = if self.terminal {
             write!(std::io::stderr(), "\r\x1b[K{text}")
         } else {

@@ -44,7 +44,7 @@ struct Flags {
     store: StoreFlags,
 }
 
-/// Reads `A..B` or `A..`, whose end is 0 then.
+/// Parses `A..B`, or `A..` with 0 as its end.
 fn revisions(text: &str) -> Result<(i64, i64), String> {
     let read = |text: &str| text.parse::<i64>().ok().filter(|revision| *revision > 0);
     let (from, to) = text.split_once("..").ok_or("expected A..B or A.., such as 100..200")?;
@@ -53,7 +53,6 @@ fn revisions(text: &str) -> Result<(i64, i64), String> {
     if to != 0 && to < from { Err("B must not be less than A".to_owned()) } else { Ok((from, to)) }
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let counts = super::block_on(compare(&flags))??;
@@ -98,7 +97,7 @@ async fn compare(flags: &Flags) -> Result<Counts, Failure> {
     Ok(counts)
 }
 
-/// A change in a line.
+/// Formats a change as one line.
 pub(super) fn for_people(change: &Change) -> String {
     let (sign, key) = match change {
         Change::Created(after) => ('+', &after.key),

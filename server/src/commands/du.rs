@@ -31,7 +31,6 @@ struct Flags {
     store: StoreFlags,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let request = SpaceUsageRequest {

@@ -3,12 +3,12 @@
 use server::client::ClientError;
 use server::config::ConfigError;
 
-/// What to say, and the code that the program ends with. Help that was asked for is one with code 0.
+/// An error message and the exit code. Requested help is a `Failure` with code 0.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// For people.
+    /// The message to print.
     pub(super) text: String,
-    /// 1: it did not work; 2: the words are no command line.
+    /// 1 if the command failed, 2 for a usage error.
     pub(super) code: u8,
 }
 
@@ -18,7 +18,7 @@ impl Failure {
         Failure { code: 2, ..Failure::failed(&reason) }
     }
 
-    /// It did not work.
+    /// The command failed.
     pub(super) fn failed(reason: &dyn std::fmt::Display) -> Failure {
         let reason = reason.to_string();
         // The server's own errors begin with the name too.

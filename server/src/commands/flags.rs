@@ -56,7 +56,7 @@ pub(super) struct AccessFlags {
 }
 
 impl AccessFlags {
-    /// The store at `endpoints`, asked in this way.
+    /// The client options for `endpoints`, with these credentials and TLS settings.
     pub(super) fn store(&self, endpoints: &[String]) -> ClientOptions {
         let user = self.user.as_ref().map(|user| match (&self.password, user.split_once(':')) {
             (Some(password), _) => (user.clone(), password.clone()),
@@ -113,7 +113,7 @@ pub(super) struct StoreFlags {
 }
 
 impl StoreFlags {
-    /// Where it is, and who asks.
+    /// The client options for `--endpoints`.
     pub(super) fn store(&self) -> ClientOptions {
         // These change which cluster etcdctl talks to, or as whom.
         for (variable, remedy) in
@@ -126,7 +126,7 @@ impl StoreFlags {
         self.access.store(&self.endpoints)
     }
 
-    /// Another store that is asked in the same way.
+    /// The client options for another cluster, with the same credentials and TLS settings.
     pub(super) fn same_access(&self, endpoints: &[String]) -> ClientOptions {
         self.access.store(endpoints)
     }
@@ -142,10 +142,10 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
     if bytes == 0 { Err("the rate must be greater than 0".to_owned()) } else { Ok(bytes) }
 }
 
-/// Reads the words of a command.
+/// Parses a subcommand's arguments.
 ///
 /// # Errors
-/// What clap says, which may be the help that was asked for.
+/// clap's error, which may be the requested help.
 pub(super) fn parse<T: clap::Parser>(words: &[OsString]) -> clap::error::Result<T> {
     // As in etcdctl, an empty variable sets nothing.
     let is_empty = |variable| std::env::var_os(variable).is_some_and(|value| value.is_empty());
@@ -161,7 +161,7 @@ pub(super) fn parse<T: clap::Parser>(words: &[OsString]) -> clap::error::Result<
     T::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
-/// Reads the words of a command that takes the server's flags too, and gives those that are not its own.
+/// Parses the arguments of a subcommand that also takes server flags, and returns those separately.
 ///
 /// # Errors
 /// As [`parse`].

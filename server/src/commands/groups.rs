@@ -47,13 +47,12 @@ enum Change {
     },
 }
 
-/// Reads a member's id, which is shown in hexadecimal.
+/// Parses a member ID in hexadecimal.
 fn member(text: &str) -> Result<u64, String> {
     u64::from_str_radix(text, 16)
         .map_err(|_| "expected a hexadecimal member ID, as shown by `etcdctl member list`".to_owned())
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     if let Some(Change::Lead { group: 0, .. }) = flags.change {
@@ -103,7 +102,7 @@ async fn ask(flags: &Flags) -> Result<Vec<GroupStatus>, Failure> {
     Ok(answer.map_err(|status| Failure::failed(&client.explain(status).message()))?.into_inner().groups)
 }
 
-/// The ids of the members that decide, as people read them.
+/// The IDs of the voters, in hexadecimal.
 fn voters(status: &GroupStatus) -> Vec<String> {
     status.voters.iter().map(|voter| format!("{voter:x}")).collect()
 }

@@ -13,7 +13,7 @@ use super::bump::BumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 
-/// What the flags of the command do not say.
+/// The help text after the flags.
 const HOW: &str = "\
 All other flags are server flags; start the member with the same ones afterwards. The source is not modified.
 
@@ -43,7 +43,6 @@ struct Flags {
     bump: BumpFlags,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (Flags { from, skip_hash_check, bump }, others) = parse_own(words)?;
     let mut options = ImportOptions::default();

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::bytes;
 
-/// Looks at the directory; gives what to print, and whether all of it could be read.
+/// Inspects the directory. Returns the report, and whether everything was readable.
 ///
 /// # Errors
-/// [`engine::Error`] if it is no directory of a store, is in use, or its manifest is damaged.
+/// [`engine::Error`] if it is not a data directory, is in use, or its manifest is corrupt.
 pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)> {
     let disk = super::open(directory)?;
     if let Some(report) = super::format1::report(&disk, json)? {
@@ -29,7 +29,7 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
     Ok((text, whole))
 }
 
-/// Says that a directory has only a part of the keys, if so.
+/// A line that names the replica set, if the directory has only that set's keys.
 pub(super) fn set_line(set: Option<SetId>) -> String {
     set.map_or_else(String::new, |set| {
         format!("replica set {set}: this directory has only that set's keys\n")
@@ -132,7 +132,7 @@ fn pointed_to(inventory: &Inventory, file: FileId) -> u64 {
     inventory.tables.iter().map(of_table).sum()
 }
 
-/// A key for people: escaped, and not all of a long one.
+/// A key for display: escaped, and truncated if it is long.
 fn key(key: &Bytes) -> String {
     let shown = &key[..key.len().min(48)];
     let dots = if shown.len() < key.len() { "..." } else { "" };

@@ -13,10 +13,10 @@ use super::flags::{AccessFlags, parse_own};
 use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, interrupted};
 
-/// Attempts at the cutover after which the user is told. The first few may have met expiring leases.
+/// Cutover attempts before the user is notified. The first few may be due to expiring leases.
 const WAITS_BEFORE_NOTICE: u64 = 5;
 
-/// What the flags of the command do not say.
+/// The help text after the flags.
 const HOW: &str = "\
 All other flags are server flags. The command copies the source while it serves, then replicates its changes. Once it has caught up:
 
@@ -53,7 +53,6 @@ struct Flags {
     access: AccessFlags,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (flags, others) = parse_own::<Flags>(words)?;
     let config = match config::load(others.into_iter(), std::env::vars_os())? {

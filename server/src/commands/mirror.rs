@@ -14,7 +14,7 @@ use super::flags::{StoreFlags, parse};
 use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, interrupted};
 
-/// What the flags do not say.
+/// The help text after the flags.
 const HOW: &str = "\
 Start the target from a snapshot of the source. For a Keelson target, use `keelson import` in place of etcdutl.
 
@@ -51,7 +51,6 @@ struct Flags {
     store: StoreFlags,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let (source, target) = (flags.store.store(), flags.store.same_access(&flags.to));

@@ -60,7 +60,7 @@ Options:
 
 DIR is not modified. Exit codes: 0 intact, 1 corrupt, unreadable or in use, 2 usage error.";
 
-/// One of the commands, with its words read.
+/// A subcommand with its parsed arguments.
 #[derive(Debug, PartialEq, Eq)]
 struct Command {
     what: What,
@@ -75,7 +75,7 @@ enum What {
     Inspect,
 }
 
-/// Runs the command that `args`, the words after the program's name, begin with; `None` if they begin with none.
+/// Runs the subcommand that `args` (without the binary's name) begin with; `None` if there is none.
 pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
     let what = match args.first()?.to_str()? {
         "help" => return help(args.get(1)?),
@@ -137,7 +137,7 @@ fn help(command: &OsString) -> Option<ExitCode> {
     Some(ExitCode::from(2))
 }
 
-/// Prints what came of a command.
+/// Prints a subcommand's result, and returns its exit code.
 fn end(result: Result<String, Failure>) -> ExitCode {
     match result {
         Ok(text) => output::finish(&text, ExitCode::SUCCESS),
@@ -152,7 +152,7 @@ fn end(result: Result<String, Failure>) -> ExitCode {
     }
 }
 
-/// Runs a command that talks to others.
+/// Runs an async subcommand on a single-threaded runtime.
 fn block_on<T>(command: impl Future<Output = T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(&error))?;
@@ -162,7 +162,7 @@ fn block_on<T>(command: impl Future<Output = T>) -> Result<T, Failure> {
     Ok(result)
 }
 
-/// Reads the words after the command; `None` if help is wanted.
+/// Parses the arguments after the subcommand; `None` if help is requested.
 fn parse(what: What, words: &[OsString]) -> Result<Option<Command>, String> {
     let (mut directory, mut json) = (None, false);
     let (mut words, mut identities) = (words.iter(), Vec::new());
@@ -187,7 +187,7 @@ fn parse(what: What, words: &[OsString]) -> Result<Option<Command>, String> {
     Ok(Some(Command { what, directory, json, identities }))
 }
 
-/// Takes the directory for reading; refuses etcd's.
+/// Opens a data directory read-only. Rejects one of etcd.
 fn open(directory: &std::path::Path) -> engine::Result<Arc<dyn Disk>> {
     let disk = DirDisk::open_read_only(&server::import::store_dir(directory))?;
     let names = disk.list().map_err(|error| engine::Error::io("data directory", &error))?;
@@ -201,7 +201,7 @@ fn open(directory: &std::path::Path) -> engine::Result<Arc<dyn Disk>> {
     Ok(Arc::new(disk))
 }
 
-/// A size for people.
+/// A size in human-readable units.
 fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut unit = 0;

@@ -14,7 +14,7 @@ pub(super) struct Moment {
     pub(super) backup_ms: Option<u64>,
 }
 
-/// Reads the value; the error says which forms there are.
+/// Parses a restore point. The error lists the accepted formats.
 pub(super) fn parse(text: &str) -> Result<Moment, String> {
     let parse = |text: &str| parse_at(text.trim(), Timestamp::now());
     match text.split_once('@').map(|(revision, backup)| (parse(revision), parse(backup))) {

@@ -11,9 +11,9 @@ use server::logging::{self, Format, Guard, Level, LogConfig, Output};
 /// What is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
-    /// Bytes, of how many.
+    /// Bytes, with their total.
     Bytes(u64),
-    /// Anything else; 0 if nobody knows of how many.
+    /// Any other unit, with the total; 0 if that is unknown.
     Count(u64),
 }
 
@@ -27,11 +27,11 @@ pub(super) fn log_to_stderr(level: Level) -> Result<Guard, ConfigError> {
     })
 }
 
-/// See the module's text. What goes to stderr is lost if somebody closed it.
+/// A progress reporter. Its output is dropped if stderr is closed.
 pub(super) struct Progress {
-    /// `None` where nobody looks.
+    /// `None` if stderr is not a terminal.
     bar: Option<ProgressBar>,
-    /// What is being done.
+    /// The label of the current stage.
     stage: &'static str,
 }
 
@@ -42,7 +42,7 @@ impl Progress {
         Progress { bar, stage: "" }
     }
 
-    /// Says that `done` of `unit` are done of what `stage` names.
+    /// Updates the bar: `stage` has completed `done` of `unit`.
     pub(super) fn tell(&mut self, stage: &'static str, done: u64, unit: Unit) {
         let Some(bar) = &self.bar else { return };
         if self.stage != stage {
@@ -65,7 +65,7 @@ impl Progress {
         bar.set_position(done);
     }
 
-    /// Writes a line that stays.
+    /// Prints a permanent line above the bar.
     pub(super) fn say(&self, line: &str) {
         match &self.bar {
             Some(bar) => bar.suspend(|| eprintln!("{line}")),

@@ -20,7 +20,7 @@ use super::progress::{Progress, Unit};
 use super::restore_keys::{self, WriteFlags};
 use super::selection::SelectionFlags;
 
-/// What the flags of the command do not say.
+/// The help text after the flags.
 const HOW: &str = "\
 Without a selection, all other flags are server flags; start the member with the same ones afterwards.
 
@@ -72,7 +72,6 @@ struct Flags {
     store: StoreFlags,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (flags, others) = parse_own::<Flags>(words)?;
     if let Some(selection) = flags.keys.selection()? {

@@ -1,6 +1,6 @@
 //! Formats rows as a text table with aligned columns.
 
-/// A head and its rows, each column as wide as its widest word.
+/// Formats a header and rows, with each column as wide as its widest cell.
 pub(super) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let all: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
     let widths: [usize; N] =

@@ -3,7 +3,8 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Ready once a line comes on stdin, or SIGUSR1. The signal is caught from this call on, even if the future is polled much later.
+/// Completes on a line on stdin, or on SIGUSR1. The signal is caught from this call on, even if the future is
+/// polled much later.
 pub(super) fn asked() -> impl Future<Output = ()> {
     confirmed(signal(SignalKind::user_defined1()).ok())
 }
@@ -11,7 +12,7 @@ pub(super) fn asked() -> impl Future<Output = ()> {
 #[allow(clippy::disallowed_methods, reason = "a command's, which no simulation runs")]
 async fn confirmed(mut signals: Option<Signal>) {
     let (entered, is_entered) = tokio::sync::oneshot::channel();
-    // A read of a terminal cannot be given up, so a thread is left with it.
+    // A read from a terminal cannot be canceled, so it runs on a detached thread.
     let read = move || {
         if matches!(std::io::stdin().read_line(&mut String::new()), Ok(1..)) {
             let _ = entered.send(());
@@ -25,7 +26,7 @@ async fn confirmed(mut signals: Option<Signal>) {
         }
     };
     let entered = async {
-        // Nobody will enter anything where stdin has ended.
+        // At the end of stdin, only the signal can confirm.
         if started.is_err() || is_entered.await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -36,7 +37,7 @@ async fn confirmed(mut signals: Option<Signal>) {
     }
 }
 
-/// Ready once the program is to end.
+/// Completes on SIGINT or SIGTERM.
 pub(super) async fn interrupted() {
     let Ok(mut ended) = signal(SignalKind::terminate()) else { return std::future::pending().await };
     tokio::select! {

@@ -62,30 +62,30 @@ pub use restore::{At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_f
 pub use save::{SaveOptions, Saved, save, save_cluster, save_cluster_with};
 pub use undo::ExpiredKeys;
 
-/// Why there is no backup, or nothing is made from one.
+/// Why a backup or a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The store that is to be saved.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Store(#[from] ClientError),
-    /// The folder cannot be used or written, or the keys for it are wrong.
+    /// The backup location cannot be used or written, or the encryption keys are wrong.
     #[error("{0}")]
     Folder(String),
-    /// A file is not as it was written.
+    /// A file is corrupt.
     #[error("{file} is corrupt: {reason}")]
     Damaged {
-        /// Its name in the folder.
+        /// Its name in the backup location.
         file: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// No backup has what is asked for.
+    /// No backup has the requested data.
     #[error("{0}")]
     NotThere(String),
     /// The new data directory or the flags cannot be used.
     #[error(transparent)]
     Target(#[from] ServeError),
-    /// It ended in the middle; the data directory is empty again.
+    /// The restore failed partway; the data directory has been emptied.
     #[error("restore did not complete: {0}")]
     Interrupted(raft::Error),
 }

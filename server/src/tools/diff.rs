@@ -10,14 +10,14 @@ use super::scan::{Live, Scan, Snapshot, prefix_range};
 use crate::client::{Client, ClientError, Retrying};
 use crate::protocol::pb::mvccpb::KeyValue;
 
-/// A key that is not the same at both revisions. What [`diff`] tells has no values.
+/// A key that differs between two revisions. [`diff`] reports changes without values.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    /// It is there only at the later one.
+    /// It exists only at the later revision.
     Created(KeyValue),
     /// It was written in between: before, after. If it was deleted too, it has another create revision.
     Changed(KeyValue, KeyValue),
-    /// It is there only at the earlier one.
+    /// It exists only at the earlier revision.
     Deleted(KeyValue),
 }
 
@@ -38,7 +38,7 @@ impl Change {
     }
 }
 
-/// How many keys are not the same.
+/// The number of changed keys, by kind of change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the names say it")]
 pub struct Counts {
@@ -48,7 +48,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Counts one more.
+    /// Counts `change`.
     pub fn add(&mut self, change: &Change) {
         match change {
             Change::Created(_) => self.created += 1,
@@ -58,10 +58,10 @@ impl Counts {
     }
 }
 
-/// Tells `each` how the keys that begin with `prefix` differ between the revisions `from` and `to`, in their order.
+/// Calls `each`, in key order, for the keys under `prefix` that differ between revisions `from` and `to`.
 ///
 /// # Errors
-/// [`ClientError`]; what was told until then holds.
+/// [`ClientError`]; the changes that were already reported are valid.
 pub async fn diff(
     client: &Client,
     prefix: &[u8],

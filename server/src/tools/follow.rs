@@ -26,13 +26,13 @@ const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// Probes in a row that may find the member ahead of a silent watch, before the watch is replaced.
 const SILENT_PROBES_MAX: u32 = 30;
 
-/// Why another store cannot be followed.
+/// Why a cluster's changes cannot be streamed.
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
-    /// It does not answer any more, or refuses.
+    /// The cluster is unavailable, or rejects a request.
     #[error(transparent)]
     Store(#[from] ClientError),
-    /// It threw away changes before they were read.
+    /// The cluster compacted changes before they were read.
     #[error(
         "history up to revision {0} was compacted before it was read; compact the source less often \
          (kube-apiserver: --etcd-compaction-interval, etcd: --auto-compaction-retention) and retry"
@@ -42,10 +42,10 @@ pub enum FollowError {
 
 type Result<T> = std::result::Result<T, FollowError>;
 
-/// See the module's text.
+/// The consumer's end of the stream of a cluster's changes.
 pub(crate) struct Follower {
     backlog: backlog::Receiver,
-    /// The newest that was returned or skipped.
+    /// The newest revision that was returned or skipped.
     revision: i64,
     /// Ends the thread when it is dropped.
     _running: oneshot::Sender<()>,
@@ -82,7 +82,7 @@ impl Follower {
         self.revision = self.revision.max(revision);
     }
 
-    /// The next changes, of whole revisions; never none. Cancel-safe.
+    /// The next changes: one or more complete revisions. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Vec<ImportedChange>> {
         loop {
             let mut pairs = self.backlog.receive().await?;
@@ -124,7 +124,7 @@ impl Follower {
 struct Watcher {
     cluster: Failover,
     backlog: backlog::Sender,
-    /// The newest that was queued.
+    /// The newest revision that was queued.
     revision: i64,
 }
 
@@ -175,7 +175,7 @@ impl Watcher {
     }
 }
 
-/// Ready once it is clear that a watch that is silent at `revision` will stay so.
+/// Completes when a watch that has no events after `revision` is found to be stuck, or a probe fails.
 async fn stalled(client: &Client, revision: i64) -> ClientError {
     let mut probes = 0;
     while probes < SILENT_PROBES_MAX {

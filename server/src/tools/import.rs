@@ -40,13 +40,13 @@ use database::{bump_marker, change};
 use source::Source;
 use tail::{Extent, TailError};
 
-/// Changes between two reports of how far it is.
+/// Changes between two progress reports.
 const TOLD_EVERY: u64 = 10_000;
 
 /// Why nothing was imported.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// What was to be imported cannot be used; nothing was written.
+    /// The source is unusable; nothing was written.
     #[error("{file}: {reason}")]
     Source {
         /// Its name.
@@ -57,20 +57,20 @@ pub enum ImportError {
     /// The data directory or the flags cannot be used.
     #[error(transparent)]
     Target(#[from] ServeError),
-    /// It ended in the middle, because of the source or of the disk. What was written is gone again.
+    /// The import failed partway, because of the source or the disk. The directory has been emptied.
     #[error("import did not complete, and {directory} was emptied: {reason}")]
     Interrupted {
-        /// What was begun.
+        /// The new data directory.
         directory: String,
-        /// Why it was not ended.
+        /// The cause of the failure.
         reason: String,
     },
-    /// The same, and what was written is still there.
+    /// The import failed partway, and its partial output could not be removed.
     #[error("import did not complete; remove {directory}: {reason}")]
     Left {
-        /// What was begun.
+        /// The new data directory.
         directory: String,
-        /// Why it was not ended.
+        /// The cause of the failure.
         reason: String,
     },
 }
@@ -82,7 +82,7 @@ pub struct Imported {
     pub changes: u64,
     /// Entries of a member's log that were not in its database yet.
     pub entries: u64,
-    /// Leases.
+    /// The number of leases.
     pub leases: u64,
     /// The newest revision.
     pub revision: i64,
@@ -107,7 +107,8 @@ pub fn store_dir(data_dir: &Path) -> PathBuf {
     if has_store(&imported) && !has_store(data_dir) { imported } else { data_dir.to_owned() }
 }
 
-/// Makes the data directory of `settings` from `source`. `told` hears how many changes were imported, now and then.
+/// Creates the data directory of `settings` from `source`. `told` periodically receives the number of changes
+/// imported.
 ///
 /// # Errors
 /// [`ImportError`]. A directory that already has a store is rejected.
@@ -233,7 +234,7 @@ pub(crate) struct Keys {
     pub(crate) bump_marker: Option<Revision>,
 }
 
-/// Takes in what `database` has.
+/// Starts an import with the contents of `database`.
 pub(crate) fn keys(
     database: &Database,
     disk: Arc<DirDisk>,

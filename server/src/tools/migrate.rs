@@ -36,29 +36,29 @@ const RETRY_FOR: Duration = Duration::from_secs(60);
 /// How often the source is copied, if it compacts changes while the watch is disconnected.
 const COPIES_MAX: u32 = 3;
 
-/// Why there is no new member.
+/// Why a migration failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
-    /// The source.
+    /// A request to the source failed.
     #[error("source: {0}")]
     Source(#[from] ClientError),
     /// The source cannot be followed.
     #[error("source: {0}")]
     Followed(#[from] FollowError),
-    /// Passwords are told by copies alone.
+    /// Users or roles changed after the snapshot, which is the only way to get password hashes.
     #[error("users or roles changed on the source during the migration; run it again")]
     Users,
-    /// What is here is not what is there.
+    /// The hashes of the new store and the source differ.
     #[error(
         "hash mismatch at revision {revision}: {here:x} locally, {there:x} on the source; run the \
          migration again, and report this as a bug"
     )]
     Differs {
-        /// The last one.
+        /// The revision that was hashed.
         revision: i64,
-        /// Ours.
+        /// The new store's hash.
         here: u32,
-        /// The source's.
+        /// The source's hash.
         there: u32,
     },
     /// The data directory or the flags cannot be used.
@@ -77,48 +77,50 @@ impl From<raft::Error> for MigrateError {
 
 type Result<T> = std::result::Result<T, MigrateError>;
 
-/// How far it is.
+/// The progress of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
-    /// The copy comes: bytes so far, and how many there will be.
+    /// Downloading the snapshot: bytes so far, and the total.
     Copying(u64, u64),
-    /// Changes of the copy that were taken in.
+    /// Importing the snapshot: changes so far.
     Importing(u64),
-    /// The newest revision here and there.
+    /// The revision of the new store, and that of the source.
     Following(i64, i64),
-    /// The newest revision here when it was no more than half a second behind. Told once.
+    /// The new store's revision when it first lagged by at most half a second. Reported once.
     InStep(i64),
-    /// The source is still written to: it was at this revision when it was to stand still.
+    /// The cutover waits for writes to stop; the source is at this revision.
     Waiting(i64),
-    /// Both hash their history.
+    /// Both stores hash their history up to this revision.
     Verifying(i64),
-    /// The hand-over has failed, and the source still refuses puts: why it could not be told to take them.
+    /// The cutover failed, and the source still rejects puts: why its alarm could not be cleared.
     LeftStopped(String),
 }
 
-/// How the hand-over goes.
+/// The options of the cutover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HandOver {
-    /// It begins once the store is in step, without being asked for.
+    /// Cut over as soon as the store has caught up, without confirmation.
     pub until_in_step: bool,
-    /// The source gets the alarm NOSPACE first, so that it refuses puts. If the hand-over fails it is taken back.
+    /// First raise a NOSPACE alarm on the source, so that it rejects puts. It is cleared if the cutover
+    /// fails.
     pub stops_writes: bool,
 }
 
-/// What came of it.
+/// The result of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Migrated {
-    /// The last revision, here and there.
+    /// The last revision that was migrated.
     pub revision: i64,
     /// The hash of both histories.
     pub hash: u32,
-    /// From the beginning of the hand-over until the data directory was ready.
+    /// The time from the start of the cutover until the data directory was ready.
     pub pause: Duration,
-    /// The source's revision afterwards, if it was written to. The end of a lease is no write: it ends in the new store too.
+    /// The source's revision, if it was written to after the cutover. Lease expiry does not count: the lease
+    /// expires in the new store too.
     pub written_since: Option<i64>,
 }
 
-/// Makes the data directory of `settings` from the store that `source` names, and hands over when `asked` is ready.
+/// Creates the data directory of `settings` from the cluster `source`, and cuts over when `asked` completes.
 ///
 /// # Errors
 /// [`MigrateError`]; the directory is empty again then.
@@ -163,7 +165,7 @@ pub async fn run(
         let handed = handed.await;
         if hand_over.stops_writes
             && handed.is_err()
-            // It is the only store that there is.
+            // The source remains the only store, so it must accept puts again.
             && let Err(error) = alarm(&source, AlarmAction::Deactivate).await
         {
             told(Progress::LeftStopped(error.to_string()));
@@ -184,12 +186,12 @@ pub async fn run(
 
 /// Raises, clears or reads the NOSPACE alarm that makes the source reject puts.
 async fn alarm(source: &Failover, action: AlarmAction) -> std::result::Result<(), ClientError> {
-    // That of no member: one that is really full keeps its own.
+    // Member ID 0, so that clearing it leaves the alarm of a member that is really full.
     let alarm = AlarmRequest { action: action as i32, member_id: 0, alarm: AlarmType::Nospace as i32 };
     source.call(async |client| Ok(client.maintenance().alarm(alarm).await?)).await.map(drop)
 }
 
-/// Does what takes long on a thread of its own, so that the connection is looked after.
+/// Runs blocking `work` on another thread, so that the connection is served meanwhile.
 #[allow(clippy::disallowed_methods, reason = "a command's, which no simulation runs")]
 async fn beside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;

@@ -36,16 +36,16 @@ use leases::Leases;
 use metrics::Metrics;
 use writer::Writer;
 
-/// Why the target is no mirror, or no more.
+/// Why mirroring failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
     /// The source cannot be followed.
     #[error("source: {0}")]
     Source(#[from] FollowError),
-    /// The target does not answer, or refuses.
+    /// The target is unavailable, or rejects a request.
     #[error("target: {0}")]
     Target(ClientError),
-    /// The target is ahead.
+    /// The target's revision is above the source's.
     #[error(
         "the target (revision {target}) is ahead of the source (revision {source_revision}), so it is not \
          a copy of the source"
@@ -53,10 +53,10 @@ pub enum MirrorError {
     Ahead {
         /// The target's revision.
         target: i64,
-        /// The source's.
+        /// The source's revision.
         source_revision: i64,
     },
-    /// The target's past is another one.
+    /// The target's history differs from the source's.
     #[error(
         "the histories up to revision {revision} differ: the target is not a copy of the source, or a \
          lease expired on it while no mirror was running. Save a snapshot with `etcdctl snapshot save`, \
@@ -64,38 +64,38 @@ pub enum MirrorError {
          target on it, and start the mirror immediately"
     )]
     NoCopy {
-        /// The target's.
+        /// The revision up to which they were compared.
         revision: i64,
     },
-    /// Somebody else wrote to the target.
+    /// Another client wrote to the target, or a lease expired there.
     #[error(
         "source revision {here} became revision {there} on the target: another client writes to the \
          target, or a lease expired on it, so it has diverged; restore it from a new snapshot"
     )]
     Strayed {
-        /// What was sent.
+        /// The source's revision that was sent.
         here: i64,
-        /// What came of it.
+        /// The revision that it got on the target.
         there: i64,
     },
-    /// The target takes no request that makes these changes at once.
+    /// A revision needs more operations than the target accepts in one transaction.
     #[error(
         "revision {revision} changes {changes} keys, but the target accepts {ops_max} operations per \
          transaction; restart it with a higher --max-txn-ops, and pass the same value to this command"
     )]
     TooMany {
-        /// The source's.
+        /// The source's revision.
         revision: i64,
-        /// How many.
+        /// The number of keys that it changes.
         changes: usize,
-        /// The limit.
+        /// The target's `--max-txn-ops`.
         ops_max: usize,
     },
 }
 
 type Result<T> = std::result::Result<T, MirrorError>;
 
-/// An answer of the source that is asked beside being followed.
+/// Wraps the error of a request to the source other than the watch.
 fn source_error(error: impl Into<ClientError>) -> MirrorError {
     MirrorError::Source(FollowError::Store(error.into()))
 }
@@ -104,23 +104,23 @@ fn target_error(error: impl Into<ClientError>) -> MirrorError {
     MirrorError::Target(error.into())
 }
 
-/// How far it is.
+/// The progress of a mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
     /// The target is a copy of the source at this revision.
     Begun(i64),
-    /// The newest revision there, and that of the source.
+    /// The revision of the target, and that of the source.
     Following(i64, i64),
-    /// The newest revision there when it was less than a second behind. Told once.
+    /// The target's revision when it first lagged by less than a second. Reported once.
     InStep(i64),
 }
 
-/// What came of it.
+/// The result of a cutover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mirrored {
     /// The last revision of both.
     pub revision: i64,
-    /// The hash of both histories up to there.
+    /// The hash of both histories up to `revision`.
     pub hash: u32,
 }
 
@@ -140,8 +140,8 @@ impl Default for MirrorOptions {
     }
 }
 
-/// Makes `target` follow `source` until `asked` is ready; then until nothing is missing, and compares both. `ops_max` is the target's
-/// `--max-txn-ops`.
+/// Replicates `source` to `target` until `asked` completes. Then waits until the target has caught up, and
+/// compares both. `ops_max` is the target's `--max-txn-ops`.
 ///
 /// # Errors
 /// [`MirrorError`]. The source is only read. Once the mirror has started, an unavailable cluster is logged and retried.
@@ -201,7 +201,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Everything that needs the source.
+    /// Runs all tasks that need the source, until the cutover.
     async fn replicate(
         &self,
         ops_max: usize,
@@ -227,7 +227,7 @@ impl Mirror {
         }
     }
 
-    /// Waits until the target lacks nothing, and compares both.
+    /// Waits until the target has caught up, and compares both.
     async fn cut_over(&self) -> Result<Mirrored> {
         let Mirror { source, target, leases, confirmed, .. } = self;
         loop {
@@ -246,7 +246,7 @@ impl Mirror {
     }
 }
 
-/// Ready once the target has `revision`.
+/// Completes once the target has `revision`.
 async fn reached(confirmed: &watch::Sender<i64>, revision: i64) {
     // The sender outlives the wait.
     _ = confirmed.subscribe().wait_for(|confirmed| *confirmed >= revision).await;

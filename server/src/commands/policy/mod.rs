@@ -89,7 +89,6 @@ fn method(name: String) -> serde_json::Result<Method> {
     serde_json::from_value(name.into())
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     match flags.action.as_ref().unwrap_or(&Action::Show) {

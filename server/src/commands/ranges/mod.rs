@@ -86,7 +86,6 @@ enum Action {
     Resume,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let Some(action) = &flags.action else { return list(&flags) };

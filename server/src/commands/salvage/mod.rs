@@ -52,7 +52,7 @@ struct Flags {
     bump: BumpFlags,
 }
 
-/// Runs the command with the words after it, and prints its report.
+/// Runs the subcommand, and prints its report.
 pub(super) fn run(words: &[OsString]) -> Result<ExitCode, Failure> {
     let (Flags { from, diverged, json, bump }, others) = parse_own(words)?;
     let mut options = SalvageOptions::default();

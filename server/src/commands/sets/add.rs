@@ -94,7 +94,7 @@ fn is_plain(name: &str) -> bool {
     !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
 }
 
-/// A word for a shell.
+/// Quotes an argument for a shell.
 fn quoted(word: &str) -> String {
     if word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.=:/,".contains(letter)) {
         return word.to_owned();

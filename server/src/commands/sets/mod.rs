@@ -109,7 +109,6 @@ enum Action {
     },
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     block_on(act(&flags, flags.action.as_ref().unwrap_or(&Action::List)))?

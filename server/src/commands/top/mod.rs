@@ -61,7 +61,6 @@ enum Sort {
     Bytes,
 }
 
-/// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let prefix = space::key(flags.prefix.as_deref().unwrap_or_default(), flags.escaped)?;

@@ -8,7 +8,7 @@ use crate::commands::space::NO_SLASH;
 use crate::commands::table::table;
 
 const TABLES: u32 = 6;
-/// Lines that are no row: the summary, a blank line and a head for each table, and the cursor's.
+/// Lines other than rows: the summary, a blank line and a header for each table, and the cursor's line.
 const OTHER_LINES: u32 = 2 + 2 * TABLES + 1;
 
 /// All tables that have rows, below a summary.

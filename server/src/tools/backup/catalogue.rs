@@ -28,7 +28,7 @@ use super::storage::{Decrypt, Storage, Upload, corrupt};
 use super::{BackupError, Result};
 pub use histories::Standing;
 
-/// See the module's text.
+/// The backups in one location.
 #[derive(Debug)]
 pub struct Catalogue {
     storage: Box<dyn Storage>,
@@ -158,13 +158,13 @@ impl Catalogue {
         if last.is_encrypted() { self.remove_unknown(|name| parse_receipt(name).is_some()) } else { Ok(()) }
     }
 
-    /// Begins a file of the next backup.
+    /// Creates a file of the next backup.
     pub(super) fn create(&self, stored: &str) -> Result<Part> {
         let upload = self.storage.create(stored).map_err(|error| self.unwritten(stored, &error))?;
         Ok(Part { stored: stored.to_owned(), upload, bytes: 0, crc: crc32fast::Hasher::new() })
     }
 
-    /// Ends a file that the member calls `name`.
+    /// Completes a file, whose name on the member is `name`.
     pub(super) fn end(&self, part: Part, name: &str) -> Result<Stored> {
         let Part { stored, upload, bytes, crc } = part;
         let stored = Stored { name: name.to_owned(), stored, bytes, crc: crc.finalize() };
@@ -172,7 +172,7 @@ impl Catalogue {
         Ok(stored)
     }
 
-    /// Adds a backup whose files are all there.
+    /// Adds a backup whose files are all complete.
     pub(super) fn add(&mut self, backup: Backup) -> Result<()> {
         self.backups.push(backup);
         let stale = self.stale_last().is_some();
@@ -217,7 +217,7 @@ impl Catalogue {
         Ok(old.len())
     }
 
-    /// Does the same, and removes what interrupted backups have left.
+    /// As `thin`, and also removes the leftovers of interrupted backups.
     ///
     /// # Errors
     /// [`BackupError::Folder`].
@@ -235,10 +235,10 @@ impl Catalogue {
         })
     }
 
-    /// Removes the files that `may_go` admits and no backup has.
+    /// Removes the files that match `may_go` and that no backup lists.
     fn remove_unknown(&self, may_go: impl Fn(&str) -> bool) -> Result<()> {
         if !self.unreadable.is_empty() {
-            // Nobody knows which files are theirs.
+            // An unreadable entry may list any of the files.
             return Ok(());
         }
         let failed = |error: io::Error| BackupError::Folder(format!("{}: {error}", self.path));
@@ -262,7 +262,7 @@ impl Catalogue {
     }
 }
 
-/// A file on its way.
+/// A file that is being written.
 pub(super) struct Part {
     stored: String,
     upload: Box<dyn Upload>,

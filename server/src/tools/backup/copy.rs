@@ -30,7 +30,7 @@ pub(super) enum CopyError {
     Backup(BackupError),
 }
 
-/// One copy.
+/// Copies the files of one backup.
 pub(super) struct Copier<'a> {
     pub(super) sources: Vec<Source>,
     /// Gets the files, and the description of their content.
@@ -115,7 +115,7 @@ impl Copier<'_> {
         if self.sources.iter().all(has_it) { Ok(()) } else { Err(invalid("it lists no file CURRENT")) }
     }
 
-    /// Has the members verify files, and returns the names of those that they do not vouch for.
+    /// Has the members verify files, and returns the names of those that they do not confirm as intact.
     async fn verify_on_members(&mut self, lists: &Lists) -> Result<BTreeSet<String>> {
         let verify = async |(source, files): (&mut Source, &Vec<Named>)| -> Result<Vec<String>> {
             let mut unverified = Vec::new();

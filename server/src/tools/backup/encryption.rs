@@ -35,7 +35,7 @@ pub(super) fn content_id(recipients: &Recipients, store: u64, content: &str, byt
     format!("{:032x}", hash(&format!("{store} {content} {bytes} {}", keys.join(" "))))
 }
 
-/// A file on its way to the destination.
+/// A file that is being written to the destination.
 pub(super) struct Output<'a> {
     catalogue: &'a Catalogue,
     stored: &'a str,
@@ -73,7 +73,7 @@ impl<'a> Output<'a> {
         written.map_err(|error| self.catalogue.unwritten(self.stored, &error))
     }
 
-    /// Ends the file, which the member calls `name`.
+    /// Completes the file, whose name on the member is `name`.
     pub(super) fn finish(self, name: &str) -> Result<Stored> {
         let Output { catalogue, stored, writer } = self;
         match writer {

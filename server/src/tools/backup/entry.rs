@@ -27,25 +27,26 @@ pub enum OfflineMode {
     NewestKeys,
 }
 
-/// One backup.
+/// The catalogue entry of one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     pub(super) format: u32,
-    /// Higher than that of all that were there when it was made: clocks go back. Backups that have none came before.
+    /// A sequence number above those of all earlier backups, since clocks can go back. Backups without one
+    /// sort first.
     #[serde(default)]
     pub(super) number: u64,
-    /// When it was begun: milliseconds since 1970.
+    /// When it started, in Unix milliseconds.
     pub made_ms: u64,
-    /// The latest time of a change so far, by the clock of the member that led: milliseconds since 1970.
+    /// The latest time of any change, by the leader's clock, in Unix milliseconds.
     pub changed_ms: u64,
     /// The cluster's id. A store that was restored with the same flags has another one, with the same upper half. An encrypted backup
     /// records only that half.
     pub cluster_id: u64,
     /// The newest revision in it.
     pub revision: i64,
-    /// The oldest revision that can be had from it.
+    /// The oldest revision that can be restored from it.
     pub oldest: i64,
-    /// The members, each with the number of its store, which no other store has.
+    /// The unique store ID of each member, by member ID.
     #[serde(default)]
     pub(super) stores: BTreeMap<u64, u64>,
     /// See [`raft::Archive::forks`].
@@ -92,7 +93,7 @@ pub struct Backup {
 pub(super) struct Stored {
     /// What the member calls it, after the [`prefix`] of its set.
     pub(super) name: String,
-    /// Its name in the folder.
+    /// Its name in the backup location.
     pub(super) stored: String,
     /// Length and checksum as stored: of the ciphertext, if it is encrypted.
     pub(super) bytes: u64,
@@ -100,13 +101,13 @@ pub(super) struct Stored {
 }
 
 impl Backup {
-    /// Bytes of all its files, also those that others have too.
+    /// The size of all its files, including shared ones.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// When it was made, for people.
+    /// Its start time, formatted for display.
     #[must_use]
     pub fn time(&self) -> String {
         self.made().to_string()
@@ -237,7 +238,8 @@ impl Backup {
         timestamp(self.made_ms)
     }
 
-    /// The same as it stands in names, which are copied by tools that take a colon for a host's end.
+    /// The time as it appears in file names: without colons, which copying tools take for the end of a host
+    /// name.
     fn time_in_names(&self) -> String {
         self.made().strftime(TIME).to_string()
     }
@@ -246,7 +248,7 @@ impl Backup {
         format!("{}{}{ENDING}", if self.is_encrypted() { ENCRYPTED } else { "" }, self.time_in_names())
     }
 
-    /// What a file is called in the folder that is its own.
+    /// The stored name of a file that is not shared with other backups.
     pub(super) fn own_name(&self, name: &str) -> String {
         format!("{}-{name}{}", self.time_in_names(), if self.is_encrypted() { AGE } else { "" })
     }

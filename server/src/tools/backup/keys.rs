@@ -45,7 +45,7 @@ impl Recipients {
         Ok(recipients)
     }
 
-    /// Draws the key of one file.
+    /// Creates an encryptor with a random key for one file.
     pub(super) fn encryptor(&self) -> Result<age::Encryptor> {
         age::Encryptor::with_recipients(self.keys.values().map(|key| &**key as _)).map_err(|error| {
             BackupError::Folder(format!("cannot encrypt to these recipients together: {error}"))

@@ -11,7 +11,8 @@ use super::s3::Bucket;
 use super::{BackupError, Result};
 
 impl Catalogue {
-    /// Takes the folder, or `s3://BUCKET/PREFIX`, for this process alone, and makes it if there is none. Restricts it and the backups in it to their owner.
+    /// Opens and locks a directory or `s3://BUCKET/PREFIX`, creating it if it is missing. Restricts it and
+    /// the backups in it to their owner.
     ///
     /// # Errors
     /// [`BackupError::Folder`], [`BackupError::Damaged`].
@@ -19,7 +20,7 @@ impl Catalogue {
         Catalogue::open_at(path, true)
     }
 
-    /// Opens a folder in which nothing is written, also while somebody else does: what is in it now is whole.
+    /// Opens a location read-only. Another process may be writing to it: the backups listed now are complete.
     ///
     /// # Errors
     /// As [`Catalogue::open`].
@@ -49,7 +50,6 @@ impl Catalogue {
     }
 }
 
-/// See the module's text.
 #[derive(Debug, PartialEq, Eq)]
 enum Location<'a> {
     Directory(&'a Path),

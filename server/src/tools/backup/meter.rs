@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How far it is.
+/// The progress of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// Bytes that were copied.
     pub copied: u64,
-    /// Bytes that are to be.
+    /// Total bytes to copy.
     pub new: u64,
 }
 

@@ -17,9 +17,9 @@ pub(super) const AGE: &str = ".age";
 pub(super) const RECEIPT: &str = ".verified";
 /// Prefix of an encrypted backup's entry. Release 26b16b3 prunes an entry that it cannot read only if its name sorts before a time.
 pub(super) const ENCRYPTED: &str = "encrypted-";
-/// How a time stands in names.
+/// The time format in file names.
 pub(super) const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
-/// Longest name of a member's file, bytes; leaves room for a time before it and [`PART`] behind it.
+/// Longest name of a member's file, bytes; leaves room for a time before it and [`PART`] after it.
 const MEMBER_NAME_BYTES_MAX: usize = 200;
 
 /// A file of a backup, as an endpoint or a catalogue describes it.
@@ -150,12 +150,12 @@ fn is_member_name(name: &str) -> bool {
         && !name.contains(AGE)
 }
 
-/// Whether this is a time as [`TIME`] gives it.
+/// Whether `text` has the format [`TIME`].
 fn is_time(text: &str) -> bool {
     is_like(text, "00000000T000000.000Z")
 }
 
-/// Whether a name is made like another one, in which `0` stands for any digit, and `f` for a hexadecimal one.
+/// Whether `text` matches the pattern `like`, in which `0` is any digit and `f` any hexadecimal digit.
 fn is_like(text: &str, like: &str) -> bool {
     let fits = |(byte, like): (u8, u8)| match like {
         b'0' => byte.is_ascii_digit(),

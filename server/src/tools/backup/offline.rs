@@ -45,7 +45,7 @@ impl DataDirs {
     /// Adds their backup to `catalogue`, and reports what it lacks.
     ///
     /// # Errors
-    /// [`BackupError`]; all backups that there were are still there.
+    /// [`BackupError`]; existing backups are kept.
     pub async fn save(
         self,
         mode: OfflineMode,

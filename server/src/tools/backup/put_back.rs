@@ -10,35 +10,35 @@ use super::{At, BackupError, Result};
 use crate::client::Client;
 use crate::tools::diff::{Change, Counts};
 
-/// What is to be done.
+/// The options of a key restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PutBack {
-    /// The moment.
+    /// The restore point.
     pub at: At,
-    /// Keys that came later are deleted.
+    /// Delete the keys that were created after the restore point.
     pub deletes: bool,
-    /// Nothing is done but told.
+    /// A dry run: report the changes without writing them.
     pub is_rehearsal: bool,
 }
 
-/// What came of it.
+/// The result of a key restore.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Back {
-    /// The revision of the backup that the keys are of now.
+    /// The revision that the keys were restored to.
     pub revision: i64,
-    /// What was, or would have been, done.
+    /// The changes that were made, or would be in a dry run.
     pub counts: Counts,
     /// Skipped keys: another client changed them meanwhile, the change to a Kubernetes object is not safe,
     /// or, from [`put_back`] only, their lease no longer exists.
     pub left: Vec<Bytes>,
 }
 
-/// Makes the keys that begin with `prefix` what they were, from the backups in `folder`. `each` is called after a key is written:
-/// in key order, except that Kubernetes objects follow their dependencies.
+/// Restores the keys that begin with `prefix` from the backups in `folder`. `each` is called after a key is
+/// written: in key order, except that Kubernetes objects follow their dependencies.
 /// Keys whose lease no longer exists are skipped and listed in [`Back::left`].
 ///
 /// # Errors
-/// [`super::BackupError`], also if the prefix matches nothing; what was told until then was done.
+/// [`super::BackupError`], also if the prefix matches nothing. Changes that were already reported stay.
 pub async fn put_back(
     client: &Client,
     folder: &Path,

@@ -15,37 +15,37 @@ use crate::util::clock;
 
 /// What a restore adds to the revision of an [offline](Backup::offline) backup by default.
 pub const OFFLINE_BUMP: u64 = 1_000_000_000;
-/// Changes between two reports of how far it is.
+/// Changes between two progress reports.
 const TOLD_EVERY: u64 = 10_000;
 
-/// The moment that is wanted.
+/// A restore point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum At {
-    /// That of the backup with the newest data.
+    /// The end of the backup with the newest data.
     #[default]
     Newest,
     /// This revision of the current history, or of [one backup](Catalogue::with_backup).
     Revision(i64),
-    /// What was the newest revision at this time, by the calendar of the member that led: milliseconds since 1970.
+    /// The revision that was current at this time, by the leader's clock, in Unix milliseconds.
     Time(u64),
 }
 
-/// What was restored.
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     /// The newest revision of the new store.
     pub revision: i64,
-    /// Changes that it has.
+    /// The number of changes that were written.
     pub changes: u64,
-    /// When the backup was made that it comes from.
+    /// The time of the backup that was restored.
     pub from: String,
 }
 
-/// Makes the data directory of `settings` from the backups in `folder`. `told` hears how many changes were written, now and then. The
-/// revision of an offline backup is bumped by [`OFFLINE_BUMP`].
+/// Creates the data directory of `settings` from the backups in `folder`. `told` periodically receives the
+/// number of changes written. The revision of an offline backup is bumped by [`OFFLINE_BUMP`].
 ///
 /// # Errors
-/// [`BackupError`]. A directory that already has a store is rejected; of what was begun nothing is left.
+/// [`BackupError`]. A directory that already has a store is rejected. Partial output is removed.
 pub fn restore(folder: &Path, at: At, settings: &Settings, told: &mut dyn FnMut(u64)) -> Result<Restored> {
     restore_from(&Catalogue::open_read_only(folder)?, at, None, settings, told)
 }
@@ -127,7 +127,7 @@ pub fn restore_member(
     match restored {
         Ok(revision) => Ok((Restored { revision, changes, from }, point)),
         Err(error) => {
-            // What is left is marked, and refused by name.
+            // If this fails, the directory stays marked as unfinished, and is rejected as such.
             _ = clear(&settings.data_dir);
             Err(BackupError::Interrupted(match error {
                 raft::Error::NoSpace => raft::Error::Storage(format!(
@@ -156,7 +156,8 @@ impl Catalogue {
         self
     }
 
-    /// A backup that has the moment, opened, and the revision that was the newest then. Remote files are downloaded to `scratch`.
+    /// Opens a backup that covers `at`, and resolves that to a revision. Remote files are downloaded to
+    /// `scratch`.
     pub(super) fn find_moment(&self, at: At, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
         let (backup, revision) = match at {
             At::Newest => self.newest().map(|newest| (newest, newest.revision))?,

@@ -21,7 +21,7 @@ use super::{BackupError, Result, remote, sets};
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::util::clock;
 
-/// How often checkpoints are taken before they must fit together.
+/// Attempts to get checkpoints that are consistent with each other.
 const ATTEMPTS_MAX: u32 = 5;
 /// Between two attempts. Members need a moment to end their last checkpoint.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
@@ -51,20 +51,21 @@ impl SaveOptions {
     }
 }
 
-/// A backup that was made.
+/// The result of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
-    /// What is in it.
+    /// Its catalogue entry.
     pub backup: Backup,
     /// Bytes that had to be copied for it.
     pub copied_bytes: u64,
 }
 
-/// Saves the member that `client` is connected to, at no more than `rate` bytes a second. An interrupted one leaves what it has copied to
-/// the next.
+/// Backs up the member that `client` is connected to, at no more than `rate` bytes a second. The next backup
+/// reuses what an interrupted one has copied.
 ///
 /// # Errors
-/// [`BackupError`], also if the cluster has several replica sets: see [`save_cluster`]. All backups that there were are still there.
+/// [`BackupError`], also if the cluster has several replica sets: see [`save_cluster`]. Existing backups are
+/// kept.
 pub async fn save(
     client: &Client,
     catalogue: &mut Catalogue,
@@ -85,7 +86,7 @@ pub async fn save(
 /// another member was behind and could not catch up.
 ///
 /// # Errors
-/// [`BackupError`]; all backups that there were are still there.
+/// [`BackupError`]; existing backups are kept.
 pub async fn save_cluster(
     client: &Client,
     options: &ClientOptions,
@@ -99,7 +100,7 @@ pub async fn save_cluster(
 /// As [`save_cluster`], also for encrypted and clean backups.
 ///
 /// # Errors
-/// As there.
+/// As `save_cluster`.
 pub async fn save_cluster_with(
     client: &Client,
     options: &ClientOptions,
@@ -215,14 +216,14 @@ pub(super) fn next_backup(
 ) -> Result<Backup> {
     catalogue.check_kind(encrypts)?;
     let mut ids = catalogue.backups().iter().map(|backup| backup.cluster_id);
-    // After a restore they go on.
+    // A cluster that was restored with the same flags continues in the same location.
     if let Some(other) = ids.find(|other| !has_same_flags(*other, cluster_id)) {
         return Err(BackupError::Folder(format!(
             "the location holds backups of cluster {other:x}, but this is cluster {cluster_id:x}; specify another location"
         )));
     }
     let number = catalogue.backups().last().map_or(0, |newest| newest.number).saturating_add(1);
-    // The time names its files, and a clock may show it twice.
+    // File names contain the time, which must be unique even if the clock repeats it.
     while catalogue.backups().iter().any(|backup| backup.made_ms == made_ms) {
         made_ms += 1;
     }

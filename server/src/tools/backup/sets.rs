@@ -31,7 +31,7 @@ pub(super) async fn open(
 ) -> Result<(Vec<Source>, i64)> {
     let cluster_id = Candidate::ask(client.clone()).await?.header.cluster_id;
     let members = client.known_members().await?;
-    // What is reached by TLS must not lead to a login in plain text.
+    // If the given endpoint uses TLS, credentials must not be sent to another in plain text.
     let is_safe = |url: &&String| options.is_secure(url) || !options.is_secure(client.endpoint());
     let listed = Candidate::all(options, options.endpoints.iter()).await;
     let choose = async |(set, ids): (&SetId, &Vec<u64>)| {
@@ -45,7 +45,7 @@ pub(super) async fn open(
                 .flat_map(|member| &member.client_ur_ls);
             found.extend(Candidate::all(options, urls.filter(is_safe)).await);
         }
-        // Without a leader nobody catches up, so the most advanced is best.
+        // Without a leader no member catches up, so the most advanced is best.
         let rank =
             |it: &&Candidate| if it.knows_leader { i64::MIN } else { it.header.revision.saturating_neg() };
         let best = found.iter().flatten().filter(is_in_set).min_by_key(rank);

@@ -129,7 +129,7 @@ async fn share_intact(
     catalogue: &Catalogue,
 ) -> Result<()> {
     let manifests = manifests(sources).await?;
-    // In turns, since the members end an idle checkpoint.
+    // In batches, since the members close an idle checkpoint.
     for copies in copies.chunks(16) {
         keep_alive(sources).await?;
         let mut files = manifests.clone();

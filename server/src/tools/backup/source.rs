@@ -23,7 +23,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(60);
 /// How long to wait until a member has removed its checkpoint.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A checkpoint of the member, for as long as this lives.
+/// A checkpoint on the member, which is kept until this is dropped.
 pub(super) struct Source {
     asks: mpsc::UnboundedSender<pb::CheckpointRequest>,
     answers: Streaming<pb::CheckpointResponse>,
@@ -179,7 +179,7 @@ impl BackupError {
     }
 }
 
-/// The other side has ended the call.
+/// The error for a stream that the member has closed.
 fn gone() -> BackupError {
     ClientError::from(tonic::Status::unavailable("the member closed the checkpoint stream")).into()
 }

@@ -52,7 +52,7 @@ pub(super) trait Storage: Send + Sync + std::fmt::Debug {
     /// Opens a file for many reads in any order. A remote file is copied to `spool`.
     fn fetch(&self, name: &str, spool: &Spool) -> io::Result<Arc<dyn File>>;
 
-    /// Begins a file, which replaces any other of that name when it is finished.
+    /// Creates a file, which replaces any other of that name when it is finished.
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>>;
 
     /// Removes a file; durable after [`Storage::sync`].
@@ -67,7 +67,7 @@ pub(super) trait Upload: Send {
     /// Appends bytes.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
 
-    /// Gives the file its name.
+    /// Completes the file under its final name.
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 

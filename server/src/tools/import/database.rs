@@ -13,7 +13,7 @@ use crate::api::{StoredLease, permission_of};
 use crate::bolt::{Items, ReadError, Reader};
 use crate::protocol::pb::{authpb, etcdserverpb, mvccpb};
 
-/// All buckets that etcd has; with others in it a database is of a version that nobody here knows.
+/// All of etcd's buckets. A database with any other is of an unknown version.
 const BUCKETS: [&str; 10] = [
     "alarm",
     "auth",
@@ -26,7 +26,7 @@ const BUCKETS: [&str; 10] = [
     "members_removed",
     "meta",
 ];
-/// Versions of the database that say their name: older ones say none.
+/// The supported values of `storageVersion`. Older databases have none.
 const VERSIONS: [&str; 2] = ["3.6.0", "3.7.0"];
 
 type Result<T> = std::result::Result<T, ReadError>;
@@ -34,14 +34,14 @@ type Result<T> = std::result::Result<T, ReadError>;
 /// An open database, all of whose buckets are known.
 pub(crate) struct Database(Reader);
 
-/// How far a member had come when its database was last written.
+/// A member's raft position when its database was last written.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Position {
-    /// raft index of the last entry whose effects are in it, and its term.
+    /// The raft index of the last applied entry.
     pub(super) index: u64,
-    /// See `index`.
+    /// The term of that entry.
     pub(super) term: u64,
-    /// Who voted then.
+    /// The voters at that entry.
     pub(super) voters: BTreeSet<u64>,
 }
 
@@ -65,7 +65,7 @@ impl From<StoredMember> for Member {
     }
 }
 
-/// An alarm: of which member, and etcd's number of its kind.
+/// Active alarms, each as the member ID and etcd's `AlarmType`.
 pub(super) type Alarms = BTreeSet<(u64, i32)>;
 
 impl Database {
@@ -84,7 +84,7 @@ impl Database {
         Ok(database)
     }
 
-    /// One of the things that etcd notes about the database itself.
+    /// A value of etcd's `meta` bucket.
     fn fact(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let Some(mut facts) = self.0.bucket("meta")? else { return Ok(None) };
         while let Some((key, value)) = facts.next_item()? {
@@ -95,7 +95,7 @@ impl Database {
         Ok(None)
     }
 
-    /// The raft index of the last entry whose effects are in it.
+    /// The raft index of the last applied entry.
     pub(super) fn applied_index(&self) -> Result<u64> {
         self.number("consistent_index")?.ok_or(ReadError::Foreign("consistent_index is missing"))
     }
@@ -115,7 +115,7 @@ impl Database {
         Ok(self.fact(name)?.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes))
     }
 
-    /// Every change of a key that is still there, oldest first, for [`change`].
+    /// All changes that are not compacted, oldest first, for [`change`] to decode.
     pub(super) fn changes(&self) -> Result<Items> {
         self.0.bucket("key")?.ok_or(ReadError::Foreign("the key bucket is missing"))
     }
@@ -180,7 +180,7 @@ impl Database {
         Ok(leases)
     }
 
-    /// Users and roles, and whether they matter.
+    /// Users and roles, and whether authentication is enabled.
     pub(crate) fn accounts(&self) -> Result<Accounts> {
         let mut accounts = Accounts::default();
         if let Some(mut facts) = self.0.bucket("auth")? {
@@ -224,7 +224,7 @@ pub(super) fn bump_marker(key: &[u8], value: &[u8], compacted: i64) -> Option<Re
     (value.is_empty() && !deleted && revision.sub == 0 && revision.main <= compacted).then_some(revision)
 }
 
-/// A change as etcd stores it.
+/// Decodes an item of etcd's `key` bucket.
 pub(super) fn change(key: &[u8], value: Vec<u8>) -> std::result::Result<ImportedChange, &'static str> {
     let (revision, deleted) = revision(key).ok_or("malformed revision in the key bucket")?;
     let pair =

@@ -125,7 +125,8 @@ impl EtcdMember {
         Ok(disk)
     }
 
-    /// Records the state of etcd's database, and the end of the log that the members have `chosen`. Due before the store is written.
+    /// Records the state of etcd's database, and the end of the log that the members have `chosen`. Call it
+    /// before the store is written.
     ///
     /// # Errors
     /// From the disk.

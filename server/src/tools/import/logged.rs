@@ -14,7 +14,7 @@ use raft::{Asker, LoggedRequest};
 use crate::api;
 use crate::protocol::pb::etcdserverpb as pb;
 
-/// etcd's `InternalRaftRequest`: one of its fields is there.
+/// etcd's `InternalRaftRequest`, which has one request field set.
 #[derive(Clone, PartialEq, Message)]
 struct Stored {
     #[prost(message, optional, tag = "100")]
@@ -81,7 +81,7 @@ struct Stored {
     downgrade_version_test: Option<Ignored>,
 }
 
-/// Who asked.
+/// etcd's `RequestHeader`, which identifies the user.
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(string, tag = "2")]
@@ -90,11 +90,11 @@ struct Header {
     auth_revision: u64,
 }
 
-/// A message of which only matters that it is there.
+/// A message whose content is ignored; only its presence matters.
 #[derive(Clone, PartialEq, Message)]
 struct Ignored {}
 
-/// A request of etcd's second API: until 3.5 members told each other by it who they are.
+/// A request of etcd's v2 API, by which members published their attributes until 3.5.
 #[derive(Clone, PartialEq, Message)]
 struct SecondApi {
     #[prost(string, tag = "2")]
@@ -103,21 +103,21 @@ struct SecondApi {
     path: String,
 }
 
-/// What a request means for what is imported.
+/// The effect of a logged request on the imported state.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Meaning {
-    /// Something may change.
+    /// Requests to replay, and their user.
     Requests(Asker, Vec<LoggedRequest>),
-    /// An alarm goes on or off.
+    /// An alarm is activated or deactivated.
     Alarm(pb::AlarmRequest),
-    /// Nothing.
+    /// No effect.
     Nothing,
 }
 
-/// Reads a request.
+/// Decodes a logged request.
 ///
 /// # Errors
-/// Why it cannot be said what it would have done.
+/// The reason why its effect cannot be determined.
 pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
     let Ok(stored) = Stored::decode(data) else { return second_api(data) };
     let asker = stored.header.map_or_else(Asker::default, |header| Asker {
@@ -220,7 +220,7 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
     }
 }
 
-/// A user's password as it is stored. Until 3.4 etcd made the hash when it came to the request.
+/// The stored hash of a user's password. Up to 3.4, etcd hashed it only when it applied the request.
 fn hash(password: &str, hashed: &str) -> Result<Bytes, &'static str> {
     if !password.is_empty() && hashed.is_empty() {
         return Err("a password that is not hashed");
@@ -228,7 +228,7 @@ fn hash(password: &str, hashed: &str) -> Result<Bytes, &'static str> {
     BASE64_STANDARD.decode(hashed).map(Bytes::from).map_err(|_| "a password with an invalid hash")
 }
 
-/// Whether all of a transaction's operations are of a kind that there is.
+/// Whether all of a transaction's operations are of a known type.
 fn is_known(txn: &Txn) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| match op {
         TxnOp::Txn(nested) => is_known(nested),
@@ -239,7 +239,7 @@ fn is_known(txn: &Txn) -> bool {
 
 fn second_api(data: &[u8]) -> Result<Meaning, &'static str> {
     let request = SecondApi::decode(data).map_err(|_| "a malformed request")?;
-    // What members tell of themselves lies below a path that no client reaches.
+    // Member attributes are under a path that clients cannot access.
     let is_of_members = request.path.starts_with("/0/") || request.method == "SYNC";
     if is_of_members { Ok(Meaning::Nothing) } else { Err("an etcd v2 API request") }
 }

@@ -15,22 +15,22 @@ use crate::bolt::Reader;
 use crate::settings::Settings;
 use crate::tools::wal::{ConfChangeKind, Log, Logged};
 
-/// Bytes of the sum behind a copy; a database without one is a whole number of these blocks long.
+/// The size of a snapshot's trailing checksum. A database without one is a multiple of `BLOCK_BYTES` long.
 const SUM_BYTES: u64 = 32;
 const BLOCK_BYTES: u64 = 512;
-/// Bytes read at once for the sum.
+/// Bytes read at once for the checksum.
 const READ_BYTES: u64 = 1024 * 1024;
 /// More members than any etcd cluster begins with. It keeps a long WAL from being read twice.
 const FOUNDERS_MAX: u64 = 64;
 
-/// What is imported, looked through as far as can be done without reading all keys.
+/// The source of an import, validated as far as possible without reading all keys.
 pub(super) struct Source {
     pub(super) database: Database,
-    /// What a member's log has beside.
+    /// The WAL entries that the database has not applied, if the source is a member's directory.
     pub(super) tail: Option<Tail>,
     /// The members of a directory that was just restored or created; those in its database may be another cluster's.
     pub(super) founders: Option<Vec<Member>>,
-    /// Keeps etcd from starting on a member's folder while it is read.
+    /// Keeps etcd from starting on the directory while it is read.
     _lock: Option<StdFile>,
 }
 
@@ -116,8 +116,9 @@ fn folder(
 
 /// The members that the WAL begins with, if the database has applied exactly their entries, as after a restore.
 ///
-/// Such a database cannot be asked. etcdctl 3.4 leaves the old cluster's term, voters and members in it, and etcdutl adds no voters
-/// to a snapshot of 3.4. Whatever makes the WAL unreadable here is reported when it is opened for the import.
+/// Such a database's own records are unreliable. etcdctl 3.4 leaves the old cluster's term, voters and
+/// members in it, and etcdutl adds no voters to a snapshot of 3.4. Whatever makes the WAL unreadable here is
+/// reported when it is opened for the import.
 fn founders(log_folder: &Path, applied_index: u64) -> Option<Vec<Member>> {
     if !(1..=FOUNDERS_MAX).contains(&applied_index) {
         return None;
@@ -133,7 +134,7 @@ fn founders(log_folder: &Path, applied_index: u64) -> Option<Vec<Member>> {
     (1..=applied_index).map(founder).collect()
 }
 
-/// Takes the lock that etcd holds while it runs, beside others who only read.
+/// Takes a shared lock on the database, which a running etcd locks exclusively.
 #[allow(clippy::disallowed_methods, reason = "another program's file, which is locked and not read here")]
 pub(super) fn lock(database: &Path) -> Result<StdFile, String> {
     let file = StdFile::open(database).map_err(|error| error.to_string())?;
@@ -157,7 +158,7 @@ pub(super) fn open(path: &Path) -> Result<Arc<dyn File>, String> {
     disk.open(name).map_err(|error| error.to_string())
 }
 
-/// Holds the first `len` bytes against the sum behind them.
+/// Verifies the first `len` bytes against the checksum that follows them.
 fn check_sum(file: &dyn File, len: u64) -> Result<(), String> {
     let said = |error: io::Error| error.to_string();
     let (mut sum, mut at) = (Context::new(&SHA256), 0);

@@ -22,10 +22,10 @@ use crate::tools::wal::{ConfChangeKind, Log, LogError, Logged};
 /// Why the end of the log cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TailError {
-    /// The log itself.
+    /// The WAL cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Nobody can say what etcd would make of it.
+    /// It cannot be determined whether or how etcd would apply an entry.
     #[error(
         "WAL entry {index} is not applied to the database yet, and is {reason}. To apply it, start etcd \
          on the directory once and stop it with SIGTERM; or import a snapshot from `etcdctl snapshot \
@@ -37,12 +37,12 @@ pub(super) enum TailError {
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// What takes the requests in has failed.
+    /// Applying a request to the new store failed.
     #[error(transparent)]
     Target(#[from] raft::Error),
 }
 
-/// Whose log it is: etcd's `Metadata`.
+/// etcd's WAL `Metadata`: the member that wrote the log.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Owner {
     #[prost(uint64, tag = "1")]
@@ -51,7 +51,7 @@ pub(super) struct Owner {
     pub(super) cluster_id: u64,
 }
 
-/// Which entries count.
+/// Which entries are replayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     Committed,
@@ -65,7 +65,7 @@ pub(crate) struct EntryId {
     pub(crate) index: u64,
 }
 
-/// See the module's text.
+/// The WAL entries that the database has not applied.
 pub(super) struct Tail {
     log: Log,
     extent: Extent,
@@ -78,7 +78,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// What `log` has behind `position`. Leases get at least `ttl_seconds_min`, as from any leader.
+    /// The entries of `log` after `position`. Lease TTLs are raised to `ttl_seconds_min`, as a leader would.
     pub(super) fn new(
         log: Log,
         extent: Extent,
@@ -97,10 +97,10 @@ impl Tail {
         }
     }
 
-    /// Gives `take` each request that counts, in order; gives how many entries there are.
+    /// Passes each request to replay to `take`, in order. Returns the number of entries.
     ///
     /// # Errors
-    /// [`TailError`]; that it can be applied shows only at the end, so call this with a `take` that does nothing first.
+    /// [`TailError`], possibly only at the last entry, so validate first with a `take` that does nothing.
     pub(super) fn each(
         &self,
         take: &mut dyn FnMut(&Asker, LoggedRequest) -> raft::Result<()>,
@@ -164,7 +164,7 @@ impl Tail {
         self.id_at(self.log.commit().max(self.after))
     }
 
-    /// What the whole log makes of the database's `members`.
+    /// The database's `members` after all membership changes in the log.
     ///
     /// # Errors
     /// [`TailError`] if a change cannot be read.
@@ -196,7 +196,7 @@ impl Tail {
     }
 }
 
-/// Whether etcd refuses it while the alarm NOSPACE is on.
+/// Whether etcd rejects the request during a NOSPACE alarm.
 fn needs_space(request: &LoggedRequest) -> bool {
     let puts = |Txn { success, failure, .. }: &Txn| {
         success.iter().chain(failure).any(|op| matches!(op, TxnOp::Put(_)))

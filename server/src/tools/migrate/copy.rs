@@ -12,10 +12,10 @@ use crate::client::{Client, ClientError, Failover};
 use crate::protocol::pb::etcdserverpb::SnapshotRequest;
 use crate::tools::import::Database;
 
-/// Downloads that are started, if the member fails during each.
+/// Download attempts before the migration fails.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// Downloads a snapshot of `source` to `disk`. If the member fails, another one is asked.
+/// Downloads a snapshot of `source` to `disk`. If the member fails, another one is tried.
 pub(super) async fn save(
     source: &Failover,
     disk: &Arc<DirDisk>,
@@ -41,7 +41,7 @@ async fn download(client: &Client, file: Arc<dyn File>, told: &mut dyn FnMut(Pro
         client.maintenance().snapshot(SnapshotRequest {}).await.map_err(ClientError::from)?.into_inner();
     let (mut len, mut sum, mut held) = (0u64, Context::new(&SHA256), Vec::new());
     while let Some(piece) = pieces.message().await.map_err(ClientError::from)? {
-        // The last 32 bytes are the sum: so many are held back until others come.
+        // The last 32 bytes are the checksum, so that many are held back until more arrive.
         held.extend_from_slice(&piece.blob);
         let database = held.len().saturating_sub(SUM_BYTES);
         file.write_at(len, &[IoSlice::new(&held[..database])]).map_err(failed)?;
@@ -57,10 +57,10 @@ async fn download(client: &Client, file: Arc<dyn File>, told: &mut dyn FnMut(Pro
     database.map_err(|error| MigrateError::Store(format!("the source's snapshot: {error}")))
 }
 
-/// Bytes of the sum behind a copy.
+/// The size of a snapshot's trailing checksum.
 const SUM_BYTES: usize = 32;
 
-/// Gives the copy's space back. The file stays, as a mark.
+/// Truncates the snapshot to free its space. The file stays, and marks the migration as incomplete.
 pub(super) fn empty(disk: &Arc<DirDisk>) -> Result<()> {
     let emptied = disk.open(MARK).and_then(|file| file.set_len(0));
     emptied.map_err(|error| MigrateError::Store(error.to_string()))

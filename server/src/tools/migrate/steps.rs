@@ -121,7 +121,7 @@ impl<'a> Migration<'a> {
         }
     }
 
-    /// Imports the last changes and the leases, compares, and ends the store.
+    /// Imports the last changes and the leases, compares the hashes, and finishes the store.
     pub(super) async fn cut_over(
         &mut self,
         mut import: Import,
@@ -146,8 +146,9 @@ impl<'a> Migration<'a> {
         }
     }
 
-    /// Imports changes until the source stands still while its leases are read. Returns its revision and those leases, so every key
-    /// has its lease. Each has its full TTL, as after a leader change in etcd.
+    /// Imports changes until the source's revision stays the same while its leases are read. Returns that
+    /// revision and those leases, so every key has its lease. Each has its full TTL, as after a leader change
+    /// in etcd.
     async fn last_changes(
         &mut self,
         import: &mut Import,
@@ -183,7 +184,8 @@ impl<'a> Migration<'a> {
         }
     }
 
-    /// The source's revision, if its changes after `revision` are more than the ends of leases. They are kept in `held`.
+    /// The source's revision, if it has changes after `revision` other than lease expiries and revocations.
+    /// The changes are kept in `held`.
     async fn written_since(&mut self, revision: i64) -> Result<Option<i64>> {
         let now = self.source.revision().await?;
         while self.follower.revision() < now {

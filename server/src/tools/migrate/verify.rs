@@ -26,7 +26,8 @@ pub(super) async fn verify(
     let there = match there {
         Ok(there) if there.compact_revision >= here.compacted => there,
         Err(error) if !error.is_compacted() => return Err(error.into()),
-        // For the revision that it was compacted to, etcd 3.4 has no hash, and later versions that from before the compaction.
+        // At the compaction revision, etcd 3.4 returns no hash, and later versions return the one from before
+        // the compaction.
         _ => {
             let newest = source_hash(source, 0).await?;
             if newest.header.is_none_or(|it| it.revision != revision)
@@ -56,7 +57,7 @@ async fn source_hash(source: &Failover, revision: i64) -> std::result::Result<Ha
     hashed.await
 }
 
-/// A hash of the history as etcd makes it.
+/// The history's hash, as etcd's HashKV computes it.
 struct Hash {
     hash: u32,
     compacted: i64,

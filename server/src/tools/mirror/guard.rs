@@ -156,7 +156,7 @@ mod tests {
                         continue;
                     };
                     guarded += 1;
-                    // The exception that the module's text names.
+                    // The exception in the module documentation: a creation may apply again after a deletion.
                     let last = if changes[0].pair.version == 1 { index + 1 } else { revisions.len() };
                     for (at, state) in states.iter().enumerate().take(last + 1).skip(confirmed) {
                         assert_eq!(holds(&guard, state), at == index, "seed {seed}: {index} at {at}");

@@ -51,7 +51,7 @@ impl Lag {
         }
     }
 
-    /// Reports, whatever else is blocked.
+    /// Reports the lag periodically, even while both clusters are unavailable.
     pub(super) async fn report(
         &self,
         confirmed: &watch::Sender<i64>,

@@ -34,9 +34,9 @@ const RENEW_EVERY: Duration = Duration::from_millis(100);
 /// The shortest pause between two comparisons with the source's leases. It is at least ten times what the listing took.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 
-/// See the module's text.
+/// The target's leases, and their renewal schedule.
 pub(super) struct Leases {
-    /// The target's leases.
+    /// The leases that exist on the target, by ID.
     known: Mutex<BTreeMap<i64, Lease>>,
     schedule: Mutex<Schedule>,
     /// Held while leases are granted or revoked.
@@ -51,7 +51,7 @@ struct Lease {
 }
 
 impl Leases {
-    /// Those that the target has.
+    /// Lists the leases that the target has.
     pub(super) async fn load(target: &Failover) -> Result<Leases> {
         let (ids, _) = list(target).await.map_err(target_error)?;
         Ok(Leases {

@@ -7,7 +7,7 @@ use prometheus::core::Collector;
 use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TEXT_FORMAT, TextEncoder};
 use tokio::net::TcpListener;
 
-/// See the help texts.
+/// The mirror's Prometheus metrics.
 pub(super) struct Metrics {
     registry: Registry,
     pub(super) source_revision: IntGauge,

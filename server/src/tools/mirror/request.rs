@@ -13,7 +13,7 @@ use crate::tools::scan::successor;
 pub(super) enum Request {
     /// Operations under a guard. If it is empty, a single operation is sent without a transaction, which would be larger.
     Write(Vec<pb::Compare>, Vec<Op>),
-    /// The end of a lease, which deletes its keys.
+    /// A lease revocation, which deletes the lease's keys.
     Revoke(i64),
 }
 

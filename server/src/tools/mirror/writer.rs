@@ -43,9 +43,9 @@ pub(super) struct Writer<'a> {
     metrics: &'a Metrics,
     /// The newest revision that the target is known to have.
     confirmed: &'a watch::Sender<i64>,
-    /// Holds at that revision, if it has a put.
+    /// A comparison that holds at the confirmed revision, if that ends with a put.
     witness: Option<Compare>,
-    /// The revisions after it, without gaps.
+    /// The revisions after the confirmed one, without gaps.
     queue: VecDeque<Vec<ImportedChange>>,
     queue_bytes: usize,
     pace: Pace,
@@ -144,7 +144,8 @@ impl<'a> Writer<'a> {
                         None => self.pace.applied(sent_at, latency),
                         Some(Failure::Guard) => {
                             self.pace.reordered(sent_at, latency);
-                            // Those after it must be over before they are repeated, or the two copies would race.
+                            // Later requests must complete before they are resent, or the two copies would
+                            // race.
                             while let Some((outcome, ..)) = in_flight.next().await {
                                 if let Err(error) = outcome && error.is_transient() {
                                     return Ok(Some(Failure::Request(error)));
@@ -197,7 +198,7 @@ impl<'a> Writer<'a> {
         self.conclude(outcome)
     }
 
-    /// Takes the outcome of the first revision of the queue.
+    /// Handles the response for the first revision of the queue.
     fn conclude(
         &mut self,
         outcome: std::result::Result<Option<i64>, ClientError>,

@@ -16,55 +16,56 @@ use prost::Message as _;
 use super::record::{Kind, Record, Stored};
 use super::{LogError, Result};
 
-/// Bytes of a frame's head, and what frames are aligned to.
+/// The size of a frame header, and the alignment of frames.
 pub(super) const HEAD_BYTES: u64 = 8;
-/// What of the head is the record's length.
+/// The mask of the record's length in a frame header.
 const LENGTH: u64 = (1 << 56) - 1;
-/// Longest record that is believed, bytes: far more than etcd takes from a client.
+/// The longest record that is accepted, bytes: far above etcd's request size limit.
 const RECORD_BYTES_MAX: u64 = 1 << 29;
 /// Bytes that a disk writes at once.
 const SECTOR_BYTES: u64 = 512;
-/// Bytes read at once at least.
+/// The minimum size of a read.
 const READ_BYTES: u64 = 1024 * 1024;
-/// The search for records behind the end may read and decode this many times the file's length, or [`READ_BYTES`]'s if that is
-/// more. A torn end needs one pass; only data made to look like many overlapping records needs more.
+/// The search for records after the end may read and decode this many times the file's length, or
+/// [`READ_BYTES`] if that is more. A torn write needs one pass; only data made to look like many overlapping
+/// records needs more.
 const SEARCH_PASSES_MAX: u64 = 16;
 
-/// What comes next.
+/// The result of reading the next record.
 pub(super) enum Next {
-    /// A whole record.
+    /// An intact record.
     Record {
-        /// It.
+        /// The decoded record.
         record: Record,
         /// Its encoded length, bytes.
         len: u64,
         /// Where its frame begins.
         frame_at: u64,
     },
-    /// Nothing.
+    /// The end of the file's records.
     End,
 }
 
-/// What stands at a place.
+/// What is found at an offset.
 enum Found {
     /// A frame: its record, the record's encoded length, and where the frame ends.
     Frame { stored: Stored, len: u64, end: u64 },
     /// A frame whose record does not decode.
     Garbled { end: u64 },
-    /// The head of a frame that would be longer than the file.
+    /// The header of a frame that is too long, or extends beyond the file.
     Cut,
     /// Zeros, or the end of the file.
     Nothing,
 }
 
-/// See the module's text.
+/// A sequential reader of one WAL file.
 pub(super) struct Frames {
     name: String,
     file: Arc<dyn File>,
     len: u64,
     is_last: bool,
     at: u64,
-    /// Over the data of all records so far, of all files.
+    /// The running checksum of the records' data, across files.
     crc: u32,
     /// A part of the file, and where it begins.
     window: Vec<u8>,
@@ -74,7 +75,7 @@ pub(super) struct Frames {
 }
 
 impl Frames {
-    /// `crc` is that of the file before, 0 if there was none.
+    /// `crc` is the final checksum of the previous file, or 0 for the first.
     pub(super) fn open(name: String, file: Arc<dyn File>, crc: u32, is_last: bool) -> Result<Frames> {
         let len = file.len().map_err(|error| LogError::Io(error.to_string()))?;
         Ok(Frames { name, file, len, is_last, at: 0, crc, window: Vec::new(), window_at: 0, work_bytes: 0 })
@@ -85,7 +86,7 @@ impl Frames {
         self.crc
     }
 
-    /// The error that names the frame at `at`.
+    /// A corruption error for the frame at offset `at`.
     pub(super) fn damaged(&self, at: u64, reason: &'static str) -> LogError {
         LogError::Damaged { file: self.name.clone(), at, reason }
     }
@@ -127,7 +128,7 @@ impl Frames {
         Ok(Next::Record { record, len, frame_at })
     }
 
-    /// The file ends at `at`, unless something was lost there.
+    /// Treats `at` as the end of the file's records, unless intact ones follow.
     fn end(&mut self, at: u64) -> Result<Next> {
         if self.goes_on_after(at)? {
             return Err(self.damaged(at, "data is missing here, but intact records follow"));
@@ -135,7 +136,7 @@ impl Frames {
         Ok(Next::End)
     }
 
-    /// The frame from `at` to `end` is not as it was to be: the torn end of the log, or damaged.
+    /// Classifies the invalid frame from `at` to `end` as a torn write or as corruption.
     fn torn(&mut self, at: u64, end: u64, reason: &'static str) -> Result<Next> {
         if self.is_last && self.has_empty_sector(at, end)? {
             self.end(at)
@@ -162,7 +163,7 @@ impl Frames {
         })
     }
 
-    /// The head of a frame at `at`, 0 if the file ends before.
+    /// The frame header at `at`; 0 if the file ends before it.
     fn head(&mut self, at: u64) -> Result<u64> {
         if at + HEAD_BYTES > self.len {
             return Ok(0);
@@ -187,7 +188,7 @@ impl Frames {
         Ok(self.read(from, to - from)?.iter().all(|byte| *byte == 0))
     }
 
-    /// Whether a record that another one follows, by its checksum, stands behind `at`.
+    /// Whether two consecutive records with chained checksums follow offset `at`.
     fn goes_on_after(&mut self, at: u64) -> Result<bool> {
         let work_bytes_max = self.work_bytes + SEARCH_PASSES_MAX * self.len.max(READ_BYTES);
         let mut from = at + HEAD_BYTES;
@@ -219,7 +220,7 @@ impl Frames {
         Ok(second.crc == crc32c::crc32c_append(first.crc, &second.data))
     }
 
-    /// Whether what stands behind the head at `at` looks like a record: its first field is its kind.
+    /// Whether the bytes after the header at `at` look like a record, whose first field is its type.
     fn begins_record(&mut self, at: u64) -> Result<bool> {
         if at + HEAD_BYTES + 3 > self.len {
             return Ok(false);
@@ -228,7 +229,7 @@ impl Frames {
         Ok(bytes[0] == 0x08 && (1..=5).contains(&bytes[1]) && bytes[2] == 0x10)
     }
 
-    /// `len` bytes from `at` on, which the file has.
+    /// Reads `len` bytes at `at`, which must be within the file.
     fn read(&mut self, at: u64, len: u64) -> Result<&[u8]> {
         let end = self.window_at + self.window.len() as u64;
         if at < self.window_at || at + len > end {

@@ -30,10 +30,10 @@ pub(crate) use record::{ConfChangeKind, EntryKind};
 /// Why a log cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LogError {
-    /// The system's reason.
+    /// An I/O error, as text.
     #[error("failed to read the WAL: {0}")]
     Io(String),
-    /// A record that is not what it should be.
+    /// A corrupt record.
     #[error("{file} is corrupt at byte {at}: {reason}")]
     Damaged {
         /// The file's name.
@@ -43,14 +43,14 @@ pub(crate) enum LogError {
         /// What is wrong.
         reason: &'static str,
     },
-    /// Files or entries are not there.
+    /// Files or entries are missing.
     #[error("the WAL is incomplete: {0}")]
     Gap(String),
 }
 
 type Result<T> = std::result::Result<T, LogError>;
 
-/// Where an entry lies.
+/// The location of an entry in the files.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     term: u64,
@@ -59,27 +59,27 @@ struct Place {
     at: u64,
     /// Bytes of its record.
     len: u64,
-    /// Of its bytes, as they were when the log was checked.
+    /// The checksum of its data when the log was opened.
     crc: u32,
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Logged {
-    /// A request, as bytes; none for the first entry of a leader.
+    /// An encoded request; empty for a new leader's first entry.
     Request(Vec<u8>),
-    /// A member comes, goes or changes.
+    /// A membership change.
     Member {
-        /// What becomes of it.
+        /// The type of change.
         kind: ConfChangeKind,
-        /// Which one.
+        /// The member's ID.
         member: u64,
         /// The member as JSON, unless it is removed.
         context: Vec<u8>,
     },
 }
 
-/// The entries behind a raft index. Only their places are in memory.
+/// The entries after a raft index. Only their locations are in memory.
 pub(crate) struct Log {
     files: Vec<(String, Arc<dyn File>)>,
     after: u64,
@@ -90,10 +90,11 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Reads the log in `folder` and finds what comes after raft index `after`, whose entry is of `term`.
+    /// Reads the WAL in `folder`, and indexes the entries after raft index `after`, whose term must be
+    /// `term`.
     ///
     /// # Errors
-    /// [`LogError`], also if the log begins later, or its entry `after` is another one.
+    /// [`LogError`], also if the log begins later, or its entry `after` has another term.
     pub(crate) fn open(folder: &Path, after: u64, term: u64) -> Result<Log> {
         let disk = DirDisk::open_read_only(folder).map_err(|error| LogError::Io(error.to_string()))?;
         Log::open_on(&disk, after, term)
@@ -114,26 +115,26 @@ impl Log {
         Ok(log)
     }
 
-    /// The last index that is known to be agreed on.
+    /// The commit index.
     pub(crate) fn commit(&self) -> u64 {
         self.commit
     }
 
-    /// The last index that there is.
+    /// The index of the last entry.
     pub(crate) fn last(&self) -> u64 {
         self.after + self.places.len() as u64
     }
 
-    /// The term of the entry at `index`, if that is behind the one that the log was opened after.
+    /// The term of the entry at `index`, if that is in `after + 1..=last()`.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         let at = usize::try_from(index.checked_sub(self.after + 1)?).ok()?;
         self.places.get(at).map(|place| place.term)
     }
 
-    /// The entry at `index`, which is behind the one that the log was opened after and at most the last.
+    /// The entry at `index`, which must be in `after + 1..=last()`.
     ///
     /// # Errors
-    /// [`LogError`] if it is not as it was when the log was opened, or of a kind that there is not.
+    /// [`LogError`] if it has changed since the log was opened, or is of an unknown type.
     pub(crate) fn entry(&self, index: u64) -> Result<Logged> {
         let place = self.places[usize::try_from(index - self.after - 1).expect("it is in memory")];
         let (name, file) = &self.files[place.file];
@@ -157,10 +158,10 @@ impl Log {
         }
     }
 
-    /// Reads all files and notes where entries lie.
+    /// Reads all files, and records the location of each entry.
     fn read(&mut self, term: u64) -> Result<()> {
         let (mut crc, count) = (0, self.files.len());
-        // What is wrong with the entry that the database ends with, as it was written last.
+        // The error if the last written entry at index `after` has another term than the database.
         let mut foreign = None;
         for number in 0..count {
             let (name, file) = self.files[number].clone();
@@ -204,7 +205,7 @@ impl Log {
         Ok(())
     }
 
-    /// Takes in an entry. It voids those that were written for its place and behind.
+    /// Records an entry, which replaces those at its index and above.
     fn note(&mut self, entry: &Entry, place: Place) -> std::result::Result<(), &'static str> {
         if entry.index <= self.after {
             self.places.clear();
@@ -220,7 +221,7 @@ impl Log {
     }
 }
 
-/// The names of the files that have what comes after `after`, in order.
+/// The names of the files with the entries after index `after`, in order.
 fn files_from(names: Vec<String>, after: u64) -> Result<Vec<String>> {
     let mut files: Vec<(u64, u64, String)> = names
         .into_iter()

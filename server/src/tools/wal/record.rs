@@ -17,17 +17,17 @@ pub(super) struct Stored {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub(super) enum Kind {
-    /// Whose log it is.
+    /// The IDs of the member and its cluster.
     Metadata = 1,
     Entry = 2,
     State = 3,
-    /// Each file begins with one, and with the checksum that the last file ended with.
+    /// The first record of each file, with the final checksum of the previous file.
     Crc = 4,
-    /// Up to where raft's own snapshots go.
+    /// The position of a raft snapshot.
     Snapshot = 5,
 }
 
-/// A record that was found whole.
+/// An intact record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Record {
     /// An [`Entry`].
@@ -36,11 +36,11 @@ pub(super) enum Record {
     State(Vec<u8>),
     /// The ids of the member and its cluster.
     Metadata(Vec<u8>),
-    /// What is not needed here.
+    /// A record that the import does not need.
     Other,
 }
 
-/// raft's entry.
+/// `raftpb.Entry`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Entry {
     #[prost(int32, tag = "1")]
@@ -62,7 +62,7 @@ pub(crate) enum EntryKind {
     ConfChangeV2 = 2,
 }
 
-/// raft's state that outlives a restart.
+/// `raftpb.HardState`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct HardState {
     #[prost(uint64, tag = "1")]
@@ -73,7 +73,7 @@ pub(super) struct HardState {
     pub(super) commit: u64,
 }
 
-/// raft's change of one member.
+/// `raftpb.ConfChange`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ConfChange {
     #[prost(int32, tag = "2")]
@@ -84,7 +84,7 @@ pub(super) struct ConfChange {
     pub(super) context: Vec<u8>,
 }
 
-/// What becomes of the member.
+/// The type of a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum ConfChangeKind {

@@ -3,7 +3,7 @@
 use super::fuzz::fixture::{WalFile, name};
 use super::*;
 
-/// Opens a log of these files behind entry `after` of term 1.
+/// Opens a log of these files after entry `after` of term 1.
 fn open(files: &[(String, Vec<u8>)], after: u64) -> Result<Log> {
     open_at(files, after, 1)
 }
@@ -16,7 +16,7 @@ fn open_at(files: &[(String, Vec<u8>)], after: u64, term: u64) -> Result<Log> {
     Log::open(folder.path(), after, term)
 }
 
-/// What the entries of a log say.
+/// The contents of a log's entries.
 fn texts(log: &Log) -> Vec<String> {
     let entries = (log.after + 1..=log.last()).map(|index| match log.entry(index).expect("as it was") {
         Logged::Request(data) => String::from_utf8(data).expect("text"),
@@ -47,7 +47,7 @@ fn entries_are_found_over_files_and_those_written_anew_count() {
 #[test]
 fn the_databases_last_entry_may_have_been_written_anew() {
     let mut file = WalFile::after(0);
-    // A leader that nobody followed any more wrote the first one.
+    // A deposed leader wrote the first one.
     file.entry(1, 1, b"a").entry(1, 2, b"void").entry(2, 2, b"b").entry(2, 3, b"c").state(2, 3);
     let log = open_at(&[(name(0, 0), file.allocated())], 2, 2).expect("whole");
     assert_eq!(texts(&log), ["c"]);

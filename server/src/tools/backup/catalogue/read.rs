@@ -173,7 +173,7 @@ impl Catalogue {
         }
     }
 
-    /// Reads a file for its checksum.
+    /// Computes a file's checksum.
     pub(in super::super) fn crc(&self, stored: &Stored, told: &mut dyn FnMut(u64)) -> Result<u32> {
         let (file, mut crc) = (self.file(stored)?, crc32fast::Hasher::new());
         let mut buffer = vec![0; READ_BYTES.min(stored.bytes) as usize];

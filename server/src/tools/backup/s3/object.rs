@@ -47,7 +47,7 @@ pub(super) fn download(client: &Client, name: &str, spool: &Spool) -> io::Result
     Ok(file)
 }
 
-/// Begins an object.
+/// Starts the upload of an object.
 pub(super) fn create(client: &Client, name: &str) -> io::Result<Box<dyn Upload>> {
     let writer = BufWriter::with_capacity(client.store(), client.key(name)?, PART_BYTES);
     Ok(Box::new(Writer { client: client.clone(), writer: Some(writer.with_max_concurrency(PARALLEL_PARTS)) }))

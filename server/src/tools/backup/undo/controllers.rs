@@ -22,7 +22,7 @@ use crate::tools::diff::Change;
 use crate::tools::kube::{Layout, Lease};
 use crate::tools::scan::{Snapshot as _, key_range};
 
-/// The start of a restore's identity as the holder.
+/// The prefix of a restore's holder identity.
 const HOLDER: &str = "keelson-restore_";
 const HOLD_SECONDS: i32 = 30;
 const RENEW_EVERY: Duration = Duration::from_secs(5);
@@ -139,7 +139,7 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Whether the lease was still as in `pair`.
+    /// Writes the lease if it is unchanged since `pair` was read, and returns whether it was.
     async fn write(
         &self,
         pair: KeyValue,
