@@ -157,15 +157,43 @@ async fn a_stalled_leader_hands_over_though_its_quorum_needs_its_disk() {
     assert!(write_for(&cluster, 3, 1).await < SLOW);
 }
 
+/// Stalls the syncs of member `id` for three seconds, during a write.
+async fn stall(cluster: &Cluster, id: u64) {
+    cluster.server(id).syncs.send_replace(false);
+    _ = cluster.store(id % 3 + 1).put(put("a", "v")).await;
+    sleep(3 * SECOND).await;
+    cluster.server(id).syncs.send_replace(true);
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_group_does_not_return_to_a_preferred_leader_that_has_stalled() {
+async fn a_group_returns_to_its_preferred_leader_soon_after_one_stall_but_not_after_two() {
     let cluster = division::settled().await;
     let mut want = terms(&cluster);
-    want[1] += 1;
-    cluster.server(2).syncs.send_replace(false);
-    _ = cluster.store(3).put(put("a", "v")).await;
-    sleep(3 * SECOND).await;
-    cluster.server(2).syncs.send_replace(true);
-    write_for(&cluster, 3, 3).await;
-    assert_eq!(terms(&cluster), want);
+    for (is_stalled, seconds, transfers, why) in
+        [(true, 3, 1, "it leaves"), (false, 10, 1, "it returns"), (true, 20, 1, "it leaves, and stays away")]
+    {
+        if is_stalled {
+            stall(&cluster, 2).await;
+        }
+        write_for(&cluster, 3, seconds).await;
+        want[1] += transfers;
+        assert_eq!(terms(&cluster), want, "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_leader_hands_over_to_members_that_have_stalled_before() {
+    let cluster = Cluster::start(3).await;
+    let first = cluster.leader().await;
+    let others = [first % 3 + 1, (first + 1) % 3 + 1];
+    // The second stall of each starts a long cooldown.
+    for id in [others, others].concat() {
+        let leader = cluster.leader().await;
+        cluster.store(leader).move_leader(id).await.expect("a transfer");
+        stall(&cluster, id).await;
+        write_for(&cluster, first, 11).await;
+    }
+    assert_eq!(cluster.leader().await, first, "the member without a stall ranks first");
+    cluster.server(first).sync_time.send_replace(SLOW);
+    assert!(write_for(&cluster, others[0], 13).await < SLOW / 4);
 }

@@ -11,22 +11,46 @@ use crate::consensus::GroupSet;
 use crate::replica::{SyncTimes, is_much_slower};
 use crate::types::sets::FIRST_SET;
 
-/// How long a member that was slow or stalled as a leader still counts as slow, so that no group moves back and forth. It doubles each time.
+/// How long a member that was slow or stalled as a leader keeps that handicap, so that no group moves back and forth. It doubles each time.
 const REST_MIN: Duration = Duration::from_secs(5 * 60);
 const REST_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The same for the first stall in a day, in election timeouts. Any disk has a hiccup now and then.
+const FIRST_STALL_ELECTIONS: u32 = 10;
 
 /// Assesses this member's fitness as a leader.
 pub(super) struct FitnessMonitor {
     election: Duration,
     groups: Arc<GroupSet>,
     probe: ReachabilityProbe,
-    /// The start and length of the last cooldown.
-    rest: Option<(Instant, Duration)>,
+    after_slowness: Cooldown,
+    after_stall: Cooldown,
+    /// It has led a group during the current stall.
+    has_stalled_as_leader: bool,
+}
+
+/// The start and length of the last cooldown of one kind.
+#[derive(Default)]
+struct Cooldown(Option<(Instant, Duration)>);
+
+impl Cooldown {
+    /// Starts a cooldown, unless one is running. It is `first` long if none has ended within [`REST_MAX`].
+    fn start(&mut self, first: Duration) {
+        if !self.is_running() {
+            let previous = self.0.filter(|(start, length)| start.elapsed() < *length + REST_MAX);
+            let length = previous.map_or(first, |(_, length)| (2 * length).clamp(REST_MIN, REST_MAX));
+            self.0 = Some((Instant::now(), length));
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        self.0.is_some_and(|(start, length)| start.elapsed() < length)
+    }
 }
 
 impl FitnessMonitor {
     pub(super) fn new(election: Duration, groups: Arc<GroupSet>, probe: ReachabilityProbe) -> Self {
-        FitnessMonitor { election, groups, probe, rest: None }
+        let (after_slowness, after_stall) = Default::default();
+        FitnessMonitor { election, groups, probe, after_slowness, after_stall, has_stalled_as_leader: false }
     }
 
     pub(super) fn assess(&mut self) {
@@ -34,8 +58,14 @@ impl FitnessMonitor {
         let voted_in = self.groups.voted_in(self.probe.applied.own_set());
         let voters = voted_in.first().map(|group| group.configuration().voters).unwrap_or_default();
         let (is_slow, is_stalled) = (self.is_slow(own.syncs, &voters), self.is_stalled(own.syncs, &voters));
-        if (is_slow || is_stalled) && groups.iter().any(|group| group.leads_in().is_some()) {
-            self.start_rest();
+        let leads = groups.iter().any(|group| group.leads_in().is_some());
+        if leads && is_slow {
+            self.after_slowness.start(REST_MIN);
+        }
+        // A long stall is one stall: its cooldown starts when it ends.
+        self.has_stalled_as_leader |= leads && is_stalled;
+        if !is_stalled && std::mem::take(&mut self.has_stalled_as_leader) {
+            self.after_stall.start(FIRST_STALL_ELECTIONS * self.election);
         }
         groups.iter().for_each(|group| group.note_disk(own.syncs.current(), is_slow || is_stalled));
 
@@ -52,7 +82,8 @@ impl FitnessMonitor {
                 .filter(|peer| stranded.contains(peer))
                 .count(),
             stranded: stranded.len(),
-            is_slow: is_slow || self.is_resting(),
+            is_slow: is_slow || self.after_slowness.is_running(),
+            has_stalled: self.has_stalled_as_leader || self.after_stall.is_running(),
         };
         let lags =
             is_slow || is_stalled || misses_peers && groups.iter().any(|group| group.status().leader == 0);
@@ -103,18 +134,6 @@ impl FitnessMonitor {
         };
         let sets = applied.sets_with_groups().into_iter().filter(|set| *set != FIRST_SET);
         sets.map(|set| applied.voters_of(set)).filter(is_lost).count()
-    }
-
-    fn start_rest(&mut self) {
-        if !self.is_resting() {
-            let previous = self.rest.filter(|(start, length)| start.elapsed() < *length + REST_MAX);
-            self.rest =
-                Some((Instant::now(), previous.map_or(REST_MIN, |(_, length)| REST_MAX.min(2 * length))));
-        }
-    }
-
-    fn is_resting(&self) -> bool {
-        self.rest.is_some_and(|(start, length)| start.elapsed() < length)
     }
 
     /// `None` for this member, and for one that was removed.

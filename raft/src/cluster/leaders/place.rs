@@ -99,6 +99,7 @@ fn a_group_goes_to_the_fittest_voter_that_stays() {
     use Reason::{Fitter, Leaving, Preferred};
     let fit = Handicap::default();
     let (slow, stopping) = (Handicap { is_slow: true, ..fit }, Handicap { cannot_lead: true, ..fit });
+    let stalled = Handicap { has_stalled: true, ..fit };
     for ([own, second, third], want, why) in [
         ([fit, fit, fit], [None, Some((3, Preferred))], "all are healthy"),
         ([fit, fit, stopping], [None, None], "no group returns to a member that stops"),
@@ -106,6 +107,8 @@ fn a_group_goes_to_the_fittest_voter_that_stays() {
         ([stopping, slow, fit], [Some((3, Leaving)); 2], "to the fittest"),
         ([stopping; 3], [None, None], "the whole cluster stops"),
         ([slow, fit, slow], [None, Some((2, Fitter))], "fitness comes before preference"),
+        ([stopping, stalled, fit], [Some((3, Leaving)); 2], "an earlier stall ranks lower"),
+        ([slow, stalled, stalled], [None, Some((2, Fitter))], "but above a slow disk"),
     ] {
         let [ours, second, third] = [own, second, third].map(|handicap| Reachability::new(handicap, 0, 0));
         let peers =

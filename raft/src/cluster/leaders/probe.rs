@@ -23,11 +23,13 @@ use crate::types::sets::FIRST_SET;
 
 /// A difference of up to this many home log entries is ignored.
 const APPLIED_SLACK: u64 = 100;
+/// The bit of [`Handicap::has_stalled`] in a penalty. It is in the lowest byte, which in every release only ranks a member.
+const HAS_STALLED: u64 = 0x80;
 
 /// The response to [`kinds::REACH`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Reachability {
-    /// The lowest byte counts the members of its own set and of the first one that it is not connected to. The rest is its [`Handicap`].
+    /// The lowest seven bits count the members of its own set and of the first one that it is not connected to. The rest is its [`Handicap`].
     penalty: u64,
     /// Raft index up to which it has applied the home log.
     pub(crate) applied: u64,
@@ -54,8 +56,10 @@ pub(crate) struct Handicap {
     pub(crate) stranded_peers: usize,
     /// As `stranded_peers`, but over all sets. These members could not write to its group.
     pub(crate) stranded: usize,
-    /// Its disk is much slower than those of a majority, or recently was slow or stalled while it led.
+    /// Its disk is much slower than those of a majority, or recently was while it led.
     pub(crate) is_slow: bool,
+    /// Its disk has recently stalled while it led. It ranks below a member without a stall, but still succeeds a slow leader.
+    pub(crate) has_stalled: bool,
 }
 
 /// The result of a member's last assessment.
@@ -102,10 +106,11 @@ struct Poll {
 
 impl Handicap {
     fn penalty(self, missed: usize) -> u64 {
-        let Handicap { cannot_lead, lacks_home, stranded_peers, stranded, is_slow } = self;
-        let digits =
-            [cannot_lead.into(), lacks_home.into(), stranded_peers, stranded, is_slow.into(), missed];
-        digits.into_iter().fold(0, |penalty, digit: usize| penalty << 8 | digit.min(0xff) as u64)
+        let Handicap { cannot_lead, lacks_home, stranded_peers, stranded, is_slow, has_stalled } = self;
+        let digits = [cannot_lead.into(), lacks_home.into(), stranded_peers, stranded, is_slow.into()];
+        let penalty =
+            digits.into_iter().fold(0, |penalty, digit: usize| penalty << 8 | digit.min(0xff) as u64);
+        penalty << 8 | if has_stalled { HAS_STALLED } else { 0 } | (missed as u64).min(HAS_STALLED - 1)
     }
 }
 
@@ -122,8 +127,9 @@ impl Reachability {
         self.penalty < Handicap { cannot_lead: true, ..Handicap::default() }.penalty(0)
     }
 
+    /// Whether it has a handicap other than an earlier stall.
     pub(crate) fn has_handicap(&self) -> bool {
-        self.penalty > Handicap::default().penalty(usize::MAX)
+        self.penalty > Handicap { has_stalled: true, ..Handicap::default() }.penalty(usize::MAX)
     }
 
     /// Lower is better, and 0 is the best.
