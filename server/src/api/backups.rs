@@ -37,7 +37,7 @@ impl BackupsApi {
         {
             Ok(answers) => {
                 let sending =
-                    Sending { endings: self.0.endings(call.needs_leader).for_copy(), call, answers };
+                    Sending { endings: self.0.endings(call.needs_leader).without_shedding(), call, answers };
                 let mut response = Response::new(stream::unfold(Some(sending), Sending::send).boxed());
                 response.metadata_mut().insert(SERVES_RANGES, 1.into());
                 response.metadata_mut().insert(VERIFIES, 1.into());

@@ -204,15 +204,16 @@ fn header(store: &Store, revision: i64) -> ResponseHeader {
 #[derive(Debug)]
 pub(super) struct Endings {
     stopping: Flag,
-    /// `None` for a snapshot or backup.
+    /// `None` for a stream that outlasts shedding.
     shedding: Option<Flag>,
     /// `None` if the client does not require a leader.
     leaderless: Option<(Flag, Store)>,
 }
 
 impl Endings {
-    /// For a snapshot or backup, which shedding does not end: it checks by itself that it is current, and cannot resume elsewhere.
-    pub(super) fn for_copy(self) -> Endings {
+    /// For a stream that shedding does not end. A snapshot or backup checks by itself that it is current, and cannot resume elsewhere.
+    /// Lease renewals need nothing of this member's log.
+    pub(super) fn without_shedding(self) -> Endings {
         Endings { shedding: None, ..self }
     }
 

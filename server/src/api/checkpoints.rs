@@ -1,6 +1,6 @@
 //! Streams a checkpoint of a running member to a backup client, file by file.
 //!
-//! One low-priority task catches up with the log, flushes, has the engine hard-link its files into a
+//! One task on a thread of its own catches up with the log, flushes, has the engine hard-link its files into a
 //! subdirectory of the data directory, and sends them at the client's pace. Immutable files are named by
 //! their content, so a client can skip those that it has. The member keeps serving, but the checkpoint's
 //! files are not reused or freed until the call ends. On a volume without hard links, the engine keeps the
@@ -42,7 +42,7 @@ pub(crate) const VERIFIES: &str = "keelson-checkpoint-verifies";
 pub(crate) const IS_CONFIRMED: &str = "/confirmed";
 /// After a file's name: whether it passes the store's own checksums.
 pub(crate) const IS_INTACT: &str = "/intact";
-/// How long a request waits for the previous checkpoint, which is removed at low priority after its client has left.
+/// How long a request waits for the previous checkpoint, which is removed after its client has left.
 const TURN_WAIT: Duration = Duration::from_secs(30);
 /// Bytes of a file that one response carries at most.
 const PART_BYTES: u64 = 256 * 1024;

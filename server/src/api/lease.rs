@@ -1,6 +1,7 @@
 //! Implements the `etcdserverpb.Lease` gRPC service: grant, revoke, keep-alive, time to live and listing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesOrdered, StreamExt as _};
@@ -14,7 +15,7 @@ use super::accounted::Accounted as _;
 use super::call::{self, Call, Endings};
 use crate::auth::Credentials;
 use crate::metrics::grpc::{CODES, Method};
-use crate::protocol::error::{status, worded_by_tonic};
+use crate::protocol::error::{Refusal, status, worded_by_tonic};
 use crate::protocol::limits::check_lease_grant;
 use crate::protocol::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -24,6 +25,8 @@ use crate::protocol::pb::etcdserverpb::{
 
 /// Renewals in flight per stream at most.
 const UNDER_WAY_MAX: usize = 256;
+/// While the member sheds its clients, a renewal that takes longer ends its stream, so that the client tries another member.
+const SHEDDING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub(crate) struct LeaseApi(pub(super) Arc<Context>);
@@ -97,7 +100,7 @@ impl LeaseApi {
     ) -> Result<Response<BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>>, Status> {
         let call = self.0.begin(Method::LeaseKeepAlive, request.metadata())?;
         let session = Session {
-            endings: self.0.endings(call.needs_leader),
+            endings: self.0.endings(call.needs_leader).without_shedding(),
             context: Arc::clone(&self.0),
             call,
             credentials: request.extensions().get().cloned().unwrap_or_default(),
@@ -188,8 +191,17 @@ impl Session {
         let header = context.header(context.store.revision());
         let mut store = context.asked_with(&self.credentials, self.client);
         let trace = store.trace(request.is_costly(), || request.subject());
+        let mut shedding = context.shedding.clone();
         self.renewals.push_back(Box::pin(async move {
-            let renewed = store.lease_keep_alive(request.id).await.map_err(|error| status(&error));
+            let is_overdue = async {
+                shedding.raised().await;
+                tokio::time::sleep(SHEDDING_TIMEOUT).await;
+            };
+            let renewed = tokio::select! {
+                biased;
+                renewed = store.lease_keep_alive(request.id) => renewed.map_err(|error| status(&error)),
+                () = is_overdue => Err(Refusal::Stopped.into()),
+            };
             if let Some(trace) = trace {
                 trace.set_outcome(CODES[renewed.as_ref().map_or_else(Status::code, |_| Code::Ok) as usize]);
             }

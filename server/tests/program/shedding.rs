@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use server::pb::etcdserverpb::watch_request::RequestUnion;
-use server::pb::etcdserverpb::{PutRequest, StatusRequest, WatchCreateRequest, WatchRequest};
+use server::pb::etcdserverpb::{
+    LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, StatusRequest, WatchCreateRequest, WatchRequest,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;
@@ -15,6 +17,7 @@ use tonic::body::Body;
 use tower::Service as _;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::program::{Running, port};
@@ -52,6 +55,11 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     let requests = stream::iter([WatchRequest { request_union: Some(create) }]).chain(stream::pending());
     let mut watch = soon(WatchClient::new(watching).watch(requests)).await.unwrap().into_inner();
     assert!(soon(watch.message()).await.unwrap().unwrap().created);
+    let mut leases = LeaseClient::new(Connection::new(stalled).await);
+    let id = soon(leases.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 })).await.unwrap().into_inner().id;
+    let (renew, renewals) = tokio::sync::mpsc::unbounded_channel();
+    let renewals = tokio_stream::wrappers::UnboundedReceiverStream::new(renewals);
+    let mut renewed = soon(leases.lease_keep_alive(renewals)).await.unwrap().into_inner();
 
     syncs.set_delay(Duration::from_secs(3600));
     put(Connection::new(healthy).await).await.unwrap();
@@ -60,6 +68,8 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     until(async || !serves_metrics(&idle).await).await;
     assert!(!completes_handshake(stalled).await);
     assert!(completes_handshake(healthy).await);
+    renew.send(LeaseKeepAliveRequest { id }).unwrap();
+    assert_eq!(soon(renewed.message()).await.unwrap().unwrap().ttl, 600, "an open keepalive needs no disk");
 
     assert_eq!(soon(page(stalled, "GET", "/livez")).await.status, 200);
     assert_eq!(soon(page(stalled, "GET", "/readyz")).await.status, 503);
@@ -74,6 +84,13 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     lines.find("accepting clients again");
     assert!(completes_handshake(stalled).await);
     put(Connection::new(stalled).await).await.unwrap();
+
+    syncs.set_delay(Duration::from_secs(3600));
+    put(Connection::new(healthy).await).await.unwrap();
+    lines.find("shedding its clients");
+    drop(quorum);
+    renew.send(LeaseKeepAliveRequest { id }).unwrap();
+    assert_eq!(soon(renewed.message()).await.unwrap_err().code(), Code::Unavailable, "it cannot renew");
 }
 
 #[tokio::test]

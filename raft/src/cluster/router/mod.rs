@@ -208,6 +208,10 @@ impl Router {
             Some(leader) if leader == self.home().member() => {
                 self.evaluate_here(&self.io.home_queue, command.clone().into(), shard).await
             }
+            // A renewal changes nothing that a read could show, so it need not wait for this member's disk.
+            Some(leader) if matches!(command.without_caller(), Command::LeaseRenew(_)) => {
+                self.call_leader(leader, kinds::ASK, command).await?.0
+            }
             Some(leader) => self.forward(leader, kinds::ASK, command).await,
             None => Err(Error::NoLeader),
         }
@@ -240,10 +244,20 @@ impl Router {
         kind: u8,
         request: &impl Serialize,
     ) -> Result<At<T>> {
-        let link = self.io.links.to(leader, Lane::Requests);
-        let response = link.call(kind, vec![codec::encode(request)]);
-        let (result, index) = forwarded_result(self.home().unless_deposed(leader, response).await?)?;
+        let (result, index) = self.call_leader(leader, kind, request).await?;
         self.io.applied.until_index(index).await;
         result
+    }
+
+    /// Sends a request to the leader. Returns its result, and the raft index of the home log that it depends on.
+    async fn call_leader<T: DeserializeOwned>(
+        &self,
+        leader: u64,
+        kind: u8,
+        request: &impl Serialize,
+    ) -> Result<(Result<At<T>>, u64)> {
+        let link = self.io.links.to(leader, Lane::Requests);
+        let response = link.call(kind, vec![codec::encode(request)]);
+        forwarded_result(self.home().unless_deposed(leader, response).await?)
     }
 }

@@ -55,7 +55,7 @@ pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result
     let sending = Sending {
         timer: context.metrics.snapshot_times.start_timer(),
         last_backup: context.metrics.last_backup.snapshot.clone(),
-        endings: context.endings(call.needs_leader).for_copy(),
+        endings: context.endings(call.needs_leader).without_shedding(),
         call,
         answers: answered,
     };

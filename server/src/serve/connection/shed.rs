@@ -11,7 +11,7 @@
 //! GOAWAY follows.
 //!
 //! This module only follows a flag, and does not decide when to shed. While the flag is set, `request::front`
-//! also rejects calls, and the gRPC services end their streams.
+//! also rejects calls, and the gRPC services end their streams, other than keepalives that still succeed.
 
 use std::io;
 use std::pin::Pin;
