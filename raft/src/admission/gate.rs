@@ -30,6 +30,13 @@ pub(crate) struct Sender<'a> {
     pub(crate) client: Client,
 }
 
+impl Sender<'_> {
+    /// Another member, on behalf of its clients. It shares a class equally with each host and user of this member.
+    pub(crate) fn peer(member: u64) -> Self {
+        Sender { caller: &Caller::Member, client: Client { host: member, connection: member } }
+    }
+}
+
 /// Admission control for one member.
 pub(crate) struct Gate {
     applied: Arc<AppliedState>,

@@ -19,6 +19,7 @@ use super::members::agreed_voters;
 use super::peers::Peers;
 use super::router::Router;
 use super::version::VersionRaiser;
+use crate::admission::{Lanes, Sender};
 use crate::consensus::RaftService;
 use crate::read::HistorySessions;
 use crate::read::SpaceReader;
@@ -26,8 +27,9 @@ use crate::remote::Remote;
 use crate::replica::Report;
 use crate::transfer::ImageSource;
 use crate::transport::{Admitted, Links, admit, kinds};
+use crate::types::policy::Method;
 use crate::types::{Connection, Counters, codec};
-use crate::watch::Sources;
+use crate::watch::{Requester, Sources};
 
 /// Dispatches peer requests to their handlers.
 pub(crate) struct PeerService {
@@ -68,11 +70,11 @@ impl PeerService {
         admitted.inspect_err(report).ok()
     }
 
-    /// Serves a connection until it ends. To be called on `shard`.
-    pub(crate) async fn serve(&self, connection: Admitted, shard: usize) {
+    /// Serves a connection until it ends. To be called on `shard`, whose long reads take turns in `lanes`.
+    pub(crate) async fn serve(&self, connection: Admitted, shard: usize, lanes: &Lanes) {
         let respond = async |from, kind, request: Bytes| {
             // An empty response tells the peer that its request had no effect.
-            vec![self.handle(from, kind, request, shard).await.unwrap_or_else(|error| {
+            vec![self.handle(from, kind, request, shard, lanes).await.unwrap_or_else(|error| {
                 self.reject(format!("member {from:x}: {error}"));
                 Bytes::new()
             })]
@@ -87,7 +89,14 @@ impl PeerService {
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the request is malformed.
-    async fn handle(&self, from: u64, kind: u8, request: Bytes, shard: usize) -> io::Result<Bytes> {
+    async fn handle(
+        &self,
+        from: u64,
+        kind: u8,
+        request: Bytes,
+        shard: usize,
+        lanes: &Lanes,
+    ) -> io::Result<Bytes> {
         let router = &self.router;
         Ok(match kind {
             ..kinds::FIRST_KIND => Box::pin(self.raft.handle(kind, request)).await?,
@@ -117,20 +126,24 @@ impl PeerService {
                 }
                 codec::encode(&confirmed)
             }
+            kinds::QUERY => {
+                let pacer = || self.watch_sources.gate.pacer(Method::List, Sender::peer(from), lanes);
+                Box::pin(self.for_other_set(&request, |query| self.remote.serve(query, self.lags(), pacer)))
+                    .await?
+            }
+            kinds::WATCH => {
+                let serve =
+                    |poll| self.watch_sources.serve(Requester { member: from, lanes }, poll, self.lags());
+                Box::pin(self.for_other_set(&request, serve)).await?
+            }
             _ => Box::pin(self.handle_infrequent(from, kind, request)).await?,
         })
     }
 
     async fn handle_infrequent(&self, from: u64, kind: u8, request: Bytes) -> io::Result<Bytes> {
         Ok(match kind {
-            kinds::QUERY => {
-                self.for_other_set(&request, |query| self.remote.serve(query, self.lags())).await?
-            }
             kinds::QUOTA_SHARES => codec::encode(&self.remote.serve_shares(decode_request(&request)?).await),
             kinds::SET_SUMMARY => codec::encode(&self.ranges.serve_summary(decode_request(&request)?).await),
-            kinds::WATCH => {
-                self.for_other_set(&request, |poll| self.watch_sources.serve(from, poll, self.lags())).await?
-            }
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
                 self.respond_at(from, self.router.serve_time_to_live(id, with_keys).await)

@@ -18,7 +18,7 @@ use crate::state::Placement;
 use crate::transport::{CallError, Lane, Link, kinds};
 use crate::types::request::At;
 use crate::types::sets::SetId;
-use crate::types::{Command, Error, FormatVersion, HOME, Response, Result, codec};
+use crate::types::{Command, Error, FormatVersion, Response, Result, codec};
 
 /// Pause after every member of a set has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -56,7 +56,7 @@ impl Remote {
         while Instant::now() < deadline {
             let placement = self.applied.placement();
             let known = self.holders.lock().get(&set).copied();
-            let link_to = |member| self.link(&placement, set, member);
+            let link_to = |member| self.link(member);
             let Some((member, link)) = self.choose(&placement, set, known, link_to) else { break };
             // A member that is only busy gets more time in the next round.
             let until = deadline.min(Instant::now() + self.election * (1 + attempts / 3));
@@ -75,11 +75,9 @@ impl Remote {
         Err(Error::SetUnavailable(set))
     }
 
-    /// The link for reads to a member of a set. It runs on the shard of one of the set's groups, at both ends.
-    pub(crate) fn link(&self, placement: &Placement, set: SetId, member: u64) -> Link {
-        let mut owners = placement.ranges.owners();
-        let group = owners.find(|group| placement.sets.of_group(*group) == set).unwrap_or(HOME);
-        self.links.for_group(member, Lane::Requests, group)
+    /// This shard's link for reads to a member.
+    pub(crate) fn link(&self, member: u64) -> Link {
+        self.links.for_reads(member, self.shard)
     }
 
     /// One attempt at the leader of another set's group. Returns the result, and the raft index of the home log that it

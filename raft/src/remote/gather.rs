@@ -248,7 +248,7 @@ impl Remote {
     async fn query(&self, set: SetId, revision: i64, epoch: u32, subject: Subject) -> Result<Option<Found>> {
         let query = Query { revision, epoch, subject };
         let found = if set == self.applied.own_set() {
-            self.read(query).await?
+            self.read(query, None).await?
         } else {
             match self.call(set, kinds::QUERY, codec::encode(&query)).await {
                 Err(_) if self.applied.placement().sets.has_removed(set) => return Ok(None),

@@ -11,6 +11,7 @@ use engine::{Direction, Engine, KeyMeta, Space};
 
 use super::Remote;
 use super::query::{Found, Page, Query, Subject};
+use crate::admission::{Pacer, Turn};
 use crate::state::{attachment_key, attachments};
 use crate::types::sets::SentRow;
 use crate::types::{Error, Result};
@@ -21,23 +22,39 @@ const KEYS_BYTES: usize = 1024 * 1024;
 impl Remote {
     /// Serves a peer's query. `None` if the peer should try another member: this one is behind, or its copy is corrupt.
     /// A member that `lags` does not wait to catch up.
-    pub(crate) async fn serve(&self, query: Query, lags: bool) -> Option<Found> {
+    ///
+    /// A page of rows is a step of a list, and waits for its turn at `pacer`. The wait is bounded, since the peer would otherwise time out
+    /// and repeat the query at another member.
+    pub(crate) async fn serve(
+        &self,
+        query: Query,
+        lags: bool,
+        pacer: impl FnOnce() -> Pacer,
+    ) -> Option<Found> {
         tokio::time::timeout(
             if lags { Duration::ZERO } else { self.election / 2 },
             self.applied.until_at(&self.engine, query.revision, query.epoch),
         )
         .await
         .ok()?;
-        self.read(query).await.ok()
+        let turn = match query.subject {
+            Subject::Rows(..) => tokio::time::timeout(self.election / 4, pacer().turn()).await.ok(),
+            _ => None,
+        };
+        self.read(query, turn).await.ok()
     }
 
     /// This member must have applied the query's revision and epoch.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub(super) async fn read(&self, Query { revision, epoch, subject }: Query) -> Result<Found> {
+    pub(super) async fn read(
+        &self,
+        Query { revision, epoch, subject }: Query,
+        turn: Option<Turn>,
+    ) -> Result<Found> {
         let engine = Arc::clone(&self.engine);
-        let found = match self.disk.step((), move || Self::look_up(&engine, revision, &subject)).await {
+        let found = match self.disk.step(turn, move || Self::look_up(&engine, revision, &subject)).await {
             Err(Error::Compacted) => return Ok(Found::Compacted),
             found => found?,
         };

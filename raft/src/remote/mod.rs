@@ -41,8 +41,11 @@ use crate::replica::{AppliedState, DiskReads, Usage};
 use crate::transport::Links;
 use crate::types::sets::SetId;
 
-/// The client for requests to other replica sets.
+/// The client for requests to other replica sets. The clients of all shards share their state.
+#[derive(Clone)]
 pub(crate) struct Remote {
+    /// The shard whose connections it reads through.
+    shard: u32,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) disk: DiskReads,
@@ -55,14 +58,14 @@ pub(crate) struct Remote {
     pub(crate) patience: Duration,
     /// See [`StoreConfig::response_bytes_max`].
     pub(crate) response_bytes_max: usize,
-    pub(crate) outages: outages::Outages,
+    pub(crate) outages: Arc<outages::Outages>,
     /// The member of each set that responded last.
-    holders: Mutex<BTreeMap<SetId, u64>>,
+    holders: Arc<Mutex<BTreeMap<SetId, u64>>>,
     /// The presumed leader of each group.
-    leaders: Mutex<BTreeMap<GroupId, u64>>,
+    leaders: Arc<Mutex<BTreeMap<GroupId, u64>>>,
     /// This member's quota; 0 or less for none.
     quota_bytes: i64,
-    capacities: Mutex<BTreeMap<u64, room::Capacity>>,
+    capacities: Arc<Mutex<BTreeMap<u64, room::Capacity>>>,
 }
 
 impl Remote {
@@ -74,6 +77,7 @@ impl Remote {
         links: Arc<Links>,
     ) -> Remote {
         Remote {
+            shard: 0,
             engine,
             applied,
             disk: DiskReads::default(),
@@ -84,10 +88,15 @@ impl Remote {
             patience: Duration::from_millis(config.request_ms() * 3 / 5),
             response_bytes_max: config.response_bytes_max(),
             outages: Default::default(),
-            holders: Mutex::default(),
-            leaders: Mutex::default(),
+            holders: Arc::default(),
+            leaders: Arc::default(),
             quota_bytes: config.quota_bytes,
-            capacities: Mutex::default(),
+            capacities: Arc::default(),
         }
+    }
+
+    /// The client of another shard; 0 is the home shard.
+    pub(crate) fn for_shard(&self, shard: u32) -> Remote {
+        Remote { shard, ..self.clone() }
     }
 }

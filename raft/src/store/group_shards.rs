@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use engine::log::GroupId;
 
+use crate::admission::{Gate, Lanes};
 use crate::replica::Shards;
 use crate::types::{Spawner, Spawners};
 
@@ -13,25 +14,28 @@ use crate::types::{Spawner, Spawners};
 pub(super) struct GroupShards {
     pub(super) spawners: Spawners,
     shards: Arc<Shards>,
-    /// Each spawner's shard number, assigned at its first connection. So a cluster with one group delivers to none of
+    gate: Arc<Gate>,
+    /// Each spawner's shard number, and the turns of its peers' long reads. They are assigned at its first connection. So a cluster with one group delivers to none of
     /// these shards.
-    numbers: Vec<OnceLock<usize>>,
+    numbers: Vec<OnceLock<(usize, Arc<Lanes>)>>,
 }
 
 impl GroupShards {
-    pub(super) fn new(spawners: Spawners, shards: Arc<Shards>) -> Self {
-        GroupShards { numbers: vec![OnceLock::new(); spawners.len()], spawners, shards }
+    pub(super) fn new(spawners: Spawners, shards: Arc<Shards>, gate: Arc<Gate>) -> Self {
+        GroupShards { numbers: vec![OnceLock::new(); spawners.len()], spawners, shards, gate }
     }
 
-    /// The spawner and the number of a group's shard; `None` if that is the home shard.
-    pub(super) fn of(&self, group: GroupId) -> Option<(&Spawner, usize)> {
+    /// The spawner, the number and the turns of a group's shard; `None` if that is the home shard.
+    pub(super) fn of(&self, group: GroupId) -> Option<(&Spawner, usize, Arc<Lanes>)> {
         let (spawner, position) = self.spawners.of(group).zip(self.spawners.position(group))?;
-        let number = self.numbers[position].get_or_init(|| {
+        let (number, lanes) = self.numbers[position].get_or_init(|| {
             // It has no watchers.
             let (number, deliveries) = self.shards.add(Arc::default());
             spawner.spawn(deliveries);
-            number
+            let lanes = Arc::new(Lanes::default());
+            spawner.spawn(lanes.run(Arc::clone(self.gate.pressure())));
+            (number, lanes)
         });
-        Some((spawner, *number))
+        Some((spawner, *number, Arc::clone(lanes)))
     }
 }

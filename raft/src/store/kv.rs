@@ -44,7 +44,7 @@ impl Store {
         let read =
             |view: &_, compacted| check().and_then(|()| range(view, &request, compacted, &mut allowance()));
         // Boxed, so that the future of a read on the fast path stays small.
-        Box::pin(self.parts.remote.evaluate(read)).await.map_err(oversized)
+        Box::pin(self.shard.remote.evaluate(read)).await.map_err(oversized)
     }
 
     /// Opens a range that may be too large for one response.
@@ -60,7 +60,7 @@ impl Store {
         let pacer = self.admit_read(&Profile::of_range(&request))?.expect("only a list comes in pieces");
         self.before_read(request.serializable).await?;
         Counters::add(&self.parts.counters.ranges, 1);
-        let (engine, remote) = (&self.parts.engine, &self.parts.remote);
+        let (engine, remote) = (&self.parts.engine, &self.shard.remote);
         let keys = key_range(&request.key, &request.range_end);
         let revision_of = |newest| self.list_revision(&request, newest);
         let own = |store: &Store, request: &Range, view: &EngineView<'_>| {
@@ -209,7 +209,7 @@ impl Store {
         let (check, bytes_max) = (|| self.check_txn_read(&txn), self.parts.remote.response_bytes_max);
         let read =
             |view: &_, compacted| check().and_then(|()| evaluate_read_only(view, &txn, compacted, bytes_max));
-        Box::pin(self.parts.remote.evaluate(read)).await.map_err(oversized)
+        Box::pin(self.shard.remote.evaluate(read)).await.map_err(oversized)
     }
 
     /// Compacts the history before `revision`. Once this returns, reads below it fail.

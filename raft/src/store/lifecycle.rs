@@ -37,10 +37,10 @@ impl Store {
         let Some(connection) = self.parts.peer_service.admit(Box::new(connection)).await else { return };
         admitted();
         match self.parts.group_shards.of(connection.group) {
-            None => self.parts.peer_service.serve(connection, self.shard.number).await,
-            Some((spawner, shard)) => {
+            None => self.parts.peer_service.serve(connection, self.shard.number, &self.shard.lanes).await,
+            Some((spawner, shard, lanes)) => {
                 let parts = Arc::clone(&self.parts);
-                spawner.run(async move { parts.peer_service.serve(connection, shard).await }).await;
+                spawner.run(async move { parts.peer_service.serve(connection, shard, &lanes).await }).await;
             }
         }
     }

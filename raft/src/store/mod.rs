@@ -40,6 +40,7 @@ mod versions;
 pub use status::Metrics;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use engine::Engine;
 use futures_util::FutureExt as _;
@@ -80,6 +81,7 @@ struct Shard {
     number: usize,
     hub: Arc<Hub>,
     lanes: Arc<Lanes>,
+    remote: Arc<Remote>,
     dice: Dice,
 }
 
@@ -107,6 +109,8 @@ struct Parts {
     relays: Arc<Relays>,
     remote: Arc<Remote>,
     group_shards: GroupShards,
+    /// The shards that serve clients, including the home shard.
+    client_shards: AtomicU32,
     watch_sources: Arc<Sources>,
     groups: Arc<GroupSet>,
     confirmer: Confirmer,
@@ -129,10 +133,11 @@ impl std::fmt::Debug for Store {
 
 impl Store {
     /// A handle for another shard, and a task for that shard to run. The tasks of a shard may change their thread, but never run two at
-    /// once.
+    /// once. The nth new shard reads other replica sets through connections on the nth spawner, so it should be that spawner's shard.
     pub fn new_shard(&self) -> (Store, impl Future<Output = ()> + Send + use<>) {
-        let (shard, task) =
-            add_shard(&self.parts.shards, &self.parts.relays, Arc::clone(&self.parts.watch_sources));
+        let Parts { shards, relays, watch_sources, remote, client_shards, .. } = &*self.parts;
+        let remote = Arc::new(remote.for_shard(client_shards.fetch_add(1, Ordering::Relaxed)));
+        let (shard, task) = add_shard(shards, relays, Arc::clone(watch_sources), remote);
         (Store { shard, ..self.clone() }, task)
     }
 
@@ -232,13 +237,13 @@ fn add_shard(
     shards: &Shards,
     relays: &Relays,
     sources: Arc<Sources>,
+    remote: Arc<Remote>,
 ) -> (Arc<Shard>, impl Future<Output = ()> + Send + use<>) {
     let port = Arc::new(HubPort::default());
-    let (seed, pressure) = (sources.config.seed, Arc::clone(&sources.pressure));
-    let hub = Hub::new(sources, Arc::clone(&port));
-    let (number, deliveries) = shards.add(port);
+    let (seed, pressure) = (sources.config.seed, Arc::clone(sources.gate.pressure()));
     let lanes = Arc::new(Lanes::default());
-    let task =
-        future::join4(deliveries, relays.add(number), Arc::clone(&hub).run(), lanes.run(pressure)).map(drop);
-    (Arc::new(Shard { number, hub, lanes, dice: Dice::new(seed ^ number as u64) }), task)
+    let (hub, watching) = Hub::new(sources, Arc::clone(&port), &remote, Arc::clone(&lanes));
+    let (number, deliveries) = shards.add(port);
+    let task = future::join4(deliveries, relays.add(number), watching, lanes.run(pressure)).map(drop);
+    (Arc::new(Shard { number, hub, lanes, remote, dice: Dice::new(seed ^ number as u64) }), task)
 }

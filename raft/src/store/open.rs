@@ -272,15 +272,16 @@ impl Base {
             applied: self.applied.clone(),
             tail: self.tail.clone(),
             disk: remote.disk.clone(),
-            pressure: self.gate.pressure().clone(),
+            gate: self.gate.clone(),
             hubs: Default::default(),
             previous: Default::default(),
             counters: self.counters.clone(),
             config: self.config.clone(),
-            merged: SourceState::new(&remote),
+            merged: SourceState::default(),
         });
         tokio::spawn(watch_sources.clone().wake_polls());
-        let (shard, shard_task) = add_shard(&self.shards, &self.relays, watch_sources.clone());
+        let (shard, shard_task) =
+            add_shard(&self.shards, &self.relays, watch_sources.clone(), remote.clone());
         assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
         tokio::spawn(shard_task);
         let confirmer = Confirmer::new(
@@ -312,6 +313,7 @@ impl Base {
     fn into_parts(self, paths: Paths) -> Parts {
         let peer_service = self.peer_service(&paths);
         Parts {
+            client_shards: 1.into(),
             config: self.config,
             engine: self.engine,
             applied: self.applied,
@@ -330,7 +332,11 @@ impl Base {
             recorder: peer_service.activity.recorder.clone(),
             versions: self.versions,
             memberships: self.memberships,
-            group_shards: GroupShards::new(self.spawners, self.shards.clone()),
+            group_shards: GroupShards::new(
+                self.spawners,
+                self.shards.clone(),
+                peer_service.watch_sources.gate.clone(),
+            ),
             shards: self.shards,
             relays: self.relays,
             histories: Arc::new(Histories::new(paths.remote.clone())),

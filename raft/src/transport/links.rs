@@ -44,6 +44,12 @@ impl Links {
         self.among(&mut self.made.lock(), member, lane, group)
     }
 
+    /// The link for the reads of one shard; 0 is the home shard. It names the group of that number, whether or not it exists, so its
+    /// connection runs on that shard at both ends.
+    pub(crate) fn for_reads(&self, member: u64, shard: u32) -> Link {
+        self.for_group(member, Lane::Reads, shard)
+    }
+
     /// The link for store transfers. It is the only one that a member accepts while it rebuilds its store.
     pub(crate) fn for_transfer(&self, member: u64) -> Link {
         self.for_group(member, Lane::Data, TRANSFERS)
@@ -90,7 +96,7 @@ impl Links {
 
     /// Closes the connections of a retired group once their last link is dropped.
     pub(crate) fn close_group(&self, group: GroupId) {
-        self.made.lock().retain(|(.., of), _| *of != group);
+        self.made.lock().retain(|(_, lane, of), _| *of != group || *lane == Lane::Reads);
     }
 
     /// Closes all connections once their last link is dropped.

@@ -6,7 +6,8 @@
 //!
 //! LANES. Small, urgent messages have their own connection ([`Lane::Control`]), so they never wait behind
 //! large ones ([`Lane::Data`]). So do forwarded requests ([`Lane::Requests`]): some wait for an entry of
-//! another group's log, which must not be queued behind them.
+//! another group's log, which must not be queued behind them. Reads of other replica sets ([`Lane::Reads`])
+//! have a connection for each shard, so their long responses delay no write.
 //!
 //! GROUPS. Each raft group other than home has its own connections for entries and for forwarded requests.
 //! The handshake names the group, so both members run the connection on that group's shard, and nothing
@@ -56,4 +57,6 @@ pub(crate) enum Lane {
     Data,
     /// Client requests that are forwarded to another member.
     Requests,
+    /// Reads and watches of another replica set's keys.
+    Reads,
 }

@@ -61,7 +61,7 @@ pub(super) struct Counts {
     pub(super) sent: AtomicU64,
     pub(super) received: AtomicU64,
     pub(super) failures: AtomicU64,
-    /// By [`Lane`].
+    /// By [`Lane`]. Reads count as requests.
     requests: [AtomicU64; 3],
     pub(super) responses: AtomicU64,
     round_trips: [AtomicU64; CLASSES],
@@ -114,7 +114,7 @@ impl Counts {
 
     /// The count of requests sent on `lane`.
     pub(super) fn requests(&self, lane: Lane) -> &AtomicU64 {
-        &self.requests[lane as usize]
+        &self.requests[lane.min(Lane::Requests) as usize]
     }
 
     pub(super) fn round_trip(&self, took: Duration) {

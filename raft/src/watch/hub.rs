@@ -26,10 +26,12 @@ use super::STEP_WATCHERS;
 use super::history::{self};
 use super::history::{Piece, PieceCache};
 use super::interest::Interest;
-use super::merged::Cohorts;
+use super::merged::{Cohorts, Gateway, Scanner};
 use super::messages::WatchAnswer;
 use super::queue::{Stamp, StreamState};
 use super::sources::Sources;
+use crate::admission::Lanes;
+use crate::remote::Remote;
 use crate::replica::{Batch, HubPort, Recent};
 use crate::state::HistoryPoint;
 use crate::types::{Counters, Error, Result};
@@ -56,9 +58,10 @@ const REST_MIN: Duration = Duration::from_millis(1);
 /// Names a watcher: its stream, and its id there.
 pub(super) type WatcherId = (u64, i64);
 
-/// See the module's text.
+/// The watchers of one shard.
 pub(crate) struct Hub {
     pub(super) sources: Arc<Sources>,
+    pub(super) gateway: Arc<Gateway>,
     port: Arc<HubPort>,
     inner: Mutex<Inner>,
     /// A stream was added to `Inner::closing`.
@@ -88,7 +91,14 @@ pub(super) struct Inner {
 }
 
 impl Hub {
-    pub(crate) fn new(sources: Arc<Sources>, port: Arc<HubPort>) -> Arc<Self> {
+    /// Returns the hub, and the task that its shard must run. `remote` and `lanes` are the shard's.
+    pub(crate) fn new(
+        sources: Arc<Sources>,
+        port: Arc<HubPort>,
+        remote: &Arc<Remote>,
+        lanes: Arc<Lanes>,
+    ) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
+        let (gateway, scanner) = Gateway::new(Arc::clone(&sources), remote, lanes);
         let inner = Inner {
             position: 0,
             streams: BTreeMap::new(),
@@ -103,9 +113,15 @@ impl Hub {
             cache: PieceCache::default(),
             look_after: 0,
         };
-        let hub = Arc::new(Hub { sources, port, inner: Mutex::new(inner), closed: Notify::new() });
+        let hub = Arc::new(Hub {
+            sources,
+            gateway: Arc::new(gateway),
+            port,
+            inner: Mutex::new(inner),
+            closed: Notify::new(),
+        });
         hub.sources.hubs.add(&hub);
-        hub
+        (Arc::clone(&hub), hub.run(scanner))
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -113,12 +129,13 @@ impl Hub {
     }
 
     /// Offers changes to watchers for ever.
-    pub(crate) async fn run(self: Arc<Self>) {
-        // Three tasks in one, each polled only when it is woken itself.
+    async fn run(self: Arc<Self>, scanner: Scanner) {
+        // Four tasks in one, each polled only when it is woken itself.
         let tasks = [
-            self.follow_tail().left_future(),
-            self.run_cohorts().left_future().right_future(),
-            self.free_closed().right_future().right_future(),
+            self.follow_tail().boxed(),
+            self.run_cohorts().boxed(),
+            self.gateway.scan(scanner).boxed(),
+            self.free_closed().boxed(),
         ];
         FuturesUnordered::from_iter(tasks).next().await;
     }

@@ -12,7 +12,7 @@ use engine::KeyRange;
 use engine::batch::{Decoder, Item, Malformed, Op};
 
 use super::events::Event;
-use super::merged::Pages;
+use super::merged::{Gateway, Pages};
 use super::sources::{Sources, before};
 use crate::state::{KeyChange, LargeChange, Note};
 use crate::types::{Counters, Error, HOME, Result};
@@ -34,7 +34,7 @@ pub(super) enum Large {
 /// The events of one large revision for one watcher, in order. They are read on demand.
 #[derive(Clone)]
 pub struct EventPieces {
-    sources: Arc<Sources>,
+    gateway: Arc<Gateway>,
     change: Large,
     range: KeyRange,
     prev_kv: bool,
@@ -53,15 +53,15 @@ impl std::fmt::Debug for EventPieces {
 }
 
 impl EventPieces {
-    pub(super) fn new(sources: Arc<Sources>, change: Large, range: KeyRange, prev_kv: bool) -> Self {
-        EventPieces { sources, change, range, prev_kv, next: None, pages: None, read: VecDeque::new() }
+    pub(super) fn new(gateway: Arc<Gateway>, change: Large, range: KeyRange, prev_kv: bool) -> Self {
+        EventPieces { gateway, change, range, prev_kv, next: None, pages: None, read: VecDeque::new() }
     }
 
     /// The events of `changes`, which all have this `revision`, with their previous values.
-    pub(super) fn with_previous(sources: Arc<Sources>, revision: i64, changes: VecDeque<KeyChange>) -> Self {
+    pub(super) fn with_previous(gateway: Arc<Gateway>, revision: i64, changes: VecDeque<KeyChange>) -> Self {
         EventPieces {
             read: changes,
-            ..Self::new(sources, Large::Previous { revision }, KeyRange::all(), true)
+            ..Self::new(gateway, Large::Previous { revision }, KeyRange::all(), true)
         }
     }
 
@@ -74,7 +74,7 @@ impl EventPieces {
         let count = events.as_ref().map_or(0, Vec::len);
         // Changes in memory were counted when they were queued.
         if !matches!(self.change, Large::Previous { .. }) {
-            Counters::add(&self.sources.counters.events, count as u64);
+            Counters::add(&self.gateway.sources.counters.events, count as u64);
         }
         Ok(events)
     }
@@ -110,8 +110,11 @@ impl EventPieces {
         while bytes < bytes_max
             && let Some(change) = self.read.front()
         {
-            let prev_kv =
-                if self.prev_kv && !change.is_creation() { before(&self.sources, change)? } else { None };
+            let prev_kv = if self.prev_kv && !change.is_creation() {
+                before(&self.gateway.sources, change)?
+            } else {
+                None
+            };
             let event = Event { prev_kv, ..Event::of(change) };
             bytes += event.size();
             events.push(event);
@@ -129,7 +132,7 @@ impl EventPieces {
                 if index == change.entries.end {
                     return Ok(false);
                 }
-                let (parts, next) = read_parts(&self.sources, change, index)?;
+                let (parts, next) = read_parts(&self.gateway.sources, change, index)?;
                 self.next = Some(next);
                 let wanted = parts.iter().flat_map(|(_, ops)| ops).filter(|op| self.range.contains(&op.key));
                 // Nothing is merged with them, so they need no sub revision.
@@ -138,11 +141,14 @@ impl EventPieces {
             Large::Paged { revision, no_put, no_delete } => {
                 let pages = match &mut self.pages {
                     Some(pages) => pages,
-                    none => {
-                        none.insert(Box::new(Pages::new(&self.sources, revision, &self.range, self.prev_kv)?))
-                    }
+                    none => none.insert(Box::new(Pages::new(
+                        &self.gateway.sources,
+                        revision,
+                        &self.range,
+                        self.prev_kv,
+                    )?)),
                 };
-                let Some(changes) = pages.next(&self.sources).await? else { return Ok(false) };
+                let Some(changes) = pages.next(&self.gateway).await? else { return Ok(false) };
                 self.read.extend(changes.into_iter().filter(|change| {
                     let is_filtered = if change.put.is_some() { no_put } else { no_delete };
                     !is_filtered && self.range.contains(&change.key)

@@ -46,7 +46,7 @@ pub use events::{Event, Events, SharedEvents};
 pub(crate) use hub::Hub;
 pub(crate) use lag::{Lag, Owner};
 pub use large::EventPieces;
-pub(crate) use merged::SourceState;
+pub(crate) use merged::{Requester, SourceState};
 #[cfg(test)]
 pub(crate) use merged::{WatchRequest, WatchResponse};
 pub use messages::{WatchAnswer, WatchCreate};

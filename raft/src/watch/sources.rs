@@ -9,7 +9,7 @@ use engine::{Engine, Space, Value};
 use super::lag::Hubs;
 use super::merged::SourceState;
 use super::previous::PreviousPairs;
-use crate::admission::Pressure;
+use crate::admission::Gate;
 use crate::eval::{EngineView, View};
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, DiskReads, Tail};
@@ -27,8 +27,8 @@ pub(crate) struct Sources {
     pub(crate) tail: Arc<Tail>,
     pub(crate) previous: PreviousPairs,
     pub(crate) disk: DiskReads,
-    /// Is notified of live watchers that fall behind.
-    pub(crate) pressure: Arc<Pressure>,
+    /// Paces the reads for other members, and is notified of live watchers that fall behind.
+    pub(crate) gate: Arc<Gate>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) config: Arc<StoreConfig>,
     /// The changes of other replica sets.

@@ -76,7 +76,7 @@ impl Session {
         let (remote, number) = (&histories.remote, histories.next_session.fetch_add(1, Ordering::Relaxed));
         let (member, opening) = remote.call(set, kinds::OPEN_HISTORY, codec::encode(&(number, span))).await?;
         let session = matches!(opening, Opening::Open { .. }).then(|| {
-            let link = remote.link(&remote.applied.placement(), set, member);
+            let link = remote.link(member);
             let (_open, closed) = oneshot::channel();
             tokio::spawn(keep_alive(link.clone(), number, closed));
             Session { histories: Arc::clone(histories), set, span, member, link, number, _open }

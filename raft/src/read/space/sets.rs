@@ -91,8 +91,7 @@ impl SpaceReader {
         let placement = &self.remote.applied.placement();
         let ask = |set: SetId| async move {
             for member in placement.members(set) {
-                let response =
-                    self.remote.link(placement, set, *member).call(kind, vec![codec::encode(query)]).await;
+                let response = self.remote.link(*member).call(kind, vec![codec::encode(query)]).await;
                 if let Some(Some(response)) = response.ok().and_then(|response| codec::decode(&response)) {
                     return Ok(response);
                 }

@@ -44,7 +44,7 @@ impl Hub {
                             tokio::time::sleep_until(rested).await;
                         }
                         let began = Instant::now();
-                        let feeds = round.run(sources).await;
+                        let feeds = round.run(&self.gateway).await;
                         if let Err(Error::SetUnavailable(_) | Error::Stopped) = feeds {
                             tokio::time::sleep(RETRY_PAUSE).await;
                         }
@@ -185,7 +185,7 @@ impl Inner {
         });
         Some(Round {
             feeds,
-            cohort: cohort.number,
+            cohort: id.stream.is_none().then_some(cohort.number),
             bytes_max,
             hurry: waits.then(|| Arc::clone(&running.hurry)),
         })

@@ -87,11 +87,8 @@ impl Feed {
 
     /// Adds the response to a request for the changes above its position.
     pub(super) fn add(&mut self, response: WatchResponse) {
-        (self.position, self.large) = match response.end {
-            End::At(revision) => (revision, None),
-            End::Large(revision, keys) => (revision, Some(keys)),
-            end => unreachable!("{end:?} does not end a response with whole revisions"),
-        };
+        self.position = response.last();
+        self.large = if let End::Large(_, keys) = response.end { Some(keys) } else { None };
         self.changes.extend(response.changes);
     }
 

@@ -5,10 +5,11 @@
 //! lowest position among the responses. So an event crosses the network once for a shard, and a set that is down stalls only its cohorts.
 //!
 //! A live cohort's round is a long poll. The lagging watchers of a stream form cohorts of their own, which start a round only when the
-//! stream has room. From the stream's queue on, everything is as with one set.
+//! stream has room. Their rounds share scans. From the stream's queue on, everything is as with one set.
 //!
 //! * `wants`: the keys of a request. `wire`: requests and responses.
 //! * `source`: serves them from the tail or the log. `parked`: the long polls that wait there.
+//! * `gateway`: sends a shard's requests. `scans`: combines those of lagging cohorts.
 //! * `round`: one round. `feeds`: the changes from each source, and their merge.
 //! * `cohorts`: which watcher is in which cohort. `advance`: starts rounds, and queues their events.
 //! * `progress`: progress notifications. `pages`: a revision that is too large for a round.
@@ -21,16 +22,20 @@
 mod advance;
 mod cohorts;
 mod feeds;
+mod gateway;
 mod pages;
 mod parked;
 mod progress;
 mod round;
+mod scans;
 mod source;
 mod wants;
 mod wire;
 
 pub(super) use cohorts::{Cohorts, MergedStream};
+pub(super) use gateway::Gateway;
 pub(super) use pages::Pages;
-pub(crate) use source::SourceState;
+pub(super) use scans::Scanner;
+pub(crate) use source::{Requester, SourceState};
 #[cfg(test)]
 pub(crate) use wire::{WatchRequest, WatchResponse};

@@ -2,10 +2,10 @@
 //! replica set in pages, and merged by sub revision.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use engine::KeyRange;
 
+use super::gateway::Gateway;
 use super::wants::Wants;
 use super::wire::{End, PageStart, Subject, WatchRequest};
 use crate::state::KeyChange;
@@ -58,12 +58,12 @@ impl Pages {
     /// The next changes, which may include unwanted keys; `None` after the last. Cancel safe.
     ///
     /// # Errors
-    /// As [`Sources::ask`].
-    pub(in crate::watch) async fn next(&mut self, sources: &Arc<Sources>) -> Result<Option<Vec<KeyChange>>> {
+    /// As [`Gateway::ask`].
+    pub(in crate::watch) async fn next(&mut self, gateway: &Gateway) -> Result<Option<Vec<KeyChange>>> {
         for share in self.shares.iter_mut().filter(|share| share.read.is_empty()) {
             let Some(start) = share.next else { continue };
             let (revision, wants, subject) = (self.revision, self.wants.clone(), Subject::Page(start));
-            let page = sources
+            let page = gateway
                 .ask(share.set, WatchRequest { revision, wants, bytes_max: PAGE_BYTES, subject })
                 .await?;
             let End::Page(next) = page.end else { unreachable!("{:?} does not end a page", page.end) };

@@ -6,16 +6,17 @@ use futures_util::future::{select_all, try_join_all};
 use tokio::sync::Notify;
 
 use super::feeds::{Feed, Feeds};
+use super::gateway::Gateway;
+use super::scans::Scan;
 use super::wants::Wants;
 use super::wire::{Subject, WatchRequest};
 use crate::types::{Error, Result};
-use crate::watch::sources::Sources;
 
 /// The parameters of a round.
 pub(super) struct Round {
     pub(super) feeds: Feeds,
-    /// The cohort's number.
-    pub(super) cohort: u64,
+    /// The cohort's number, if it is live.
+    pub(super) cohort: Option<u64>,
     /// Bytes of changes that each feed may hold.
     pub(super) bytes_max: usize,
     /// If set, the feeds are empty, and the round waits until a source has a change or this is notified.
@@ -26,20 +27,23 @@ impl Round {
     /// Returns the feeds once this member has applied their position.
     ///
     /// # Errors
-    /// As [`Sources::ask`].
-    pub(super) async fn run(self, sources: &Arc<Sources>) -> Result<Feeds> {
+    /// As [`Gateway::ask`].
+    pub(super) async fn run(self, gateway: &Gateway) -> Result<Feeds> {
+        let sources = &gateway.sources;
         let Round { mut feeds, cohort, bytes_max, hurry } = self;
         if !sources.applied.event_holders().knows(feeds.after + 1) {
             return Err(Error::Compacted);
         }
         let request = |feed: &Feed, revision: i64, waits| {
-            let request = WatchRequest {
-                revision: revision.max(feed.position),
-                wants: Wants::clone(&feeds.wants),
-                bytes_max: feed.room(bytes_max),
-                subject: Subject::Changes { after: feed.position, cohort, waits },
-            };
-            sources.ask(feed.set, request)
+            let (set, after, bytes_max) = (feed.set, feed.position, feed.room(bytes_max));
+            let (revision, wants) = (revision.max(after), Arc::clone(&feeds.wants));
+            async move {
+                let Some(cohort) = cohort else {
+                    return gateway.scans.read(set, Scan { after, revision, wants, bytes_max }).await;
+                };
+                let (wants, subject) = (Wants::clone(&wants), Subject::Changes { after, cohort, waits });
+                gateway.ask(set, WatchRequest { revision, wants, bytes_max, subject }).await
+            }
         };
         let mut revision = sources.engine.revision();
         if let Some(hurry) = hurry {

@@ -4,24 +4,26 @@
 //!
 //! Recent changes in memory (the tail) are served even below the compaction revision, so a compaction between
 //! two requests does not cancel a watcher that keeps up.
+//!
+//! Only such a watcher's read of the tail runs at once. All other steps take turns with the shard's own lagging
+//! watchers. If its turn does not come in time, a response ends where it is: the gateway must not time out, and
+//! repeat the work at another member.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::parked::ParkedPolls;
 use super::wants::Wants;
-use super::wire::{End, PageStart, Subject, WatchRequest, WatchResponse};
-use crate::remote::Remote;
+use super::wire::{CATCH_UP, End, PageStart, Subject, WatchRequest, WatchResponse};
+use crate::admission::{Gate, Lanes, Pacer, Sender, Turn};
 use crate::replica::{Batch, Recent};
 use crate::state::{KeyChange, LargeChange, Previous};
-use crate::transport::kinds;
-use crate::types::sets::SetId;
-use crate::types::{Error, Result, codec};
+use crate::types::{Error, Result};
 use crate::watch::history::{self, PieceCache};
 use crate::watch::large::read_parts;
 use crate::watch::sources::{Sources, before};
@@ -36,8 +38,6 @@ const STEPS_MAX: usize = 8;
 
 /// A member's state for merged watches, as a source and as a gateway.
 pub(crate) struct SourceState {
-    /// Weak, since the hubs outlive the store, and its connections must not.
-    remote: Weak<Remote>,
     parked: ParkedPolls,
     cache: Mutex<PieceCache>,
     /// Number of cohorts ever created.
@@ -46,10 +46,16 @@ pub(crate) struct SourceState {
     compacted: AtomicI64,
 }
 
-impl SourceState {
-    pub(crate) fn new(remote: &Arc<Remote>) -> Self {
+/// The member that has sent a request, and the shard that serves it.
+#[derive(Clone, Copy)]
+pub(crate) struct Requester<'a> {
+    pub(crate) member: u64,
+    pub(crate) lanes: &'a Lanes,
+}
+
+impl Default for SourceState {
+    fn default() -> Self {
         SourceState {
-            remote: Arc::downgrade(remote),
             parked: ParkedPolls::default(),
             cache: Mutex::default(),
             cohorts: AtomicU64::new(0),
@@ -68,18 +74,22 @@ impl Sources {
     /// log. A member that `lags` does not wait to catch up.
     pub(crate) async fn serve(
         self: &Arc<Self>,
-        from: u64,
+        requester: Requester<'_>,
         request: WatchRequest,
         lags: bool,
     ) -> Option<WatchResponse> {
         if request.revision < 1 || !request.wants.keys.is_valid() || !request.wants.previous.is_valid() {
-            tracing::warn!(member = format_args!("{from:x}"), "rejected malformed watch request");
+            tracing::warn!(
+                member = format_args!("{:x}", requester.member),
+                "rejected malformed watch request"
+            );
             return None;
         }
-        let deadline = Instant::now() + self.poll_time();
-        let patience = if lags { Duration::ZERO } else { self.poll_time() };
-        tokio::time::timeout(patience, self.tail.until(request.revision)).await.ok()?;
-        let response = self.respond(from, request, deadline).await;
+        let deadline = self.poll_deadline();
+        timeout_at(if lags { Instant::now() } else { deadline }, self.tail.until(request.revision))
+            .await
+            .ok()?;
+        let response = self.respond(requester, request, deadline).await;
         response.inspect_err(|error| tracing::warn!(%error, "failed to read events for a peer")).ok()
     }
 
@@ -88,59 +98,58 @@ impl Sources {
         self.applied.compacted().max(self.merged.compacted.load(Ordering::Relaxed))
     }
 
-    /// Sends a request to a set, which may be this member's.
-    ///
-    /// # Errors
-    /// [`Error::Compacted`], [`Error::SetUnavailable`], [`Error::Stopped`]; [`Error::Storage`] from this member's own log.
-    pub(super) async fn ask(self: &Arc<Self>, set: SetId, request: WatchRequest) -> Result<WatchResponse> {
-        let response = if set == self.applied.own_set() {
-            self.tail.until(request.revision).await;
-            self.respond(self.config.member.id, request, Instant::now() + self.poll_time()).await?
-        } else if self.applied.placement().sets.ids().any(|known| known == set) {
-            let remote = self.merged.remote.upgrade().ok_or(Error::Stopped)?;
-            remote.call_decoding(set, kinds::WATCH, codec::encode(&request), WatchResponse::decode).await?.1
-        } else {
-            // A set is removed only after a compaction has passed its history.
-            return Err(Error::Compacted);
-        };
-        self.merged.compacted.fetch_max(response.compacted, Ordering::Relaxed);
-        if matches!(response.end, End::Compacted) { Err(Error::Compacted) } else { Ok(response) }
+    /// Records the compaction revision of a source.
+    pub(super) fn note_compaction(&self, revision: i64) {
+        self.merged.compacted.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// How long a poll waits: half the time after which the gateway tries another member.
-    fn poll_time(&self) -> Duration {
-        Duration::from_millis(self.config.election_ms) / 2
+    /// When a request that arrives now gets its response: after half the time at which the gateway tries another member.
+    pub(super) fn poll_deadline(&self) -> Instant {
+        Instant::now() + Duration::from_millis(self.config.election_ms) / 2
     }
 
-    async fn respond(
+    pub(super) async fn respond(
         self: &Arc<Self>,
-        from: u64,
+        requester: Requester<'_>,
         request: WatchRequest,
         deadline: Instant,
     ) -> Result<WatchResponse> {
         let wants = Arc::new(request.wants);
         let mut found = Found::new(self, &wants, request.bytes_max.clamp(1, REVISION_BYTES_MAX));
+        let is_live = matches!(request.subject, Subject::Changes { cohort, .. } if cohort != CATCH_UP);
+        let mut pace = Pace { gate: &self.gate, requester, is_live, deadline, pacer: None };
         let end = match request.subject {
             Subject::Changes { after, cohort, waits } => {
-                let (id, parked) = ((from, cohort.cast_signed()), &self.merged.parked);
+                let (id, parked) = ((requester.member, cohort.cast_signed()), &self.merged.parked);
                 parked.release(id);
-                match found.read(after).await {
+                match found.read(after, &mut pace).await {
                     Ok(End::At(at)) if waits && found.changes.is_empty() && at >= request.revision => {
                         let timeout = tokio::time::sleep_until(deadline);
-                        found.read(parked.wait(&self.tail, id, &wants.keys, at, timeout).await).await
+                        found
+                            .read(parked.wait(&self.tail, id, &wants.keys, at, timeout).await, &mut pace)
+                            .await
                     }
                     end => end,
                 }
             }
             Subject::Page(start) => {
-                found.step(move |found| found.read_page(request.revision, start)).await.map(End::Page)
+                let Some(turn) = pace.turn(None).await else {
+                    return Ok(self.response(Vec::new(), End::Page(Some(start))));
+                };
+                found
+                    .step(Some(turn), move |found| found.read_page(request.revision, start))
+                    .await
+                    .map(End::Page)
             }
         };
-        let (changes, end) = match end {
-            Err(Error::Compacted) => (Vec::new(), End::Compacted),
-            end => (found.changes, end?),
-        };
-        Ok(WatchResponse { compacted: self.applied.compacted(), changes, end })
+        Ok(match end {
+            Err(Error::Compacted) => self.response(Vec::new(), End::Compacted),
+            end => self.response(found.changes, end?),
+        })
+    }
+
+    fn response(&self, changes: Vec<KeyChange>, end: End) -> WatchResponse {
+        WatchResponse { compacted: self.applied.compacted(), changes, end }
     }
 
     /// The next batches with revisions above `after`; none if there is no such revision.
@@ -156,6 +165,27 @@ impl Sources {
         let piece = Arc::new(history::read(self, after + 1, None, STEP_BYTES)?);
         self.merged.cache.lock().keep(&piece);
         Ok(piece.batches.clone())
+    }
+}
+
+/// Schedules the steps of one request.
+struct Pace<'a> {
+    gate: &'a Gate,
+    requester: Requester<'a>,
+    /// The request is that of a live cohort.
+    is_live: bool,
+    deadline: Instant,
+    pacer: Option<Pacer>,
+}
+
+impl Pace<'_> {
+    /// Waits for the turn of a step, with so many revisions `left` to read. `None` at the deadline.
+    async fn turn(&mut self, left: Option<i64>) -> Option<Turn> {
+        let Requester { member, lanes } = self.requester;
+        let pacer = self
+            .pacer
+            .get_or_insert_with(|| self.gate.watch_pacer(!self.is_live, Sender::peer(member), lanes));
+        timeout_at(self.deadline, pacer.turn_with(left)).await.ok()
     }
 }
 
@@ -176,6 +206,7 @@ impl<'a> Found<'a> {
     /// Adds the changes that `read` finds. If it misses the page cache, a disk reader repeats it.
     async fn step<T: Send + 'static>(
         &mut self,
+        turn: Option<Turn>,
         read: impl Fn(&mut Found<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (sources, wants, bytes_max) =
@@ -184,25 +215,35 @@ impl<'a> Found<'a> {
             let mut found = Found::new(&sources, &wants, bytes_max);
             Ok((read(&mut found)?, found.changes, found.bytes))
         };
-        let (end, changes, bytes) = self.sources.disk.step((), step).await?;
+        let (end, changes, bytes) = self.sources.disk.step(turn, step).await?;
         self.changes.extend(changes);
         self.bytes += bytes;
         Ok(end)
     }
 
     /// Adds whole revisions above `after`.
-    async fn read(&mut self, after: i64) -> Result<End> {
+    async fn read(&mut self, after: i64, pace: &mut Pace<'_>) -> Result<End> {
         // Revision 1 is the empty store.
         let mut at = after.max(1);
         for _ in 0..STEPS_MAX {
-            match self.step(move |found| found.add_batches(at)).await? {
+            let tail = &self.sources.tail;
+            let turn = if pace.is_live && at >= tail.after() {
+                None
+            } else if let Some(turn) = pace.turn(Some(tail.last() - at)).await {
+                Some(turn)
+            } else {
+                break;
+            };
+            match self.step(turn, move |found| found.add_batches(at)).await? {
                 ControlFlow::Break(end) => return Ok(end),
                 ControlFlow::Continue(last) => at = last,
             }
             if at >= self.sources.tail.last() {
                 break;
             }
-            tokio::task::yield_now().await;
+            if pace.pacer.is_none() {
+                tokio::task::yield_now().await;
+            }
         }
         Ok(End::At(at))
     }

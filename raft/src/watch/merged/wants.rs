@@ -29,6 +29,16 @@ impl Wants {
         }
     }
 
+    pub(super) fn add_all(&mut self, other: &Wants) {
+        for (cover, other) in [(&mut self.keys, &other.keys), (&mut self.previous, &other.previous)] {
+            for keys in &other.0 {
+                if !cover.covers(keys) {
+                    cover.add(keys);
+                }
+            }
+        }
+    }
+
     pub(super) fn covers(&self, watcher: &Watcher) -> bool {
         self.keys.covers(&watcher.range) && (!watcher.manner.prev_kv || self.previous.covers(&watcher.range))
     }

@@ -11,6 +11,9 @@ use crate::types::request::KeyValue;
 /// A shorter response is copied once, so that its events do not keep the connection's read buffer alive.
 const SHARED_BYTES_MIN: usize = 64 * 1024;
 
+/// The cohort number of a request for lagging watchers.
+pub(super) const CATCH_UP: u64 = u64::MAX;
+
 /// A request for changes of keys that the receiver's set held.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct WatchRequest {
@@ -27,7 +30,7 @@ pub(super) enum Subject {
     /// The changes of whole revisions above `after`.
     Changes {
         after: i64,
-        /// The sender's number for its cohort. A request ends the wait of an earlier one with the same.
+        /// The sender's number for its live cohort, or [`CATCH_UP`]. A request ends the wait of an earlier one with the same.
         cohort: u64,
         /// Whether the source waits a while if there are none.
         waits: bool,
@@ -81,6 +84,14 @@ enum BorrowedPrevious<'a> {
 }
 
 impl WatchResponse {
+    /// The last revision that a response to [`Subject::Changes`] covers.
+    pub(super) fn last(&self) -> i64 {
+        match &self.end {
+            End::At(revision) | End::Large(revision, _) => *revision,
+            end => unreachable!("{end:?} does not end a response with whole revisions"),
+        }
+    }
+
     /// Decodes an `Option<WatchResponse>`. Keys and values are slices of the message: a gateway decodes the events of all sets.
     pub(super) fn decode(mut message: Bytes) -> Option<Self> {
         if message.len() < SHARED_BYTES_MIN {

@@ -50,7 +50,7 @@ impl WatchStream {
     pub(super) async fn catch_up_in_turn(&mut self) -> Result<bool> {
         self.history_prefetch.wait().await;
         if !self.is_replay {
-            self.hub.sources.pressure.note_late_watcher();
+            self.hub.sources.gate.pressure().note_late_watcher();
         }
         let cursor = self.hub.lock().streams[&self.id].lagging.first();
         let left = cursor.map(|(next, _)| self.hub.sources.engine.revision() - next);

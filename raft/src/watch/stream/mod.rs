@@ -263,7 +263,7 @@ impl WatchStream {
                 }
                 Some(Queued::Large { watch_id, manner, range, change }) => {
                     let prev_kv = manner.prev_kv && change.revision() > manner.compacted;
-                    let pieces = EventPieces::new(Arc::clone(&self.hub.sources), change, range, prev_kv);
+                    let pieces = EventPieces::new(Arc::clone(&self.hub.gateway), change, range, prev_kv);
                     self.giving_large = Some(GivingLarge::new(watch_id, manner.fragment, pieces));
                     continue;
                 }
@@ -295,7 +295,7 @@ impl WatchStream {
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
         let queued = state.pop();
         if state.queued_bytes > LATE_BYTES && !self.is_replay {
-            self.hub.sources.pressure.note_late_watcher();
+            self.hub.sources.gate.pressure().note_late_watcher();
             self.lanes.note_late_watcher();
         }
         queued

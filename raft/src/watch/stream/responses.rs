@@ -174,7 +174,7 @@ impl WatchStream {
             self.hub.lock().streams.get_mut(&self.id).expect("an open stream").put_back(changes);
         }
         let rest = (deferred.front().map(|change| change.revision))
-            .map(|revision| EventPieces::with_previous(Arc::clone(&self.hub.sources), revision, deferred));
+            .map(|revision| EventPieces::with_previous(Arc::clone(&self.hub.gateway), revision, deferred));
         Ok(Some(WatchAnswer { watch_id, revision, fragment, events, rest, ..WatchAnswer::default() }))
     }
 

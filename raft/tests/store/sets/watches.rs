@@ -350,6 +350,31 @@ async fn a_catch_up_takes_few_round_trips_and_fetches_each_change_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn streams_that_resume_together_share_their_scans() {
+    let mut cluster = six().await;
+    for number in 0..100 {
+        cluster.server(1).put(&format!("y{number}"), &"v".repeat(20_000)).await;
+    }
+    let last = cluster.server(1).put("z", "v").await;
+    restart_all(&mut cluster).await;
+    for member in [1, 4] {
+        let server = cluster.server(member);
+        server.store.linearizable_barrier().await.expect("a leader");
+        let before = server.store.peer_messages().requests;
+        let resume = async |number: i64| {
+            let mut stream = server.store.watch_stream();
+            stream.create(WatchCreate { start_revision: 2 + number * 7 % 100, ..keys("z", "") });
+            assert_eq!(receive(&mut stream, 1).await, [format!("z@{last} ->v")]);
+        };
+        futures_util::future::join_all((0..1000).map(resume)).await;
+        let requests = server.store.peer_messages().requests - before;
+        assert!(requests < 500, "{requests} requests from member {member}");
+        let steps = |id| cluster.store(id).class_stats().iter().map(|class| class.served).sum::<u64>();
+        assert!((4..=6).map(steps).sum::<u64>() > 0, "the source admits the scans");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn thousands_of_watchers_on_one_stream_share_their_requests() {
     let cluster = six().await;
     let (server, key) = (cluster.server(1), |number: i64| format!("x{:04}", number * 7 % 3000));
