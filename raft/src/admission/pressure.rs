@@ -69,7 +69,7 @@ impl Pressure {
     }
 
     /// Whether work is late while some shard is short of CPU.
-    pub(super) fn is_high(&self) -> bool {
+    pub(crate) fn is_high(&self) -> bool {
         self.is_late() && is_recent(*self.delayed_at.lock())
     }
 

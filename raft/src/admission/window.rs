@@ -87,17 +87,34 @@ impl State {
     fn are_heartbeats_late(&self) -> bool {
         self.heartbeats_late_at.is_some_and(|at| at.elapsed() < BACKLOG_MEMORY)
     }
+
+    fn admit(&mut self, cost: u64) {
+        self.size.admit(self.in_flight, cost);
+        self.in_flight += cost;
+    }
+
+    fn admit_queued(&mut self) {
+        while self.size.has_room(self.in_flight)
+            && let Some((cost, admit)) = self.queue.pop()
+        {
+            if admit.send(()).is_ok() {
+                self.admit(cost);
+            }
+        }
+    }
 }
 
 impl Window {
     /// See [`crate::Store::note_heartbeat_backlog`].
     pub(super) fn note_heartbeat_backlog(&self, age: Duration) {
+        let mut state = self.state.lock();
         if age > LATE {
-            let mut state = self.state.lock();
             state.size.throttle();
             state.heartbeats_late_at = Some(Instant::now());
             self.pressure.note_late(age);
         }
+        state.size.note_slice();
+        state.admit_queued();
     }
 
     pub(super) fn are_heartbeats_late(&self) -> bool {
@@ -113,8 +130,8 @@ impl Window {
         {
             state.first_class_in_flight += cost;
             Place::FirstClass
-        } else if state.queue.is_empty() && state.in_flight < state.size.bytes() {
-            state.in_flight += cost;
+        } else if state.queue.is_empty() && state.size.has_room(state.in_flight) {
+            state.admit(cost);
             Place::Common
         } else {
             if matches!(flow.class, Class::System | Class::Default) && state.are_heartbeats_late() {
@@ -217,13 +234,7 @@ impl Drop for Permit<'_> {
         if let Some(extra_cost @ 1..) = self.extra_cost {
             state.queue.charge(&self.flow, extra_cost);
         }
-        while state.in_flight < state.size.bytes()
-            && let Some((cost, admit)) = state.queue.pop()
-        {
-            if admit.send(()).is_ok() {
-                state.in_flight += cost;
-            }
-        }
+        state.admit_queued();
     }
 }
 
@@ -272,12 +283,27 @@ mod tests {
         };
         window.note_heartbeat_backlog(LATE);
         assert_eq!(commit(Class::Default), 512, "a short backlog is normal");
-        for (class, want) in [(Class::System, 256 + 4), (Class::Default, 4)] {
+        // The throttle, and the allowance of two slices or one.
+        for (class, want) in [(Class::System, 256 + 4 + 4), (Class::Default, 4 + 2)] {
             window.note_heartbeat_backlog(2 * LATE);
             assert_eq!(commit(class), want, "{class:?}");
         }
         let recovery = (0..100).position(|_| commit(Class::Default) == 512);
         assert!(matches!(recovery, Some(15..=25)), "{recovery:?} commits");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn throttled_writes_keep_their_share_of_the_slices_however_long_a_commit_takes() {
+        const SIZES: Sizes = Sizes { window: 2 << 20, queue: 1 << 30 };
+        for (cost, want) in [(4 << 10, 4 + 200), (400 << 10, 1 + 2)] {
+            let window = Window::default();
+            window.note_heartbeat_backlog(2 * LATE);
+            let flow = Flow { class: Class::Default, weight: 1, source: 0, connection: 0 };
+            let writes: Vec<_> = (0..1000).map(|_| window.enter(flow, cost, SIZES)).collect();
+            (1..100).for_each(|_| window.note_heartbeat_backlog(2 * LATE));
+            assert_eq!(window.state.lock().in_flight / cost, want, "{cost} bytes");
+            drop(writes);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,7 +8,9 @@
 //! grow. Small writes that are slow for this reason restore the configured size instead.
 //!
 //! LATE HEARTBEATS. A write costs most of its CPU time after admission, so a connection's time slices do not
-//! bound it. While heartbeats wait in their connection, a throttle therefore overrides the other rules.
+//! bound it. While heartbeats wait in their connection, a throttle therefore overrides the other rules. It
+//! divides CPU time, and must not depend on how long a commit takes: each slice that the connection gets also
+//! earns the other writes an allowance beyond the throttle.
 //!
 //! SLOW COMMITS. A member writes one window per commit, so on a slow disk or network a burst would wait for
 //! the window rather than for the hardware. There the window doubles with each commit, also beyond its
@@ -26,7 +28,11 @@ const FLOOR_DIVISOR: u64 = 8;
 const FLOOR_BYTES: u64 = 64 << 10;
 /// The window while heartbeats are late: a few writes, so that other clients still progress.
 const THROTTLED_BYTES: u64 = 16 << 10;
-/// Afterwards, each completed write raises the throttle by this fraction of its cost.
+/// The allowance for each slice of 1 ms: writes for about a quarter of that time, as in the default weights.
+const SLICE_ALLOWANCE_BYTES: i64 = 8 << 10;
+/// The most allowance that is kept unused.
+const ALLOWANCE_BYTES_MAX: i64 = 64 << 10;
+/// After the backlog, each completed write raises the throttle by this fraction of its cost.
 const THROTTLE_GROWTH_DIVISOR: u64 = 4;
 /// The base latency from which commits count as slow.
 const SLOW: Duration = Duration::from_millis(40);
@@ -47,6 +53,8 @@ pub(super) struct WindowSize {
     bytes: u64,
     /// A limit below `bytes`, since heartbeats were late.
     throttle: Option<u64>,
+    /// Bytes that may be admitted beyond the throttle. Negative after a larger write.
+    allowance: i64,
     /// The latency of a write that waits behind no other.
     base: Option<Duration>,
 }
@@ -56,8 +64,25 @@ impl WindowSize {
         self.throttle.map_or(self.bytes, |throttle| throttle.min(self.bytes))
     }
 
+    /// Whether a further write may be admitted.
+    pub(super) fn has_room(&self, in_flight: u64) -> bool {
+        in_flight < if self.allowance > 0 { self.bytes } else { self.bytes() }
+    }
+
+    /// Records the admission of a write.
+    pub(super) fn admit(&mut self, in_flight: u64, cost: u64) {
+        if in_flight >= self.bytes() {
+            self.allowance -= cost.cast_signed();
+        }
+    }
+
     pub(super) fn throttle(&mut self) {
         self.throttle = Some(THROTTLED_BYTES);
+    }
+
+    /// Records a time slice of a connection with a backlog of heartbeats.
+    pub(super) fn note_slice(&mut self) {
+        self.allowance = ALLOWANCE_BYTES_MAX.min(self.allowance + SLICE_ALLOWANCE_BYTES);
     }
 
     pub(super) fn ease_throttle(&mut self, cost: u64) {

@@ -90,10 +90,16 @@ impl Store {
         self.shard.lanes.take_urgency()
     }
 
-    /// Reports that a connection with heartbeats has had requests waiting for the CPU throughout the last `age`. If that makes them late,
-    /// fewer other writes are admitted, and no compression dictionary is trained.
+    /// Reports that a connection with heartbeats has used up a time slice, and that its requests have waited for other tasks throughout the
+    /// last `age`. If that makes them late, other writes are admitted in proportion to its slices, and no compression dictionary is trained.
     pub fn note_heartbeat_backlog(&self, age: std::time::Duration) {
         self.parts.gate.note_heartbeat_backlog(age);
+    }
+
+    /// A function that tells whether writes or live watches are late for lack of CPU. Long work on other threads should then yield.
+    pub fn cpu_shortage(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+        let pressure = std::sync::Arc::clone(self.parts.gate.pressure());
+        move || pressure.is_high()
     }
 
     /// A function that counts a request of `method` as shed, for a queue outside the store. Without a method, its class is the default one.

@@ -1,13 +1,16 @@
-//! Hashes and verifies passwords with bcrypt. Each takes about 50 ms of CPU, so they run on one low-priority
-//! thread.
+//! Hashes and verifies passwords with bcrypt. Each takes about 50 ms of CPU, so they run on a thread of
+//! their own. It has normal priority, since a client waits for it. While the member's writes or watches lack CPU, it
+//! pauses between two hashes.
 //!
 //! At most [`WAITING_MAX`] requests are queued, each until its client cancels; further ones are rejected.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::LoginError;
 use crate::protocol::error::Refusal;
@@ -18,6 +21,12 @@ const PASSWORD_BYTES_MAX: usize = 72;
 const WAITING_MAX: usize = 4096;
 /// A password takes one more slot per this many bytes, which bounds the queue's memory.
 const SLOT_BYTES: usize = 16 * 1024;
+/// While other requests lack CPU, a hash is followed by a pause of up to this many times its CPU time.
+const PAUSE_FACTOR: u32 = 4;
+/// A shorter job, such as a cancelled one, needs no pause.
+const HASH_TIME_MIN: Duration = Duration::from_millis(1);
+/// A hash that takes longer has probably waited for a core, and so has yielded already.
+const HASH_TIME_MAX: Duration = Duration::from_millis(100);
 
 enum Job {
     Hash { password: String, hashed: oneshot::Sender<Result<Bytes, Refusal>> },
@@ -41,14 +50,16 @@ impl std::fmt::Debug for Passwords {
 
 impl Passwords {
     /// Returns the handle and the worker future, which runs until all handles are dropped. Each increment of `cost` doubles the hashing
-    /// time.
+    /// time. `is_short_of_cpu` tells whether other requests are late for lack of CPU.
     pub(crate) fn new(
         cost: u32,
         note_shed: impl Fn() + Send + Sync + 'static,
+        is_short_of_cpu: impl Fn() -> bool + Send + Sync + 'static,
     ) -> (Passwords, impl Future<Output = ()> + Send + 'static) {
         let (jobs, mut waiting) = mpsc::unbounded_channel();
         let keeper = async move {
             while let Some((job, _slots)) = waiting.recv().await {
+                let start = Instant::now();
                 // Skip jobs whose request was cancelled.
                 match job {
                     Job::Hash { hashed, .. } if hashed.is_closed() => {}
@@ -60,6 +71,7 @@ impl Passwords {
                         let _ = verified.send(is_password(&password, &hash));
                     }
                 }
+                pause_after(start.elapsed(), &is_short_of_cpu).await;
             }
         };
         (
@@ -99,6 +111,16 @@ impl Passwords {
     }
 }
 
+/// Pauses after a hash that `took` so long, while other requests lack CPU.
+async fn pause_after(took: Duration, is_short_of_cpu: &(impl Fn() -> bool + Sync)) {
+    for _ in 0..PAUSE_FACTOR {
+        if took < HASH_TIME_MIN || !is_short_of_cpu() {
+            return;
+        }
+        tokio::time::sleep(took.min(HASH_TIME_MAX)).await;
+    }
+}
+
 fn hash(password: &str, cost: u32) -> Result<Bytes, Refusal> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Refusal::PasswordTooLong);
@@ -134,10 +156,20 @@ mod tests {
         assert_eq!(hash(&"x".repeat(73), 4), Err(Refusal::PasswordTooLong), "the rest would not count");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn hashing_pauses_only_while_other_requests_lack_cpu_and_never_stops() {
+        const HASH: Duration = Duration::from_millis(50);
+        for (shortage, want) in [(0, 0), (2, 2), (1000, PAUSE_FACTOR)] {
+            let start = Instant::now();
+            pause_after(HASH, &|| start.elapsed() < shortage * HASH).await;
+            assert_eq!(start.elapsed(), want * HASH, "a shortage of {shortage} hashes");
+        }
+    }
+
     #[tokio::test]
     async fn a_burst_waits_within_a_bound_on_count_and_bytes() {
         for (len, fit) in [(1, 4096), (1 << 20, 63)] {
-            let (passwords, keeper) = Passwords::new(4, || {});
+            let (passwords, keeper) = Passwords::new(4, || {}, || false);
             let verify = || Box::pin(passwords.verify("a".repeat(len), Bytes::new()));
             let mut waiting: Vec<_> = std::iter::repeat_with(verify).take(fit).collect();
             for one in &mut waiting {

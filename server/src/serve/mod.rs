@@ -24,8 +24,8 @@
 //! * `keelson-scrub`: periodically verifies all stored data (`scrubber`).
 //! * `keelson-history`: snapshots, hashes and other long reads.
 //! * `keelson-unpack`, up to three: decompress the next chunks of lists and snapshots.
-//! * `keelson-backup`: copies files for backups, at low priority.
-//! * `keelson-hash`: hashes passwords, at low priority. `keelson-traces`: sends traces, if enabled;
+//! * `keelson-backup`: copies files for backups.
+//! * `keelson-hash`: hashes passwords. `keelson-traces`: sends traces, if enabled;
 //!   `keelson-profile`: writes a profile; `keelson-resolve`: looks up the names of peers before a join.
 
 mod connection;

@@ -315,3 +315,19 @@ fn discovery_extends_the_start_timeout() {
     let _running = Running::begin(keelson(&args).env("NOTIFY_SOCKET", &socket));
     assert_eq!(told(&manager), "EXTEND_TIMEOUT_USEC=60000000");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn no_thread_that_a_client_waits_for_has_a_low_priority() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (running, _lines) = Running::ready(&mut keelson(&member(dir.path(), port(), port())));
+    let tasks = std::fs::read_dir(format!("/proc/{}/task", running.id())).expect("its threads");
+    let stats = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
+    let nice = std::collections::BTreeMap::from_iter(stats.filter_map(|stat| {
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        Some((name.to_owned(), fields.split(' ').nth(16)?.to_owned()))
+    }));
+    for name in ["keelson-hash", "keelson-backup", "keelson-history"] {
+        assert_eq!(nice[name], nice["keelson"], "{name}");
+    }
+}

@@ -7,7 +7,8 @@
 //! [urgent work](raft::Store::take_urgency) gets several slices in a round. On a busy shard each of them would still wait for all other
 //! connections. So while an urgent connection fills its slices, the others go to the back of the run queue several times before they run.
 //!
-//! The age of a backlog on a connection with heartbeats is reported to admission control, which then admits fewer other writes.
+//! The age of a backlog on a connection with heartbeats is reported to admission control, which then admits fewer other writes. That can
+//! only give it the time of other tasks, so a backlog counts only while they take more of the shard than the connection's own slices.
 //!
 //! `intake` limits how many streams are accepted.
 //!
@@ -101,8 +102,7 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, priorities: Prioriti
     let mut batch = Vec::new();
     // The most urgent work of this round and of the last one, and the slices that this one has used up.
     let (mut current, mut previous, mut slices) = (Urgency::None, Urgency::None, 0);
-    // Since when every slice has left streams waiting.
-    let mut backlog_since = None;
+    let mut backlog: Option<Backlog> = None;
     loop {
         let mut run_slice = |context: &mut Context<'_>| {
             slice.begin();
@@ -140,12 +140,12 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, priorities: Prioriti
                 current = latest;
                 intake.set_slices(URGENT_SLICES);
             }
-            let (urgency, since) = (current.max(previous), backlog_since.take());
+            let (urgency, earlier) = (current.max(previous), backlog.take());
             let is_done = ready!(polled);
             slices += 1;
             if urgency == Urgency::Heartbeat {
-                let since = backlog_since.insert(since.unwrap_or_else(Instant::now));
-                (priorities.note_backlog)(since.elapsed());
+                let backlog = backlog.insert(earlier.unwrap_or_else(|| Backlog::new(slice.start())));
+                (priorities.note_backlog)(backlog.add_slice(slice.start()));
             }
             if !is_done && current > Urgency::None {
                 *priorities.short_until.lock() = Some(Instant::now() + SHORTAGE);
@@ -169,12 +169,37 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, priorities: Prioriti
     }
 }
 
+/// A time in which every slice of a connection has left streams waiting.
+struct Backlog {
+    since: Instant,
+    /// The sum of its slices.
+    served: Duration,
+}
+
+impl Backlog {
+    fn new(since: Instant) -> Self {
+        Backlog { since, served: Duration::ZERO }
+    }
+
+    /// Adds a slice that has just ended. Returns the backlog's age, or zero if the connection has had most of that time itself.
+    fn add_slice(&mut self, start: Instant) -> Duration {
+        let now = Instant::now();
+        self.served += now - start;
+        let age = now - self.since;
+        if age > 2 * self.served { age } else { Duration::ZERO }
+    }
+}
+
 /// When the current slice ends.
 struct Slice(Mutex<Instant>);
 
 impl Slice {
     fn begin(&self) {
         *self.0.lock() = Instant::now() + SLICE;
+    }
+
+    fn start(&self) -> Instant {
+        *self.0.lock() - SLICE
     }
 
     /// Also true once tokio's budget for the task is used up: no further stream could make progress.
@@ -246,19 +271,34 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_uninterrupted_backlog_of_heartbeats_is_reported() {
-        for (urgency, want) in [(Urgency::Heartbeat, Some(9 * SLICE)), (Urgency::LateWatcher, None)] {
+        for (urgency, others, want, why) in [
+            (Urgency::Heartbeat, 2, Some(true), "other tasks take most of the time"),
+            (Urgency::Heartbeat, 0, Some(false), "its own requests take the time"),
+            (Urgency::LateWatcher, 2, None, "no heartbeats"),
+        ] {
             let oldest = Arc::new(Mutex::new(None));
             let noted = Arc::clone(&oldest);
-            let priorities = Priorities::new(move || urgency, move |age| *noted.lock() = Some(age));
+            let priorities = Priorities::new(
+                move || urgency,
+                move |age| {
+                    let mut oldest = noted.lock();
+                    *oldest = oldest.max(Some(age));
+                },
+            );
             let streams = Streams::spawn(&Executor::default(), priorities, Intake::default());
             for _ in 0..2 {
-                streams.execute(async {
-                    for _ in 0..10 {
-                        tokio::time::advance(SLICE).await;
+                let start = Instant::now();
+                let work = |time| async move {
+                    while start.elapsed() < 100 * SLICE {
+                        tokio::time::advance(time).await;
                     }
-                });
+                };
+                streams.execute(work(SLICE));
+                (0..others).for_each(|_| drop(tokio::spawn(work(10 * SLICE))));
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                assert_eq!(oldest.lock().take(), want, "{urgency:?}");
+                let age = oldest.lock().take();
+                assert_eq!(age.map(|age| age > 20 * SLICE), want, "{why}: {age:?}");
+                assert!(age < Some(200 * SLICE), "{why}: {age:?} includes the previous backlog");
             }
         }
     }

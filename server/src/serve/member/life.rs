@@ -128,16 +128,17 @@ where
         }
         None => return storage.end().await.map(|()| End::Over),
     };
-    let (passwords, hashing) = Passwords::new(settings.auth.bcrypt_cost, store.shed_counter(None));
+    let (passwords, hashing) =
+        Passwords::new(settings.auth.bcrypt_cost, store.shed_counter(None), store.cpu_shortage());
     let (checkpoints, copying) = Checkpoints::new(settings.data_dir.clone());
     let (readers, reading) = Readers::new(store.shed_counter(Some(raft::policy::Method::Snapshot)));
     let (workers, decompressing) = Workers::new(host.spawners().len());
     let run_worker = |worker| host.run("keelson-unpack", Urgency::Behind, Box::pin(worker));
     // They end with the member, and only the host may wait for them.
     let behind = host
-        .run("keelson-hash", Urgency::Behind, Box::pin(hashing))
-        .and_then(|()| host.run("keelson-backup", Urgency::Behind, Box::pin(copying)))
-        .and_then(|()| host.run("keelson-history", Urgency::Behind, Box::pin(reading)))
+        .run_batch("keelson-hash", Box::pin(hashing))
+        .and_then(|()| host.run_batch("keelson-backup", Box::pin(copying)))
+        .and_then(|()| host.run_batch("keelson-history", Box::pin(reading)))
         .and_then(|()| decompressing.into_iter().try_for_each(run_worker));
     let stopping = FlagPole::new();
     let raises = stopping.clone();

@@ -40,6 +40,15 @@ pub trait Host: Send + Sync + 'static {
     /// [`ServeError::Thread`] if its thread or runtime cannot be created.
     fn run(&self, name: &'static str, urgency: Urgency, keeper: Keeper) -> Result<(), ServeError>;
 
+    /// Runs a keeper whose steps take much CPU time while a client waits. It gets its fair share of a busy host, but should yield its core
+    /// at once to a thread that wakes up.
+    ///
+    /// # Errors
+    /// As [`Host::run`].
+    fn run_batch(&self, name: &'static str, keeper: Keeper) -> Result<(), ServeError> {
+        self.run(name, Urgency::Usual, keeper)
+    }
+
     /// The simulated disk latency of one storage step; zero for a real disk.
     fn step_time(&self) -> Duration {
         Duration::ZERO
