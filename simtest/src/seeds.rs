@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
 use serde::Serialize;
-use simtest::checkers::{GUARANTEES, OF_AVAILABILITY, OF_NOISE, OF_ONE_MEMBER, OF_RECOVERY};
+use simtest::checkers::{GUARANTEES, MODEST_CLIENT, OF_AVAILABILITY, OF_NOISE, OF_ONE_MEMBER, OF_RECOVERY};
 use simtest::cli::SeedsArguments;
 use simtest::world::{Coverage, Plan};
 
@@ -110,7 +110,7 @@ fn check_floors(summary: &mut Summary, arguments: &SeedsArguments) {
     let recovers = |seed| !arguments.noisy && Plan::is_recovery(seed, arguments.members);
     let of_histories = if arguments.seeds.clone().all(recovers) { &[][..] } else { &GUARANTEES };
     let of_recovery = if arguments.seeds.clone().any(recovers) { &OF_RECOVERY[..] } else { &[] };
-    let of_noise = if arguments.noisy { &OF_NOISE[..] } else { &[] };
+    let of_noise = OF_NOISE.iter().chain([&MODEST_CLIENT]).filter(|_| arguments.noisy);
     let idle = of_histories
         .iter()
         .chain(of_recovery)

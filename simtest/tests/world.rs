@@ -63,7 +63,7 @@ fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> V
         ..Plan::calm(1, members).with_noise()
     };
     let report = replay(&plan);
-    for guarantee in simtest::checkers::OF_NOISE {
+    for guarantee in simtest::checkers::OF_NOISE.into_iter().chain([simtest::checkers::MODEST_CLIENT]) {
         assert!(report["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {report}");
     }
     for what in

@@ -2,7 +2,7 @@
 //! heartbeats. Their operations are part of the history. `world::noise` sets the policy that they run into.
 //!
 //! They all share one connection to each member, and use the same member at a time. So nothing but its class keeps a heartbeat
-//! from waiting behind the flood.
+//! from waiting behind the flood. Only the modest client has connections of its own, and only they protect it.
 //!
 //! While the other clients work the flood comes in bursts, which keeps a world cheap. Afterwards it is continuous for a few
 //! seconds: the storm, in which heartbeats are timed. See [`Stage`].
@@ -22,7 +22,7 @@ use tonic::transport::Channel;
 use super::chance::{generator, permille, prefix_end, skewed, value};
 use super::knowledge::Knowledge;
 use super::{Options, clients, mixed};
-pub(crate) use crate::checkers::noise::{HEARTBEAT_PREFIX, QUOTA_PREFIX, puts_under};
+pub(crate) use crate::checkers::noise::{HEARTBEAT_PREFIX, MODEST_PREFIX, QUOTA_PREFIX, puts_under};
 use crate::client::Client;
 use crate::history::{Clock, Operation, Outcome};
 use crate::op::{Answer, Delete, Put, Range, Request};
@@ -49,7 +49,7 @@ const SETTLE: Duration = Duration::from_millis(500);
 const STORM: Duration = Duration::from_secs(4);
 
 /// How many clients have each role. A client has one request in flight.
-const ROLES: [(Role, usize); 7] = [
+const ROLES: [(Role, usize); 9] = [
     (Role::Flood, 26),
     (Role::StormFlood, 32),
     (Role::List, 2),
@@ -57,6 +57,8 @@ const ROLES: [(Role, usize); 7] = [
     (Role::Limited, 6),
     (Role::Heartbeat, 3),
     (Role::Lease, 1),
+    (Role::Mix, 4),
+    (Role::Modest, 1),
 ];
 
 /// The stages of a noisy world, in their order.
@@ -81,13 +83,15 @@ pub(crate) enum Stage {
 pub(crate) struct Setup {
     /// One for each member, apart from those of the other clients.
     pub(crate) channels: Vec<Channel>,
+    /// The same for the modest client.
+    pub(crate) modest_channels: Vec<Channel>,
     /// The world sets [`Stage::Bursts`] and [`Stage::Settled`]; the other stages are set here.
     pub(crate) stage: watch::Sender<Stage>,
     /// When faults end, in the history's time.
     pub(crate) faults_end: Duration,
 }
 
-/// See the module's text.
+/// The clients of all roles.
 pub(super) struct NoisyClients {
     pub(super) setup: Setup,
     /// The first client number that is free.
@@ -108,6 +112,10 @@ enum Role {
     Limited,
     Heartbeat,
     Lease,
+    /// Adds requests of every class to the storm.
+    Mix,
+    /// Sends small puts in the storm.
+    Modest,
 }
 
 impl NoisyClients {
@@ -150,7 +158,7 @@ impl NoisyClients {
         let mut operations = Vec::new();
         for member in 0..self.setup.channels.len() {
             while self.clock.elapsed() < deadline {
-                let operation = self.send(member, self.first_client, get.clone()).await;
+                let operation = self.send(&self.setup.channels[member], self.first_client, get.clone()).await;
                 let has_succeeded = matches!(operation.outcome, Outcome::Answered(_));
                 operations.push(operation);
                 if has_succeeded {
@@ -174,13 +182,15 @@ impl NoisyClients {
                 _ => role.burst_pause_ms(self.now_ms(), &mut random),
             };
             let has_changed = timeout(Duration::from_millis(pause_ms), stages.changed()).await.is_ok();
-            if has_changed || stage == Stage::NoPolicy || role == Role::StormFlood && stage != Stage::Storm {
+            if has_changed || stage == Stage::NoPolicy || role.is_only_in_storm() && stage != Stage::Storm {
                 continue;
             }
             let turn = if stage == Stage::Storm { self.seed } else { self.now_ms() / BURST_PERIOD_MS };
             let member = (turn % self.setup.channels.len() as u64) as usize;
             let request = role.request(client, self.known.lock().number(), lease, &mut random);
-            let operation = self.send(member, client, request).await;
+            let channels =
+                if role == Role::Modest { &self.setup.modest_channels } else { &self.setup.channels };
+            let operation = self.send(&channels[member], client, request).await;
             match operation.outcome {
                 Outcome::Answered(Answer::Grant { id, .. }) => lease = Some(id),
                 Outcome::Answered(Answer::KeepAlive { ttl: 0, .. }) => lease = None,
@@ -191,8 +201,8 @@ impl NoisyClients {
         }
     }
 
-    async fn send(&self, member: usize, client: u32, request: Request) -> Operation {
-        let mut member = Client::new(self.setup.channels[member].clone());
+    async fn send(&self, channel: &Channel, client: u32, request: Request) -> Operation {
+        let mut member = Client::new(channel.clone());
         clients::ask(&mut member, client, &self.clock, self.options.request_timeout, request).await
     }
 
@@ -202,12 +212,16 @@ impl NoisyClients {
 }
 
 impl Role {
+    fn is_only_in_storm(self) -> bool {
+        matches!(self, Role::StormFlood | Role::Mix | Role::Modest)
+    }
+
     /// The pause before the next request, outside the storm. In a burst the small groups go first, so that they are not all shed,
     /// and heartbeats go last.
     fn burst_pause_ms(self, now_ms: u64, random: &mut StdRng) -> u64 {
         let (period_ms, offset_ms) = match self {
             Role::Quota | Role::Limited => (BURST_PERIOD_MS, 0),
-            Role::Flood | Role::StormFlood | Role::List => (BURST_PERIOD_MS, 2),
+            Role::Flood | Role::StormFlood | Role::Mix | Role::Modest | Role::List => (BURST_PERIOD_MS, 2),
             Role::Heartbeat | Role::Lease => (BURST_PERIOD_MS / 2, random.random_range(3..10)),
         };
         period_ms - now_ms % period_ms + offset_ms
@@ -217,7 +231,7 @@ impl Role {
         match self {
             Role::Flood | Role::StormFlood if has_failed => random.random_range(50..150),
             Role::Flood | Role::StormFlood => 0,
-            Role::Heartbeat => random.random_range(0..200),
+            Role::Heartbeat | Role::Mix | Role::Modest => random.random_range(0..200),
             Role::List | Role::Quota | Role::Limited | Role::Lease => 500,
         }
     }
@@ -246,6 +260,13 @@ impl Role {
             }
             Role::Limited => put(format!("{LIMITED_PREFIX}{client}"), 0),
             Role::Heartbeat => put(format!("{HEARTBEAT_PREFIX}{client}"), 300),
+            Role::Modest => put(MODEST_PREFIX.to_owned(), 300),
+            Role::Mix => match random.random_range(0..4) {
+                0 => Request::Range(Range { key: format!("{FLOOD_PREFIX}0").into(), ..Range::default() }),
+                1 => put(format!("/registry/events/noise/{client}"), 300),
+                2 => Role::List.request(client, number, None, random),
+                _ => Role::Lease.request(client, number, None, random),
+            },
             Role::Lease => match lease {
                 Some(id) => Request::KeepAlive { id },
                 None => Request::Grant { id: mixed::lease_id(number), ttl: LEASE_TTL },

@@ -793,6 +793,7 @@ async fn ask(
     let operations = Operations::Given(plan.clients.clone());
     let setup = noise.as_ref().map(|noise| Setup {
         channels: (1..=plan.members).map(|host| channel(&network, host)).collect(),
+        modest_channels: (1..=plan.members).map(|host| channel(&network, host)).collect(),
         stage: noise.stage.clone(),
         faults_end: Duration::from_millis(plan.calm_ms),
     });

@@ -11,7 +11,7 @@ use crate::op::Request;
 
 const GUARANTEE: &str = "heartbeats";
 
-/// One in so many heartbeats of the storm may be late: the log also spends disk steps on new segments, and leaders move.
+/// One in so many timed puts of the storm may be late: the log also spends disk steps on new segments, and leaders move.
 const LATE_ONE_IN: usize = 4;
 
 /// Whether the default rules put `request` into the first class, as far as the noisy clients send such requests.
@@ -31,30 +31,34 @@ pub(crate) fn heartbeats(case: &Case<'_>) -> Vec<Violation> {
             violations.push(case.violation(GUARANTEE, message, None, vec![describe::operation(operation)]));
         }
     }
-    let is_timed = |operation: &&Operation| {
-        puts_under(&operation.request, HEARTBEAT_PREFIX) && noise.storm.contains(&operation.invoked.time)
-    };
-    let timed: Vec<&Operation> = operations.iter().filter(is_timed).collect();
-    case.judged(GUARANTEE, timed.len());
-    let late: Vec<&Operation> =
-        timed.iter().copied().filter(|timed| is_late(timed, noise.heartbeat_max)).collect();
-    if late.len() * LATE_ONE_IN > timed.len() {
-        let message = format!(
-            "{} of {} heartbeats in the storm failed or took more than {:?}",
-            late.len(),
-            timed.len(),
-            noise.heartbeat_max
-        );
-        let line =
-            |late: &&Operation| format!("until {:?}: {}", late.completed.time, describe::operation(late));
-        violations.push(case.violation(GUARANTEE, message, None, late.iter().take(6).map(line).collect()));
-    }
+    let has_succeeded = |outcome: &Outcome| matches!(outcome, Outcome::Answered(_));
+    violations.extend(late_in_storm(case, GUARANTEE, HEARTBEAT_PREFIX, noise.heartbeat_max, has_succeeded));
     violations
 }
 
-fn is_late(heartbeat: &Operation, bound: Duration) -> bool {
-    !matches!(heartbeat.outcome, Outcome::Answered(_))
-        || heartbeat.completed.time - heartbeat.invoked.time > bound
+/// A violation if too many of the storm's puts under `prefix` took longer than `bound`, or had an outcome that is not `is_expected`.
+pub(super) fn late_in_storm(
+    case: &Case<'_>,
+    guarantee: &'static str,
+    prefix: &str,
+    bound: Duration,
+    is_expected: fn(&Outcome) -> bool,
+) -> Option<Violation> {
+    let storm = &case.noise?.storm;
+    let is_timed = |put: &&Operation| puts_under(&put.request, prefix) && storm.contains(&put.invoked.time);
+    let timed: Vec<&Operation> = case.history.operations.iter().filter(is_timed).collect();
+    case.judged(guarantee, timed.len());
+    let is_late =
+        |put: &&Operation| !is_expected(&put.outcome) || put.completed.time - put.invoked.time > bound;
+    let late: Vec<&Operation> = timed.iter().copied().filter(is_late).collect();
+    (late.len() * LATE_ONE_IN > timed.len()).then(|| {
+        let (count, all) = (late.len(), timed.len());
+        let message =
+            format!("{count} of {all} puts under {prefix} in the storm failed or took more than {bound:?}");
+        let line =
+            |late: &&Operation| format!("until {:?}: {}", late.completed.time, describe::operation(late));
+        case.violation(guarantee, message, None, late.iter().take(6).map(line).collect())
+    })
 }
 
 #[cfg(test)]

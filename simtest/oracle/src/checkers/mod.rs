@@ -20,6 +20,7 @@ mod hash;
 mod heartbeats;
 mod leases;
 mod liveness;
+mod modest;
 pub mod noise;
 mod quota;
 mod real_time;
@@ -176,6 +177,9 @@ pub const OF_RECOVERY: [&str; 3] = ["member_backups", "member_denials", "member_
 /// Guarantees that only noisy worlds check.
 pub const OF_NOISE: [&str; 2] = ["heartbeats", "quota"];
 
+/// The guarantee that noisy worlds check beside [`OF_NOISE`]: admission control does not harm a modest client.
+pub const MODEST_CLIENT: &str = "modest_client";
+
 /// Guarantees that the availability phase checks.
 pub const OF_AVAILABILITY: [&str; 2] = ["availability", "watch_availability"];
 
@@ -315,6 +319,7 @@ impl Judge {
         violations.extend(liveness::liveness(&case));
         violations.extend(space::space(&case));
         violations.extend(heartbeats::heartbeats(&case));
+        violations.extend(modest::modest_client(&case));
         violations.extend(quota::quota(&case, &model, &replayed));
         let Case { compactions, book, judged, .. } = case;
         self.judged = judged.into_inner();

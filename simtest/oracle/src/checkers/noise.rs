@@ -7,6 +7,9 @@ pub const QUOTA_PREFIX: &str = "noise/quota/";
 /// Belongs to the first class by the default rules.
 pub const HEARTBEAT_PREFIX: &str = "/registry/leases/noise/";
 
+/// The key of the modest client, which has a connection of its own and one small put in flight.
+pub const MODEST_PREFIX: &str = "noise/modest/";
+
 /// Whether `request` is a put of a key with `prefix`.
 pub fn puts_under(request: &Request, prefix: &str) -> bool {
     matches!(request, Request::Put(put) if put.key.starts_with(prefix.as_bytes()))
