@@ -123,16 +123,10 @@ fn tell(progress: &mut Progress, step: migrate::Progress, at_once: bool) {
 }
 
 fn report(settings: &Settings, migrated: &Migrated) -> String {
-    let Migrated { revision, hash, pause, written_since } = migrated;
-    let directory = settings.data_dir.display();
-    let mut text = format!(
-        "migrated to {directory} up to revision {revision}; hash {hash:08x} matches the source; cutover took {} ms\n",
+    let Migrated { revision, hash, pause, .. } = migrated;
+    format!(
+        "migrated to {} up to revision {revision}; hash {hash:08x} matches the source; cutover took {} ms\n",
+        settings.data_dir.display(),
         pause.as_millis()
-    );
-    if let Some(now) = written_since {
-        text += &format!(
-            "WARNING: the source is now at revision {now}: writes after the cutover were not migrated; stop the writers, delete {directory}, and migrate again\n"
-        );
-    }
-    text
+    )
 }

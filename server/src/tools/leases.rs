@@ -1,10 +1,13 @@
 //! Reads the leases of a running cluster, for `migrate` and `mirror`.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::try_join_all;
+use raft::ImportedChange;
 
 use crate::client::{ClientError, Failover};
 use crate::protocol::pb::etcdserverpb::{
-    LeaseLeasesRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseLeasesRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
 };
 
 /// Requests about leases that are in flight at once.
@@ -40,4 +43,33 @@ pub(super) async fn describe(
         leases.extend(responses.map(|lease| (lease.granted_ttl > 0).then_some(lease)));
     }
     Ok(leases)
+}
+
+/// Whether `changes`, which follow `revision`, only delete the keys of leases that have expired or been revoked. `false` also if
+/// `revision` has been compacted.
+pub(super) async fn are_expiries(
+    cluster: &Failover,
+    changes: &[ImportedChange],
+    revision: i64,
+) -> Result<bool, ClientError> {
+    if changes.iter().any(|change| !change.deleted) {
+        return Ok(false);
+    }
+    let mut ids = BTreeSet::new();
+    for chunk in changes.chunks(CONCURRENCY) {
+        let before = cluster.call(async |client| {
+            let each = chunk.iter().map(async |change| {
+                let key = change.pair.key.clone();
+                client.kv().range(RangeRequest { key, revision, ..RangeRequest::default() }).await
+            });
+            Ok(try_join_all(each).await?)
+        });
+        match before.await {
+            Ok(found) => ids.extend(found.iter().flat_map(|it| &it.get_ref().kvs).map(|pair| pair.lease)),
+            Err(error) if error.is_compacted() => return Ok(false),
+            Err(error) => return Err(error),
+        }
+    }
+    let ids = Vec::from_iter(ids);
+    Ok(!ids.contains(&0) && describe(cluster, &ids, false).await?.iter().all(Option::is_none))
 }

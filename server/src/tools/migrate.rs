@@ -64,7 +64,7 @@ pub enum MigrateError {
     /// The data directory or the flags cannot be used.
     #[error(transparent)]
     Target(#[from] ServeError),
-    /// The new store cannot be written.
+    /// The new store cannot be written, or lacks a write that the source took while the store was being finished.
     #[error("{0}")]
     Store(String),
 }
@@ -115,8 +115,7 @@ pub struct Migrated {
     pub hash: u32,
     /// The time from the start of the cutover until the data directory was ready.
     pub pause: Duration,
-    /// The source's revision, if it was written to after the cutover. Lease expiry does not count: the lease
-    /// expires in the new store too.
+    /// Always `None`: a write to the source after the cutover fails the migration.
     pub written_since: Option<i64>,
 }
 

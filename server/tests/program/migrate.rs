@@ -8,6 +8,8 @@ use std::time::Duration;
 use engine::disk::DirDisk;
 use raft::request::{KeyValue, Member};
 use raft::{GrantedLease, Identity, Import, ImportedChange, Origin};
+use server::client::{Client, ClientOptions};
+use server::pb::etcdserverpb::PutRequest;
 
 use crate::common::members::Members;
 use crate::common::program::{Running, keelson};
@@ -26,6 +28,35 @@ async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
     link.set_latency(Duration::ZERO);
     let lines = lines.rest();
     assert!(dir.path().join("IDENTITY").exists() && !dir.path().join("MIGRATING").exists(), "{lines:#?}");
+}
+
+#[tokio::test]
+async fn a_write_while_the_store_is_finished_fails_the_migration() {
+    let (source, dir) = (Members::found(1, 1, ""), tempfile::tempdir().expect("a directory"));
+    let options = ClientOptions { endpoints: vec![source.client(0).to_string()], ..ClientOptions::default() };
+    let (client, link) =
+        (Client::connect(&options).await.expect("connected"), Proxy::to(source.client(0).port()));
+    let flags = [
+        "migrate".to_owned(),
+        format!("--from={}", link.address()),
+        format!("--data-dir={}", dir.path().display()),
+    ];
+    let (process, lines) = Running::begin(&mut keelson(&flags));
+    lines.find("caught up");
+    link.set_latency(Duration::from_millis(100));
+    process.signal("USR1");
+    lines.find("comparing the history");
+    // The last read of the source's revision is still on its way when the store is complete.
+    link.set_latency(Duration::from_secs(1));
+    until(async || dir.path().join("IDENTITY").exists()).await;
+    link.set_latency(Duration::from_secs(3600));
+    client.kv().put(PutRequest { key: "late".into(), ..Default::default() }).await.expect("put");
+    link.set_latency(Duration::ZERO);
+    lines.find("keelson: the source was written to after the cutover");
+    assert!(!dir.path().join("IDENTITY").exists());
+    drop(process);
+    let again = keelson(&flags).arg("--at-once").output().expect("it runs");
+    assert!(again.status.success(), "{again:?}");
 }
 
 #[test]

@@ -1,13 +1,12 @@
 //! The steps of a migration: copying and rehearsing, following, and the cutover.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Revision;
 use engine::disk::DirDisk;
-use futures_util::future::try_join_all;
 use raft::auth::Accounts;
 use raft::{GrantedLease, Import, ImportedChange};
 use tokio::time::Instant;
@@ -15,7 +14,6 @@ use tokio::time::Instant;
 use super::verify::verify;
 use super::{MigrateError, Migrated, Progress, Result, accounts, alarm, copy};
 use crate::client::Failover;
-use crate::protocol::pb::etcdserverpb::RangeRequest;
 use crate::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::settings::Settings;
 use crate::tools::follow::Follower;
@@ -138,8 +136,13 @@ impl<'a> Migration<'a> {
             {
                 store.set_leases(&leases)?;
                 store.finish()?;
-                let written_since = self.written_since(revision).await?;
-                return Ok(Migrated { revision, hash, pause: Duration::ZERO, written_since });
+                if let Some(now) = self.written_since(revision).await? {
+                    return Err(MigrateError::Store(format!(
+                        "the source was written to after the cutover at revision {revision}, and is now at revision {now}, so the copy \
+                         was discarded; stop all writers, and run the migration again"
+                    )));
+                }
+                return Ok(Migrated { revision, hash, pause: Duration::ZERO, written_since: None });
             }
             import = store.into_import()?;
             told(Progress::Waiting(self.follower.revision()));
@@ -191,29 +194,8 @@ impl<'a> Migration<'a> {
         while self.follower.revision() < now {
             self.held.extend(self.follower.next().await?);
         }
-        let now = self.follower.revision();
-        if self.held.iter().any(|change| !change.deleted) {
-            return Ok(Some(now));
-        }
-        let mut ids = BTreeSet::new();
-        for chunk in self.held.chunks(CONCURRENCY) {
-            let before = self.source.call(async |client| {
-                let each = chunk.iter().map(async |change| {
-                    let key = change.pair.key.clone();
-                    client.kv().range(RangeRequest { key, revision, ..RangeRequest::default() }).await
-                });
-                Ok(try_join_all(each).await?)
-            });
-            match before.await {
-                Ok(found) => ids.extend(found.iter().flat_map(|it| &it.get_ref().kvs).map(|pair| pair.lease)),
-                Err(error) if error.is_compacted() => return Ok(Some(now)),
-                Err(error) => return Err(error.into()),
-            }
-        }
-        let ids = Vec::from_iter(ids);
-        let is_written =
-            ids.contains(&0) || leases::describe(self.source, &ids, false).await?.iter().any(Option::is_some);
-        Ok(is_written.then_some(now))
+        let is_written = !leases::are_expiries(self.source, &self.held, revision).await?;
+        Ok(is_written.then_some(self.follower.revision()))
     }
 }
 
