@@ -16,6 +16,12 @@ const RETRY_EVERY: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Retrying(Mutex<Client>);
 
+impl Clone for Retrying {
+    fn clone(&self) -> Retrying {
+        Retrying::new(&self.0.lock())
+    }
+}
+
 impl Retrying {
     pub(crate) fn new(client: &Client) -> Retrying {
         Retrying(Mutex::new(client.clone()))

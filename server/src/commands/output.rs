@@ -2,6 +2,8 @@
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
+use std::sync::mpsc;
+use std::thread::JoinHandle;
 
 /// Prints a command's result and returns `code`, or 1 if the result could not be written.
 pub(crate) fn finish(text: &str, code: ExitCode) -> ExitCode {
@@ -20,6 +22,35 @@ pub(super) fn print(text: &str) -> io::Result<()> {
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
+    }
+}
+
+/// Writes to stdout on a thread of its own, so the caller never waits for the reader. What is not read yet stays in memory.
+pub(super) struct Printer {
+    texts: mpsc::Sender<String>,
+    thread: JoinHandle<()>,
+}
+
+impl Printer {
+    #[allow(clippy::disallowed_methods, reason = "a command's, which no simulation runs")]
+    pub(super) fn start() -> io::Result<Printer> {
+        let (texts, queued) = mpsc::channel::<String>();
+        // Errors are ignored: if stdout stays unwritable, printing the command's result fails.
+        let run = move || queued.iter().for_each(|text| _ = print(&text));
+        Ok(Printer {
+            texts,
+            thread: std::thread::Builder::new().name("keelson-stdout".to_owned()).spawn(run)?,
+        })
+    }
+
+    pub(super) fn print(&self, text: String) {
+        _ = self.texts.send(text);
+    }
+
+    /// Waits until all is written.
+    pub(super) fn finish(self) {
+        drop(self.texts);
+        _ = self.thread.join();
     }
 }
 

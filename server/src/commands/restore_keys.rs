@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use server::backup::undo::{Controllers, Options, Plan, Point, Selection, Source};
+use server::backup::undo::{ApplyError, Controllers, Options, Phase, Plan, Point, Selection, Source};
 use server::backup::{Catalogue, ExpiredKeys};
 use server::client::Client;
 use server::diff::{Change, Counts};
 
 use super::table::table;
+use super::waiting::interrupted;
 use super::{Failure, diff, output};
 
 #[derive(Debug, clap::Args)]
@@ -79,10 +80,11 @@ pub(super) async fn run(
     plan.objections().iter().for_each(|it| output::warn(&format!("the restore would be rejected: {it}")));
 
     let mut resources = BTreeMap::<_, Counts>::new();
+    // A slow reader of stdout must not hold up the renewals of the leader lease.
+    let printer = output::Printer::start().map_err(|error| Failure::failed(&error))?;
     let mut each = |change: &Change| {
         resources.entry(selection.resource(change.key())).or_default().add(change);
-        // The restore must not stop halfway. If stdout stays unwritable, printing the summary fails the command.
-        let _ = output::print(&format!("{}\n", diff::for_people(change)));
+        printer.print(format!("{}\n", diff::for_people(change)));
     };
     let (expired_keys, action) = if flags.include_expired {
         (ExpiredKeys::Restore, "without its lease, which no longer exists")
@@ -91,12 +93,14 @@ pub(super) async fn run(
     };
     let revision = plan.revision();
     let outcome = if flags.dry_run {
-        plan.dry_run(expired_keys, &mut each).await.map_err(|error| Failure::failed(&error))?
+        plan.dry_run(expired_keys, &mut each).await.map_err(|error| Failure::failed(&error))
     } else {
-        plan.apply(expired_keys, &mut each).await.map_err(|error| {
-            Failure::failed(&format!("{error}; the restore is incomplete: repeat it with --at {revision}"))
-        })?
+        let applied = plan.apply_until(expired_keys, &mut each, interrupted()).await;
+        applied.map_err(|error| failure(&error, revision))
     };
+    printer.finish();
+    let outcome = outcome?;
+    outcome.warnings.iter().for_each(|warning| output::warn(warning));
 
     let mut text = if flags.dry_run || has_namespace { summary(resources) } else { String::new() };
     let Counts { created, changed, deleted } = outcome.counts;
@@ -134,6 +138,18 @@ pub(super) async fn run(
     Err(Failure::failed(&format!(
         "{problem}. To see what is missing, repeat the command with --at {revision} --dry-run"
     )))
+}
+
+/// Says what a failed restore has written, and how to go on.
+fn failure(error: &ApplyError, revision: i64) -> Failure {
+    let advice = match error.phase {
+        Phase::Preparing => "nothing was restored: repeat the command",
+        Phase::Writing => "the restore is incomplete: repeat it",
+        Phase::Verifying => {
+            "all changes were written, but not verified: to see what is missing, add --dry-run and repeat the command"
+        }
+    };
+    Failure::failed(&format!("{error}; {advice} with --at {revision}"))
 }
 
 /// A table of the changes by resource; nothing if no key is a Kubernetes object.

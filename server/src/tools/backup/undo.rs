@@ -34,7 +34,7 @@ mod view;
 mod write;
 
 pub use options::{Controllers, Options};
-pub use plan::Plan;
+pub use plan::{ApplyError, Phase, Plan};
 pub use selection::Selection;
 pub use source::{Point, Source};
 pub use write::{ExpiredKeys, Outcome};

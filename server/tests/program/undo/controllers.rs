@@ -1,10 +1,12 @@
 //! The restart of kube-controller-manager around a restore, and the verification. The tests play its part.
 
+use std::process::{Command, Stdio};
+
 use serde_json::{Value, json};
 
 use super::{Cluster, SHOP, object};
 use crate::backups::expect;
-use crate::common::program::keelson;
+use crate::common::program::{Running, keelson};
 use crate::common::until;
 
 const LEASE: &str = "/registry/leases/kube-system/kube-controller-manager";
@@ -15,10 +17,14 @@ const RESTORE: &str = "restore --namespace shop --at 4 --verify-after 0s";
 impl Cluster {
     /// The owner has been deleted, and the collector has yet to delete its dependent.
     async fn with_backlog() -> Cluster {
+        Cluster::with_backlog_of(DEPENDENT, object("dependent", &["owner"])).await
+    }
+
+    async fn with_backlog_of(key: &str, dependent: impl AsRef<[u8]>) -> Cluster {
         let cluster = Cluster::new(1, "").await;
         cluster.put(SHOP, object("shop", &[])).await;
         cluster.put(OWNER, object("owner", &[])).await;
-        cluster.put(DEPENDENT, object("dependent", &["owner"])).await;
+        cluster.put(key, dependent).await;
         cluster.delete(OWNER).await;
         cluster
     }
@@ -32,16 +38,17 @@ impl Cluster {
         serde_json::from_slice::<Value>(&self.values(LEASE).await[0]).unwrap()["spec"].take()
     }
 
+    fn restore_command(&self, flags: &str) -> Command {
+        let mut command = keelson(&[]);
+        command.args(format!("{RESTORE}{flags}").split(' ')).args(["--endpoints", self.client.endpoint()]);
+        command.stdout(Stdio::piped());
+        command
+    }
+
     /// Starts a restore, and waits until it holds the lease. The result waits for its end.
     async fn start_restore(&self, flags: &str) -> impl FnOnce() -> (bool, String) {
         self.lead("old").await;
-        let mut command = keelson(&[]);
-        command.args(format!("{RESTORE}{flags}").split(' ')).args(["--endpoints", self.client.endpoint()]);
-        let child = command
-            .stdout(std::process::Stdio::piped())
-            .stderr(std::process::Stdio::piped())
-            .spawn()
-            .unwrap();
+        let child = self.restore_command(flags).spawn().unwrap();
         until(async || self.lease().await["holderIdentity"] != "old").await;
         || {
             let output = child.wait_with_output().unwrap();
@@ -102,7 +109,9 @@ async fn a_restore_fails_unless_a_new_process_leads() {
     cluster.delete(OWNER).await;
     let finish = cluster.start_restore("").await;
     cluster.lead("intruder").await;
-    expect(finish(), Err("lost kube-controller-manager's leader lease"));
+    let result = finish();
+    expect(result.clone(), Err("lost kube-controller-manager's leader lease"));
+    expect(result, Err("nothing was restored"));
     assert!(cluster.values(OWNER).await.is_empty());
 }
 
@@ -112,8 +121,6 @@ async fn a_restart_that_is_not_possible_needs_a_flag() {
     expect(cluster.run(RESTORE), Err("does not exist"));
     cluster.put(LEASE, "k8s:enc:aescbc:v1:key:x").await;
     expect(cluster.run(RESTORE), Err("is encrypted at rest"));
-    cluster.lead("keelson-restore_1").await;
-    expect(cluster.run(RESTORE), Err("another restore holds"));
     cluster.lead("old").await;
     expect(cluster.run(format!("{RESTORE} --dry-run")), Ok("waits 4s for it to exit"));
     assert!(cluster.values(OWNER).await.is_empty());
@@ -122,4 +129,64 @@ async fn a_restart_that_is_not_possible_needs_a_flag() {
     cluster.put(DEPENDENT, [object("dependent", &["owner"]), b" ".into()].concat()).await;
     expect(cluster.run(RESTORE), Ok("1 reverted"));
     assert_eq!(cluster.lease().await["holderIdentity"], "old");
+}
+
+#[tokio::test]
+async fn objects_that_are_deleted_during_the_wait_are_checked_too() {
+    let secret = "/registry/secrets/shop/s";
+    let cluster = Cluster::with_backlog_of(secret, "k8s:enc:aescbc:v1:retired:x").await;
+    for key in [secret, "/registry/secrets/other/s"] {
+        cluster.put(key, "k8s:enc:aescbc:v1:current:x").await;
+    }
+    let finish = cluster.start_restore("").await;
+    cluster.delete(secret).await;
+    expect(finish(), Err("uses the encryption key aescbc:v1:retired"));
+    assert!(cluster.values(secret).await.is_empty() && cluster.values(OWNER).await.is_empty());
+
+    let claim = "/registry/persistentvolumeclaims/shop/data";
+    let value = json!({"metadata": {"uid": "claim"}, "spec": {"volumeName": "disk"}});
+    let cluster = Cluster::with_backlog_of(claim, value.to_string()).await;
+    let finish = cluster.start_restore("").await;
+    cluster.delete(claim).await;
+    cluster.await_release().await;
+    cluster.lead("new").await;
+    expect(finish(), Ok("its volume disk was deleted"));
+}
+
+#[tokio::test]
+async fn an_interrupted_restore_releases_the_lease_and_says_what_it_has_written() {
+    let cluster = Cluster::with_backlog().await;
+    for (signal, is_written, want) in
+        [("INT", false, "nothing was restored"), ("TERM", true, "all changes were written")]
+    {
+        cluster.lead("old").await;
+        let (process, lines) = Running::begin(&mut cluster.restore_command(""));
+        until(async || cluster.lease().await["holderIdentity"] != "old").await;
+        if is_written {
+            cluster.await_release().await;
+        }
+        process.signal(signal);
+        let line = lines.find("keelson: interrupted");
+        assert!(line.contains(want) && line.ends_with("--at 4"), "{line}");
+        let lease = cluster.lease().await;
+        assert_eq!((&lease["holderIdentity"], &lease["leaseDurationSeconds"]), (&json!(""), &json!(2)));
+        assert_eq!(cluster.values(OWNER).await.len(), usize::from(is_written));
+    }
+}
+
+#[tokio::test]
+async fn the_lease_of_another_restore_is_taken_only_once_it_has_expired() {
+    let cluster = Cluster::with_backlog().await;
+    cluster.lead("keelson-restore_1").await;
+    let mut child = cluster.restore_command("").spawn().unwrap();
+    until(async || {
+        cluster.lead("keelson-restore_1").await;
+        child.try_wait().unwrap().is_some()
+    })
+    .await;
+    let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+    assert!(errors.contains("another restore holds"), "{errors}");
+
+    expect(cluster.run(format!("{RESTORE} --restart-timeout 1s")), Err("the objects are restored"));
+    assert_eq!(cluster.values(OWNER).await.len(), 1);
 }

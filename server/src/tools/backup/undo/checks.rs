@@ -67,7 +67,8 @@ pub(super) async fn check_namespaces(selection: &Selection, then: &View<'_>, now
 pub(super) struct Losses<'a> {
     pub(super) selection: &'a Selection,
     pub(super) layout: &'a Layout,
-    pub(super) then: &'a View<'a>,
+    /// Without the restore point, deleted cluster-scoped objects are not looked for.
+    pub(super) then: Option<&'a View<'a>>,
     pub(super) now: &'a View<'a>,
     /// The UIDs of all selected objects at the restore point.
     pub(super) uids: &'a HashSet<String>,
@@ -158,8 +159,8 @@ impl Losses<'_> {
                 ));
             }
         }
-        if !self.selection.namespaces.is_empty() {
-            found.extend(deleted_outside(self.selection, [self.then, self.now], self.uids).await?);
+        if let Some(then) = self.then.filter(|_| !self.selection.namespaces.is_empty()) {
+            found.extend(deleted_outside(self.selection, [then, self.now], self.uids).await?);
         }
         for name in custom {
             let key = self.layout.key("apiextensions.k8s.io/customresourcedefinitions", &name);

@@ -7,11 +7,14 @@
 //! INVARIANTS
 //! * Nothing is restored until the lease has been held for twice its duration. A leader starts a renewal within its
 //!   retry period and gives up after its renew deadline, and both are shorter than the duration.
-//! * If the restore is killed, the lease expires after [`HOLD_SECONDS`], and the controllers resume.
+//! * If the restore is killed, the lease expires after twice its duration, and no sooner than [`HOLD_SECONDS_MIN`]. Then the
+//!   controllers resume, or another restore takes it.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::view::{View, is_denied};
 use super::write::transaction;
@@ -24,7 +27,7 @@ use crate::tools::scan::{Snapshot as _, key_range};
 
 /// The prefix of a restore's holder identity.
 const HOLDER: &str = "keelson-restore_";
-const HOLD_SECONDS: i32 = 30;
+const HOLD_SECONDS_MIN: i32 = 30;
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
@@ -33,33 +36,39 @@ pub(super) struct Election<'a> {
     cluster: &'a Retrying,
     key: Bytes,
     identity: String,
+    /// The lease duration of kube-controller-manager; 0 until this restore has tried to take the lease.
+    duration_seconds: Cell<i32>,
 }
 
 impl<'a> Election<'a> {
     pub(super) fn new(cluster: &'a Retrying, layout: &Layout) -> Election<'a> {
         let identity = format!("{HOLDER}{}-{}", std::process::id(), jiff::Timestamp::now().as_nanosecond());
-        Election { cluster, key: lease_key(layout), identity }
+        Election { cluster, key: lease_key(layout), identity, duration_seconds: Cell::new(0) }
     }
 
     /// How long a restart would wait before the first write, or why there can be none.
     pub(super) async fn inspect(&self) -> Result<std::result::Result<Duration, String>> {
-        Ok(self
-            .try_read()
-            .await?
-            .and_then(|(_, lease)| self.reject_other_restore(&lease).map(|()| exit_time(&lease))))
+        Ok(self.try_read().await?.map(|(_, lease)| exit_time(&lease)))
     }
 
-    /// Takes the lease from its holder, and returns it as it was.
+    /// Takes the lease from its holder, and returns it as it was. That of another restore is taken only once it has expired.
     pub(super) async fn take(&self) -> Result<Lease> {
         let mut previous = None;
         loop {
-            let (pair, lease) = self.read().await?;
+            let (pair, mut lease) = self.read().await?;
             // Only a write whose response was lost gets here.
             if let Some(previous) = previous.filter(|_| lease.holder == self.identity) {
                 return Ok(previous);
             }
-            self.reject_other_restore(&lease).map_err(BackupError::NotThere)?;
-            if self.write(pair, lease.clone(), &self.identity, HOLD_SECONDS).await? {
+            if lease.holder.starts_with(HOLDER) {
+                if !self.expires(&pair, &lease).await? {
+                    previous = None;
+                    continue;
+                }
+                lease.duration_seconds = (lease.duration_seconds / 2).max(1);
+            }
+            self.duration_seconds.set(lease.duration_seconds);
+            if self.write(pair, lease.clone(), &self.identity, self.hold_seconds()).await? {
                 return Ok(lease);
             }
             previous = Some(lease);
@@ -71,23 +80,31 @@ impl<'a> Election<'a> {
         let renew = async {
             loop {
                 tokio::time::sleep(RENEW_EVERY).await;
-                if let Err(error) = self.update(&self.identity, HOLD_SECONDS).await {
+                if let Err(error) = self.renew().await {
                     break error;
                 }
             }
         };
         let work = async {
             tokio::time::sleep(exit_time(previous)).await;
-            self.update(&self.identity, HOLD_SECONDS).await?;
+            self.renew().await?;
             let result = work.await?;
-            self.update(&self.identity, HOLD_SECONDS).await.map(|()| result)
+            self.renew().await.map(|()| result)
         };
         let result = tokio::select! {
             error = renew => Err(error),
             result = work => result,
         };
-        let released = self.update("", previous.duration_seconds).await;
+        let released = self.release().await;
         result.and_then(|result| released.map(|()| result))
+    }
+
+    /// Releases the lease. Fails if this restore has taken it, and no longer holds it.
+    pub(super) async fn release(&self) -> Result<()> {
+        match self.duration_seconds.get() {
+            0 => Ok(()),
+            duration_seconds => self.update("", duration_seconds).await,
+        }
     }
 
     /// Waits for the next leader. Returns what is wrong, unless that is a new process.
@@ -116,6 +133,32 @@ impl<'a> Election<'a> {
             )),
             Some(_) => None,
         })
+    }
+
+    /// Watches the lease of another restore for its duration, as a candidate does, since clocks may differ. `false` if it is released
+    /// or taken over first; an error if it is renewed.
+    async fn expires(&self, pair: &KeyValue, lease: &Lease) -> Result<bool> {
+        let deadline = Instant::now() + Duration::from_secs(lease.duration_seconds.unsigned_abs().into());
+        while Instant::now() < deadline {
+            tokio::time::sleep(POLL_EVERY).await;
+            let (newest, lease) = self.read().await?;
+            if !lease.holder.starts_with(HOLDER) {
+                return Ok(false);
+            }
+            if newest.mod_revision != pair.mod_revision {
+                let key = self.key.escape_ascii();
+                return Err(BackupError::NotThere(format!("another restore holds the leader lease {key}")));
+            }
+        }
+        Ok(true)
+    }
+
+    fn hold_seconds(&self) -> i32 {
+        self.duration_seconds.get().saturating_mul(2).max(HOLD_SECONDS_MIN)
+    }
+
+    async fn renew(&self) -> Result<()> {
+        self.update(&self.identity, self.hold_seconds()).await
     }
 
     /// Renews or releases the lease that this restore holds.
@@ -173,16 +216,6 @@ impl<'a> Election<'a> {
             Err(error) => return Err(error),
         };
         Ok(Err(format!("the leader lease {} {problem}", self.key.escape_ascii())))
-    }
-
-    fn reject_other_restore(&self, lease: &Lease) -> std::result::Result<(), String> {
-        if lease.holder.starts_with(HOLDER) {
-            return Err(format!(
-                "another restore holds the leader lease {} (if it was killed, the lease expires after {HOLD_SECONDS}s)",
-                self.key.escape_ascii()
-            ));
-        }
-        Ok(())
     }
 }
 

@@ -9,24 +9,44 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::comparison::Comparison;
+use super::options::Options;
 use super::view::View;
 use crate::tools::backup::Result;
 use crate::tools::kube::{Layout, encryption_key};
 use crate::tools::scan::{Scan, prefix_range};
 
-/// An encryption key of restored values that no live object of their resource is known to use.
-pub(super) struct UnusedKey {
-    pub(super) message: String,
-    /// Whether the resource has no live objects, which leaves no evidence either way.
-    pub(super) is_resource_empty: bool,
-}
-
-/// Reads each resource until all of its keys are found.
-pub(super) async fn unused_keys(
+/// Returns warnings and objections about the keys of the writes. `is_recent`: the values come from the cluster's own history, whereas a
+/// backup may predate any number of key rotations.
+pub(super) async fn check_keys(
     comparison: &mut Comparison,
     layout: &Layout,
     now: &View<'_>,
-) -> Result<Vec<UnusedKey>> {
+    options: Options,
+    is_recent: bool,
+) -> Result<(Vec<String>, Vec<String>)> {
+    let (mut warnings, mut objections) = (Vec::new(), Vec::new());
+    for key in unused_keys(comparison, layout, now).await? {
+        if options.allows_unused_keys || key.is_resource_empty && is_recent {
+            warnings.push(key.message);
+        } else {
+            objections.push(format!(
+                "{}. Make sure that its encryption configuration can read them, and pass --allow-unused-encryption-keys",
+                key.message
+            ));
+        }
+    }
+    Ok((warnings, objections))
+}
+
+/// An encryption key of restored values that no live object of their resource is known to use.
+struct UnusedKey {
+    message: String,
+    /// Whether the resource has no live objects, which leaves no evidence either way.
+    is_resource_empty: bool,
+}
+
+/// Reads each resource until all of its keys are found.
+async fn unused_keys(comparison: &mut Comparison, layout: &Layout, now: &View<'_>) -> Result<Vec<UnusedKey>> {
     let mut needed = BTreeMap::<Bytes, BTreeSet<Option<String>>>::new();
     for step in
         comparison.writes.iter().filter(|it| it.is_kubernetes && (it.is_opaque || it.object.is_some()))

@@ -1,12 +1,13 @@
 //! Plans and applies a restore of keys into a running cluster, in two phases: it first reads all changes, and
 //! then writes them.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use super::checks::{Losses, check_namespaces, reject_terminating};
 use super::comparison::Comparison;
 use super::controllers::{Election, lease_key};
-use super::encryption::unused_keys;
+use super::encryption::check_keys;
 use super::history::newest;
 use super::options::{Controllers, Options};
 use super::order::arrange;
@@ -22,12 +23,38 @@ use crate::tools::scan::{Snapshot as _, key_range};
 
 /// The time that controllers get to see earlier writes; the store cannot observe their caches. `order` says where it is needed.
 const WATCH_DELAY: Duration = Duration::from_secs(1);
+/// How long an interrupted restore tries to release the leader lease, which otherwise expires.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How far a restore has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// No selected key has been written.
+    Preparing,
+    /// Some may have been written.
+    Writing,
+    /// All writes are complete.
+    Verifying,
+}
+
+/// Why a restore failed, and when.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+#[non_exhaustive]
+pub struct ApplyError {
+    /// The cause.
+    pub error: BackupError,
+    /// The phase in which it failed.
+    pub phase: Phase,
+}
 
 /// The writes that return a selection to an earlier state.
 #[derive(Debug)]
 pub struct Plan {
     cluster: Retrying,
     revision: i64,
+    /// Whether the values come from the cluster's own history.
+    is_recent: bool,
     selection: Selection,
     options: Options,
     comparison: Comparison,
@@ -89,23 +116,15 @@ impl Plan {
         let (ranges, layout) = (selection.ranges([&then, &now]).await?, &selection.layout);
         let mut comparison = Comparison::read([&then, &now], ranges, layout, options).await?;
         let (uids, steps) = (&comparison.uids(), &comparison.writes);
-        let losses = Losses { selection, layout, then: &then, now: &now, uids, steps };
+        let losses = Losses { selection, layout, then: Some(&then), now: &now, uids, steps };
         warnings.extend(losses.find(&mut comparison.values).await?);
-        let mut objections = Vec::new();
-        for key in unused_keys(&mut comparison, layout, &now).await? {
-            // The cluster's own history is recent, whereas a backup may predate any number of key rotations.
-            if options.allows_unused_keys || key.is_resource_empty && matches!(then, View::Live(_)) {
-                warnings.push(key.message);
-            } else {
-                objections.push(format!(
-                    "{}. Make sure that its encryption configuration can read them, and pass --allow-unused-encryption-keys",
-                    key.message
-                ));
-            }
-        }
+        let is_recent = matches!(then, View::Live(_));
+        let (unused_keys, objections) = check_keys(&mut comparison, layout, &now, options, is_recent).await?;
+        warnings.extend(unused_keys);
         comparison.writes = arrange(std::mem::take(&mut comparison.writes), layout);
         let selection = selection.clone();
-        let mut plan = Plan { cluster, revision, selection, options, comparison, warnings, objections };
+        let mut plan =
+            Plan { cluster, revision, is_recent, selection, options, comparison, warnings, objections };
         plan.check_controllers().await?;
         Ok(plan)
     }
@@ -160,38 +179,66 @@ impl Plan {
     /// # Errors
     /// [`BackupError`] if there are [objections](Plan::objections), or the cluster rejects a write or is unavailable for a minute. The
     /// reported changes stay.
-    pub async fn apply(
+    pub async fn apply(self, expired_keys: ExpiredKeys, each: &mut dyn FnMut(&Change)) -> Result<Outcome> {
+        self.apply_until(expired_keys, each, std::future::pending()).await.map_err(|failed| failed.error)
+    }
+
+    /// As [`Plan::apply`], but stops once `interrupted` completes, and releases kube-controller-manager's leader lease.
+    ///
+    /// # Errors
+    /// As [`Plan::apply`], and if it is interrupted.
+    pub async fn apply_until(
         mut self,
+        expired_keys: ExpiredKeys,
+        each: &mut dyn FnMut(&Change),
+        interrupted: impl Future<Output = ()>,
+    ) -> std::result::Result<Outcome, ApplyError> {
+        let (cluster, phase) = (self.cluster.clone(), Cell::new(Phase::Preparing));
+        let election = Election::new(&cluster, &self.selection.layout);
+        let applied = tokio::select! {
+            biased;
+            () = interrupted => {
+                _ = tokio::time::timeout(RELEASE_TIMEOUT, election.release()).await;
+                Err(BackupError::NotThere("interrupted".to_owned()))
+            }
+            applied = Box::pin(self.run(&election, &phase, expired_keys, each)) => applied,
+        };
+        applied.map_err(|error| ApplyError { error, phase: phase.get() })
+    }
+
+    async fn run(
+        &mut self,
+        election: &Election<'_>,
+        phase: &Cell<Phase>,
         expired_keys: ExpiredKeys,
         each: &mut dyn FnMut(&Change),
     ) -> Result<Outcome> {
         if !self.objections.is_empty() {
             return Err(BackupError::NotThere(self.objections.join("; ")));
         }
-        let revives_uids = self.revives_uids();
-        let Plan { cluster, selection, options, comparison, .. } = &mut self;
-        let (cluster, now) = (&*cluster, View::live(cluster, 0));
+        let (revives_uids, options) = (self.revives_uids(), self.options);
         let (mut outcome, revision) = match options.controllers {
             Controllers::Restart(timeout) if revives_uids => {
-                let election = Election::new(cluster, &selection.layout);
                 let previous = election.take().await?;
                 let work = async {
-                    refresh(comparison, selection, &now).await?;
-                    let written = write(cluster, comparison, expired_keys, each).await?;
+                    let warnings = self.refresh().await?;
+                    let (outcome, revision) =
+                        write(&self.cluster, &mut self.comparison, phase, expired_keys, each).await?;
                     // The new process lists from kube-apiserver's caches.
                     tokio::time::sleep(WATCH_DELAY).await;
-                    Ok(written)
+                    Ok((Outcome { warnings, ..outcome }, revision))
                 };
                 let (mut outcome, revision) = election.hold(&previous, work).await?;
                 outcome.restart_failure = election.await_successor(&previous, timeout).await?;
                 (outcome, revision)
             }
-            _ => write(cluster, comparison, expired_keys, each).await?,
+            _ => write(&self.cluster, &mut self.comparison, phase, expired_keys, each).await?,
         };
         if revives_uids && options.controllers != Controllers::Stopped && outcome.restart_failure.is_none() {
             tokio::time::sleep(options.verify_after).await;
         }
-        outcome.gone = gone_again(comparison, &outcome, &now, revision).await?;
+        outcome.gone =
+            gone_again(&self.comparison, &outcome, &View::live(&self.cluster, 0), revision).await?;
         Ok(outcome)
     }
 
@@ -222,35 +269,49 @@ impl Plan {
         }
         Ok(())
     }
-}
 
-/// Updates the writes once the controllers have stopped.
-async fn refresh(comparison: &mut Comparison, selection: &Selection, now: &View<'_>) -> Result<()> {
-    reject_terminating(selection, now).await?;
-    for name in &selection.namespaces {
-        let key = selection.namespace_key(name);
-        if comparison.writes.iter().any(|step| step.recreates() && *step.change.key() == key)
-            && now.first(&key_range(&key)).await?.is_some()
-        {
-            return Err(BackupError::NotThere(format!(
-                "namespace {name} was created again during the restore"
-            )));
+    /// Updates the writes once the controllers have stopped, and checks them again. Returns the new warnings.
+    async fn refresh(&mut self) -> Result<Vec<String>> {
+        let Plan { cluster, selection, comparison, .. } = self;
+        let (selection, now) = (&*selection, &View::live(cluster, 0));
+        reject_terminating(selection, now).await?;
+        for name in &selection.namespaces {
+            let key = selection.namespace_key(name);
+            if comparison.writes.iter().any(|step| step.recreates() && *step.change.key() == key)
+                && now.first(&key_range(&key)).await?.is_some()
+            {
+                return Err(BackupError::NotThere(format!(
+                    "namespace {name} was created again during the restore"
+                )));
+            }
         }
+        comparison.refresh(now).await?;
+        let (layout, lease) = (&selection.layout, lease_key(&selection.layout));
+        comparison.writes.retain(|step| *step.change.key() != lease);
+        let (mut warnings, objections) =
+            check_keys(comparison, layout, now, self.options, self.is_recent).await?;
+        if !objections.is_empty() {
+            return Err(BackupError::NotThere(objections.join("; ")));
+        }
+        let (uids, steps) = (&comparison.uids(), &comparison.writes);
+        warnings.extend(
+            Losses { selection, layout, then: None, now, uids, steps }.find(&mut comparison.values).await?,
+        );
+        warnings.retain(|warning| !self.warnings.contains(warning));
+        comparison.writes = arrange(std::mem::take(&mut comparison.writes), layout);
+        Ok(warnings)
     }
-    comparison.refresh(now).await?;
-    let (mut writes, lease) = (std::mem::take(&mut comparison.writes), lease_key(&selection.layout));
-    writes.retain(|step| *step.change.key() != lease);
-    comparison.writes = arrange(writes, &selection.layout);
-    Ok(())
 }
 
 /// Also returns a revision at which the writes were complete, or 0 if there is no Kubernetes object to verify.
 async fn write(
     cluster: &Retrying,
     comparison: &mut Comparison,
+    phase: &Cell<Phase>,
     expired_keys: ExpiredKeys,
     each: &mut dyn FnMut(&Change),
 ) -> Result<(Outcome, i64)> {
+    phase.set(Phase::Writing);
     let mut writer = Writer::new(cluster, expired_keys, each);
     writer.outcome.skipped = comparison.skipped();
     for step in &comparison.writes {
@@ -264,6 +325,7 @@ async fn write(
         }
     }
     writer.flush().await?;
+    phase.set(Phase::Verifying);
     let revision = match comparison.writes.iter().find(|step| step.is_lasting_object()) {
         Some(step) => newest(cluster, &key_range(step.change.key())).await?,
         None => 0,

@@ -48,6 +48,8 @@ pub struct Outcome {
     pub gone: Vec<Bytes>,
     /// Why kube-controller-manager is not known to have restarted, and what to do. The writes are complete.
     pub restart_failure: Option<String>,
+    /// Further warnings, about objects that were deleted after the plan was read.
+    pub warnings: Vec<String>,
 }
 
 pub(super) struct Writer<'a> {
