@@ -56,6 +56,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (source, target) = (flags.store.store(), flags.store.same_access(&flags.to));
     let mut options = MirrorOptions::default();
     options.ops_max = flags.max_txn_ops;
+    options.waits_for_writers = !flags.at_once;
     let _log = log_to_stderr(Level::Info)?;
     let (mut progress, confirmed) = (Progress::new(), Cell::new(None));
     let mut told = |step| match step {

@@ -6,14 +6,15 @@
 //!
 //! READING ORDER
 //! 1. `request` makes the request of a revision, `guard` its comparisons, and `writer` sends them at the rate of `pace`.
-//! 2. `leases` grants, renews and revokes the target's leases, in the order of `schedule`.
-//! 3. `history` compares and compacts; `lag` and `metrics` report.
+//! 2. `leases` grants, renews and revokes the target's leases, in the order of `schedule`. `ttls` reads ahead for it.
+//! 3. `history` compares and compacts; `checks` finds the wrong cluster and other writers; `lag` and `metrics` report.
 //!
 //! These run side by side on their own connections, and retry for as long as a cluster is unavailable.
 //!
 //! INVARIANT: revision N is applied only when the target is at N - 1. If another client writes to the target, the mirror stops:
 //! revisions that have diverged cannot be realigned.
 
+mod checks;
 mod guard;
 mod history;
 mod lag;
@@ -22,9 +23,11 @@ mod metrics;
 mod pace;
 mod request;
 mod schedule;
+mod ttls;
 mod writer;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -36,13 +39,16 @@ use leases::Leases;
 use metrics::Metrics;
 use writer::Writer;
 
+/// How long the source must be without writes before a cutover compares the histories.
+const QUIET_FOR: Duration = Duration::from_secs(1);
+
 /// Why mirroring failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
     /// The source cannot be followed.
     #[error("source: {0}")]
     Source(#[from] FollowError),
-    /// The target is unavailable, or rejects a request.
+    /// The target is unavailable, rejects a request, or is the source itself.
     #[error("target: {0}")]
     Target(ClientError),
     /// The target's revision is above the source's.
@@ -132,15 +138,17 @@ pub struct MirrorOptions {
     pub ops_max: usize,
     /// Where `/metrics` is served, without TLS.
     pub metrics_listener: Option<TcpListener>,
+    /// Whether the cutover waits until writes to the source have stopped. Otherwise it logs a warning if they have not.
+    pub waits_for_writers: bool,
 }
 
 impl Default for MirrorOptions {
     fn default() -> Self {
-        MirrorOptions { ops_max: 128, metrics_listener: None }
+        MirrorOptions { ops_max: 128, metrics_listener: None, waits_for_writers: true }
     }
 }
 
-/// Replicates `source` to `target` until `asked` completes. Then waits until the target has caught up, and
+/// Replicates `source` to `target` until `asked` completes. Then waits until writes have stopped and the target has caught up, and
 /// compares both. `ops_max` is the target's `--max-txn-ops`.
 ///
 /// # Errors
@@ -162,7 +170,7 @@ pub async fn run(
 pub async fn run_with(
     source: &ClientOptions,
     target: &ClientOptions,
-    options: MirrorOptions,
+    mut options: MirrorOptions,
     cutover: impl Future<Output = ()>,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Mirrored> {
@@ -170,22 +178,33 @@ pub async fn run_with(
     let failover =
         |options, name| Failover::new(options, name, None, Some(metrics.errors.with_label_values(&[name])));
     let (from, to) = (failover(source, "source"), failover(target, "target"));
-    Client::connect(target).await.map_err(target_error)?;
+    connect(&to, target).await.map_err(target_error)?;
     let leases = Leases::load(&to).await?;
     // With leases to keep alive, the mirror must run even if the source is unavailable.
     if leases.count() == 0 {
-        Client::connect(source).await.map_err(source_error)?;
+        connect(&from, source).await.map_err(source_error)?;
     }
     let confirmed = watch::Sender::new(to.revision().await.map_err(target_error)?);
     let progress = RefCell::new(progress);
     let progress = |step| progress.borrow_mut()(step);
-    let mirror = Mirror { source: from, target: to, leases, metrics, confirmed, lag: Lag::default() };
+    let (sent, lag, listener) = (Cell::new(0), Lag::default(), options.metrics_listener.take());
+    let mirror = Mirror { source: from, target: to, leases, metrics, confirmed, sent, lag };
     tokio::select! {
         biased;
-        never = mirror.metrics.serve(options.metrics_listener) => match never {},
+        never = mirror.metrics.serve(listener) => match never {},
         Err(error) = mirror.leases.keep_alive(mirror.target.fork()) => Err(error),
+        Err(error) = checks::reject_other_writers(mirror.target.fork(), &mirror.confirmed, &mirror.sent) => Err(error),
         never = mirror.lag.report(&mirror.confirmed, (&mirror.leases, &mirror.metrics), &progress) => match never {},
-        mirrored = Box::pin(mirror.replicate(options.ops_max, cutover, &progress)) => mirrored,
+        mirrored = Box::pin(mirror.replicate(&options, cutover, &progress)) => mirrored,
+    }
+}
+
+/// Connects to any working member. Fails if no endpoint can be reached, where `cluster` alone would retry for ever.
+async fn connect(cluster: &Failover, options: &ClientOptions) -> std::result::Result<(), ClientError> {
+    tokio::select! {
+        connected = Box::pin(cluster.client()) => connected.map(drop),
+        // It tries the endpoints in turn, so a frozen member delays it.
+        Err(error) = Box::pin(Client::connect(options)) => Err(error),
     }
 }
 
@@ -197,6 +216,8 @@ struct Mirror {
     metrics: Metrics,
     /// The newest revision that the target is known to have.
     confirmed: watch::Sender<i64>,
+    /// The newest revision that this process has sent to the target, or 0.
+    sent: Cell<i64>,
     lag: Lag,
 }
 
@@ -204,44 +225,62 @@ impl Mirror {
     /// Runs all tasks that need the source, until the cutover.
     async fn replicate(
         &self,
-        ops_max: usize,
+        options: &MirrorOptions,
         cutover: impl Future<Output = ()>,
         progress: &dyn Fn(Progress),
     ) -> Result<Mirrored> {
-        let Mirror { source, target, leases, metrics, confirmed, lag } = self;
+        let Mirror { source, target, leases, metrics, confirmed, sent, lag } = self;
         let (start, source_revision) = (*confirmed.borrow(), source.revision().await.map_err(source_error)?);
         if start > source_revision {
             return Err(MirrorError::Ahead { target: start, source_revision });
         }
         let follower = Follower::start(source, start, None)?;
+        Box::pin(checks::reject_same_cluster(source, target, leases)).await?;
         history::verify(source, target, start).await?;
         progress(Progress::Begun(start));
-        let mut writer = Writer::new((source, target), follower, leases, metrics, confirmed, ops_max);
+        let mut writer =
+            Writer::new((source, target), follower, leases, metrics, (confirmed, sent), options.ops_max);
         let both = || (source.fork(), target.fork());
         tokio::select! {
             Err(error) = Box::pin(writer.run()) => Err(error),
             Err(error) = leases.follow(both(), confirmed) => Err(error),
+            Err(error) = leases.read_ahead(source.fork(), confirmed) => Err(error),
             Err(error) = history::follow_compactions(both(), confirmed) => Err(error),
             Err(error) = lag.poll(source.fork(), confirmed, metrics) => Err(error),
-            mirrored = async { cutover.await; self.cut_over().await } => mirrored,
+            mirrored = async { cutover.await; Box::pin(self.cut_over(options.waits_for_writers)).await } => mirrored,
         }
     }
 
     /// Waits until the target has caught up, and compares both.
-    async fn cut_over(&self) -> Result<Mirrored> {
+    async fn cut_over(&self, waits_for_writers: bool) -> Result<Mirrored> {
         let Mirror { source, target, leases, confirmed, .. } = self;
         loop {
             let revision = source.revision().await.map_err(source_error)?;
             reached(confirmed, revision).await;
-            if source.revision().await.map_err(source_error)? != revision {
+            if waits_for_writers {
+                tokio::time::sleep(QUIET_FOR).await;
+                if checks::is_written_since(source, revision).await? {
+                    tracing::warn!(revision, "the source is still changing; waiting for its writers to stop");
+                    continue;
+                }
+            } else if source.revision().await.map_err(source_error)? != revision {
                 continue;
             }
             leases.sync(source, target, confirmed).await?;
-            match history::verify(source, target, revision).await {
-                Ok(hash) => return Ok(Mirrored { revision, hash }),
-                Err(MirrorError::Source(FollowError::Compacted(_))) => {}
-                Err(error) => return Err(error),
+            let hash = match history::verify(source, target, revision).await {
+                Err(MirrorError::Source(FollowError::Compacted(_))) => continue,
+                hash => hash?,
+            };
+            if checks::is_written_since(source, revision).await? {
+                tracing::warn!(
+                    revision,
+                    "the source has writes after the compared revision, which the target may lack"
+                );
+                if waits_for_writers {
+                    continue;
+                }
             }
+            return Ok(Mirrored { revision, hash });
         }
     }
 }

@@ -10,11 +10,14 @@ use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb as pb;
 use server::pb::etcdserverpb::request_op::Request;
 use server::pb::mvccpb::KeyValue;
+use tokio::net::TcpStream;
 
 use crate::common::members::Members;
 use crate::common::page;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::surroundings::Proxy;
+
+mod safety;
 
 const DEADLINE: Duration = Duration::from_secs(90);
 
@@ -25,17 +28,26 @@ struct Mirror {
 }
 
 impl Mirror {
+    /// Waits until it has caught up.
     fn start(source: &[SocketAddr], target: &[SocketAddr]) -> Mirror {
+        let mirror = Mirror::begin(source, target, &[]);
+        mirror.lines.find("caught up");
+        mirror
+    }
+
+    fn begin(source: &[SocketAddr], target: &[SocketAddr], flags: &[String]) -> Mirror {
         let list =
             |addresses: &[SocketAddr]| Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",");
         let metrics = SocketAddr::from(([127, 0, 0, 1], port()));
-        let (process, lines) = Running::begin(&mut keelson(&[
-            "mirror".to_owned(),
-            format!("--endpoints={}", list(source)),
-            format!("--to={}", list(target)),
-            format!("--listen-metrics={metrics}"),
-        ]));
-        lines.find("caught up");
+        let (process, lines) = Running::begin(
+            keelson(&[
+                "mirror".to_owned(),
+                format!("--endpoints={}", list(source)),
+                format!("--to={}", list(target)),
+                format!("--listen-metrics={metrics}"),
+            ])
+            .args(flags),
+        );
         Mirror { process, lines, metrics }
     }
 
@@ -47,6 +59,16 @@ impl Mirror {
 
     async fn reaches(&self, revision: i64) {
         until(async || self.metric("target_revision").await >= revision as f64).await;
+    }
+
+    /// Writes to the target until the mirror has exited for that reason.
+    async fn exits_under_writes(self, target: &Client) {
+        until(async || {
+            put(target, "stray", 0).await;
+            TcpStream::connect(self.metrics).await.is_err()
+        })
+        .await;
+        self.lines.find("another client writes to the target");
     }
 
     fn cut_over(self) {
@@ -209,7 +231,13 @@ async fn revisions_at_the_limits_of_a_request_are_mirrored() {
             prev_kv: false,
         })
     };
-    let ops = [delete("k000", "k150"), delete("k200", "k399"), Request::RequestPut(put_request("z", 1, 0))];
+    // The first two delete adjacent keys, and the put falls between them.
+    let ops = [
+        delete("k000", "k099x"),
+        delete("k100", "k150"),
+        delete("k200", "k399"),
+        Request::RequestPut(put_request("k099y", 1, 0)),
+    ];
     let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
     client.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.expect("committed");
     mirror.cut_over();

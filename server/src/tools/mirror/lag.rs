@@ -1,7 +1,7 @@
 //! Measures how far the target is behind, and reports it to the caller, the log and the metrics.
 //!
 //! The lag is the time since the source was last seen at a revision that the target has. It bounds the writes that a promotion
-//! would lose, so it also grows while the source is unavailable.
+//! would lose, so it also grows while the source is unavailable. It is infinite until this process has seen such a revision.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -64,8 +64,9 @@ impl Lag {
             let (target_revision, source_revision) = (*confirmed.borrow(), metrics.source_revision.get());
             current_at = self.take_reached(target_revision).or(current_at);
             let lag = current_at.unwrap_or(started).elapsed();
+            let lag_seconds = if current_at.is_some() { lag.as_secs_f64() } else { f64::INFINITY };
             metrics.target_revision.set(target_revision);
-            metrics.lag_seconds.set(lag.as_secs_f64());
+            metrics.lag_seconds.set(lag_seconds);
             metrics.leases.set(leases.count().try_into().unwrap_or(i64::MAX));
             if source_revision > 0 {
                 progress(Progress::Following(target_revision, source_revision.max(target_revision)));
@@ -74,7 +75,7 @@ impl Lag {
                 has_caught_up = true;
                 progress(Progress::InStep(target_revision));
             }
-            let lag_seconds = lag.as_secs();
+            let lag_seconds = lag_seconds.floor();
             if lag > WARN_AFTER && logged_at.elapsed() >= WARN_AFTER {
                 logged_at = Instant::now();
                 tracing::warn!(source_revision, target_revision, lag_seconds, "the target is behind");

@@ -6,7 +6,7 @@
 //! * A lease that has ended on the source is revoked only after the deletion of its keys has been mirrored like any other change,
 //!   and never while a write that uses it is unconfirmed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -17,13 +17,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::schedule::Schedule;
+use super::ttls::{ENDED_TTL_SECONDS, Ttls};
 use super::{Result, source_error, target_error};
 use crate::client::{Client, ClientError, Failover, REQUEST_TIMEOUT, within};
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::tools::leases::{CONCURRENCY, describe, list};
 
-/// The TTL of a lease that has ended on the source already, while its last changes are still to come.
-const ENDED_TTL_SECONDS: i64 = 60;
 /// Renewals that are sent at once. A lease that becomes due waits for at most one such batch.
 const RENEWALS_MAX: usize = 256;
 /// How long the target may take for the next renewal, before another member is tried. It doubles with each timeout, up to
@@ -39,6 +38,7 @@ pub(super) struct Leases {
     /// The leases that exist on the target, by ID.
     known: Mutex<BTreeMap<i64, Lease>>,
     schedule: Mutex<Schedule>,
+    ttls: Mutex<Ttls>,
     /// Held while leases are granted or revoked.
     changing: tokio::sync::Mutex<()>,
 }
@@ -57,6 +57,7 @@ impl Leases {
         Ok(Leases {
             known: Mutex::new(ids.iter().map(|id| (*id, Lease::default())).collect()),
             schedule: Mutex::new(Schedule::new(&ids)),
+            ttls: Mutex::default(),
             changing: tokio::sync::Mutex::new(()),
         })
     }
@@ -82,20 +83,48 @@ impl Leases {
         }
     }
 
-    /// Grants those of `ids` that the target lacks, with the source's TTL.
+    /// Grants some or all of the leases that the target lacks, with the source's TTL. `needed` has the first revision that uses each.
+    /// Waits for the source only if none of their TTLs was read ahead.
     pub(super) async fn grant_needed(
         &self,
-        ids: BTreeSet<i64>,
+        needed: &BTreeMap<i64, i64>,
         source: &Failover,
         target: &Failover,
     ) -> Result<()> {
         let _changing = self.changing.lock().await;
-        for chunk in self.missing(ids).chunks(CONCURRENCY) {
-            let leases = describe(source, chunk, false).await.map_err(source_error)?;
+        let missing = self.missing(needed.keys().copied());
+        let mut grants: Vec<_> =
+            missing.iter().filter_map(|id| Some((*id, self.ttls.lock().get(*id, needed[id])?))).collect();
+        if grants.is_empty() {
+            let leases = describe(source, &missing, false).await.map_err(source_error)?;
             let ttls = leases.iter().map(|it| it.as_ref().map_or(ENDED_TTL_SECONDS, |it| it.granted_ttl));
-            self.grant(&chunk.iter().copied().zip(ttls).collect::<Vec<_>>(), target).await?;
+            grants.extend(missing.into_iter().zip(ttls));
+        }
+        for chunk in grants.chunks(CONCURRENCY) {
+            self.grant(chunk, target).await?;
         }
         Ok(())
+    }
+
+    /// Reads the source's TTLs periodically, while the target is behind. It never waits for the target.
+    pub(super) async fn read_ahead(
+        &self,
+        source: Failover,
+        confirmed: &watch::Sender<i64>,
+    ) -> Result<Infallible> {
+        let mut took = Duration::ZERO;
+        loop {
+            let revision = source.revision().await.map_err(source_error)?;
+            sleep(pause_after(took)).await;
+            if *confirmed.borrow() >= revision {
+                (*self.ttls.lock(), took) = (Ttls::default(), Duration::ZERO);
+                continue;
+            }
+            let (started, earlier) = (Instant::now(), self.ttls.lock().clone());
+            let ttls = earlier.refreshed(&source, |id| !self.known.lock().contains_key(&id)).await;
+            *self.ttls.lock() = ttls.map_err(source_error)?;
+            took = started.elapsed();
+        }
     }
 
     /// Renews the leases as they become due.
@@ -130,7 +159,7 @@ impl Leases {
     ) -> Result<Infallible> {
         loop {
             let took = self.sync(&source, &target, confirmed).await?;
-            sleep((10 * took).clamp(SYNC_EVERY, 30 * SYNC_EVERY)).await;
+            sleep(pause_after(took)).await;
         }
     }
 
@@ -165,7 +194,7 @@ impl Leases {
     }
 
     /// Grants leases, given as ID and TTL.
-    async fn grant(&self, grants: &[(i64, i64)], target: &Failover) -> Result<()> {
+    pub(super) async fn grant(&self, grants: &[(i64, i64)], target: &Failover) -> Result<()> {
         let grant = async |client: &Client, id, ttl: i64| {
             let (sent_at, full) = (Instant::now(), Duration::from_secs(ttl.unsigned_abs()));
             let left = match client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await {
@@ -184,7 +213,7 @@ impl Leases {
     }
 
     /// Revokes those of `ids` that have no keys, and no write after the confirmed `revision`: the source may have reused an ID.
-    async fn revoke(
+    pub(super) async fn revoke(
         &self,
         ids: &[i64],
         revision: i64,
@@ -246,4 +275,9 @@ impl Leases {
         // A stream that is dropped before its end counts as cancelled.
         within(timeout, responses.message()).await.map(drop)
     }
+}
+
+/// The pause after a listing of the source's leases that `took` this long.
+fn pause_after(took: Duration) -> Duration {
+    (10 * took).clamp(SYNC_EVERY, 30 * SYNC_EVERY)
 }

@@ -1,5 +1,7 @@
 //! Turns one revision of the source into one request that makes exactly the same changes on the target.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use raft::ImportedChange;
 
@@ -31,8 +33,11 @@ impl Request {
         target: &Failover,
         ops_max: usize,
     ) -> Result<Option<Request>, ClientError> {
+        // A transaction must not put a key in a range that it deletes.
+        let puts: BTreeSet<&Bytes> = changes.iter().filter(|it| !it.deleted).map(|it| &it.pair.key).collect();
         let is_run = |one: &ImportedChange, next: &ImportedChange| {
-            one.deleted && next.deleted && one.pair.key < next.pair.key
+            let (from, to) = (&one.pair.key, &next.pair.key);
+            one.deleted && next.deleted && from < to && puts.range::<&Bytes, _>(from..to).next().is_none()
         };
         let mut ops = Vec::new();
         for mut run in changes.chunk_by(is_run) {

@@ -6,7 +6,8 @@
 //! When a request fails, its outcome is unknown. The target's revision settles it: what the target has beyond the last confirmed
 //! revision is compared with the source's changes, and the rest is sent again.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ pub(super) struct Writer<'a> {
     metrics: &'a Metrics,
     /// The newest revision that the target is known to have.
     confirmed: &'a watch::Sender<i64>,
+    /// The newest revision that was sent.
+    sent: &'a Cell<i64>,
     /// A comparison that holds at the confirmed revision, if that ends with a put.
     witness: Option<Compare>,
     /// The revisions after the confirmed one, without gaps.
@@ -65,7 +68,7 @@ impl<'a> Writer<'a> {
         follower: Follower,
         leases: &'a Leases,
         metrics: &'a Metrics,
-        confirmed: &'a watch::Sender<i64>,
+        (confirmed, sent): (&'a watch::Sender<i64>, &'a Cell<i64>),
         ops_max: usize,
     ) -> Writer<'a> {
         Writer {
@@ -75,6 +78,7 @@ impl<'a> Writer<'a> {
             leases,
             metrics,
             confirmed,
+            sent,
             witness: None,
             queue: VecDeque::new(),
             queue_bytes: 0,
@@ -130,7 +134,9 @@ impl<'a> Writer<'a> {
             let index = in_flight.len();
             let may_send = index < self.pace.window
                 && bytes < WINDOW_BYTES_MAX
-                && self.queue.get(index).is_some_and(|changes| changes.len() <= self.ops_max);
+                && self.queue.get(index).is_some_and(|changes| changes.len() <= self.ops_max)
+                // A grant may wait for the source without limit, so earlier revisions are confirmed first.
+                && (index == 0 || self.try_reserve_leases(index));
             let guard = may_send.then(|| self.guard(index)).flatten();
             if guard.is_none() && in_flight.is_empty() {
                 return Ok(None);
@@ -158,7 +164,7 @@ impl<'a> Writer<'a> {
                 }
                 changes = self.follower.next(), if has_room => self.enqueue(&changes?),
                 () = pause_until(next_at), if guard.is_some() => {
-                    self.reserve_leases(index).await?;
+                    self.prepare(index).await?;
                     bytes += size(&self.queue[index]);
                     let request = Request::by_key(guard.expect("just checked"), &self.queue[index]);
                     let (response, sent_at) = (within(REQUEST_TIMEOUT, request.send(client.clone())), Instant::now());
@@ -171,7 +177,7 @@ impl<'a> Writer<'a> {
 
     /// Sends the first revision of the queue, with nothing else in flight.
     async fn send_alone(&mut self, is_guarded: bool) -> Result<Option<Failure>> {
-        self.reserve_leases(0).await?;
+        self.prepare(0).await?;
         let (changes, ops_max) = (&self.queue[0], self.ops_max);
         let guard = self.guard(0).filter(|_| is_guarded).unwrap_or_default();
         let too_many =
@@ -260,15 +266,24 @@ impl<'a> Writer<'a> {
         Some(guard)
     }
 
-    /// Makes sure that the target has the leases of the revision at `index`, and keeps them until that is confirmed.
-    async fn reserve_leases(&self, index: usize) -> Result<()> {
-        let changes = &self.queue[index];
-        while !self.leases.reserve(leases_of(changes), changes[0].revision.main) {
+    /// Makes sure that the target has the leases of the revision at `index`, and records that revision as sent.
+    async fn prepare(&self, index: usize) -> Result<()> {
+        while !self.try_reserve_leases(index) {
             // Those of later revisions share the round trips.
-            let needed: BTreeSet<i64> = self.queue.range(index..).flat_map(|it| leases_of(it)).collect();
-            self.leases.grant_needed(needed, &self.source, &self.target).await?;
+            let mut needed = BTreeMap::new();
+            for changes in self.queue.range(index..).rev() {
+                needed.extend(leases_of(changes).map(|id| (id, changes[0].revision.main)));
+            }
+            self.leases.grant_needed(&needed, &self.source, &self.target).await?;
         }
+        self.sent.set(self.sent.get().max(self.queue[index][0].revision.main));
         Ok(())
+    }
+
+    /// Keeps the leases of the revision at `index` until that is confirmed. `false` if the target lacks one.
+    fn try_reserve_leases(&self, index: usize) -> bool {
+        let changes = &self.queue[index];
+        self.leases.reserve(leases_of(changes), changes[0].revision.main)
     }
 
     fn enqueue(&mut self, changes: &[ImportedChange]) {
