@@ -140,7 +140,7 @@ for part; do
     step isolated try_package
     ;;
   crates)
-    step cargo package --quiet --locked --no-verify --manifest-path clone/Cargo.toml -p keelson-engine -p keelson-proto -p keelson-client
+    step cargo package --quiet --locked --no-verify --manifest-path clone/Cargo.toml -p keelson-engine -p keelson-proto -p keelson-tls -p keelson-client
     tar -xzf target/package/keelson-engine-*.crate
     step try_crate keelson_engine "keelson-engine = { path = \"$WORK/keelson-engine-$(workspace_version)\" }"
     step try_crate engine "engine = { git = \"$url\" }"

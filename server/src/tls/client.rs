@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use keelson_tls::verifier::ServerVerifier;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::files::{self, Pair};
 use super::pem;
 use super::protocol::Protocol;
 use super::settings::PemFiles;
-use super::verify::{Anybody, ServerCheck, Trust};
 use crate::errors::FileError;
 
 /// Which servers a client trusts.
@@ -36,11 +36,11 @@ pub(crate) fn client_config(
         .with_protocol_versions(&protocol.versions())
         .expect("the provider has suites for them")
         .dangerous();
-    let check = |roots| Arc::new(ServerCheck(Arc::new(Trust::of(roots))));
+    let check = |roots| Arc::new(ServerVerifier::Trusting(roots));
     let builder = builder.with_custom_certificate_verifier(match trust {
         ServerTrust::CaFile(path) => check(pem::roots(path, &files::read(path)?)?),
         ServerTrust::System => check(pem::system_roots()),
-        ServerTrust::Insecure => Arc::new(Anybody),
+        ServerTrust::Insecure => Arc::new(ServerVerifier::Insecure),
     });
     Ok(match certificate {
         Some(paths) => builder.with_client_cert_resolver(pem::certified(paths, &Pair::read(paths)?)?),

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use keelson_tls::verifier::ServerVerifier;
+use keelson_tls::x509::Roots;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::UnixTime;
@@ -16,8 +18,7 @@ use super::pem::{self, certified};
 use super::protocol::Protocol;
 use super::revocation::Revoked;
 use super::settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
-use super::verify::{Anybody, Check, Trust};
-use super::x509::Roots;
+use super::verify::{Check, Trust};
 use crate::errors::FileError;
 use crate::util::clock;
 
@@ -132,7 +133,7 @@ impl Material {
             .dangerous();
         let builder = match check {
             Some(check) => builder.with_custom_certificate_verifier(check),
-            None => builder.with_custom_certificate_verifier(Arc::new(Anybody)),
+            None => builder.with_custom_certificate_verifier(Arc::new(ServerVerifier::Insecure)),
         };
         let mut config = builder.with_client_cert_resolver(Arc::clone(&self.shown_to_servers) as _);
         config.alpn_protocols = vec![INSIDE_PEERS.to_vec()];

@@ -3,14 +3,14 @@
 //!
 //! READING ORDER
 //! 1. `settings`: the configuration; `protocol`: versions and cipher suites.
-//! 2. `files`: reads the files; `own`: self-signed certificates; `key`, `pem`, `revocation`: parsers.
-//! 3. `x509`: chain verification; `names`: a certificate's CN and SANs; `verify`: accepts or rejects the
+//! 2. `files`: reads the files; `own`: self-signed certificates; `pem`, `revocation`: parsers.
+//! 3. `names`: a certificate's CN and SANs; `verify`: accepts or rejects the
 //!    remote certificate; `origin`: checks a peer's address against its SANs.
 //! 4. `material`: the parsed certificates and keys that handshakes share; `words`: etcd's error messages for
 //!    failed handshakes; `client`: TLS for the subcommands.
 //! 5. This file: [`Tls`], one for each kind of port.
 //!
-//! Sockets, HTTP and authorization are left to the callers.
+//! The crate `keelson-tls` verifies chains and loads keys. Sockets, HTTP and authorization are left to the callers.
 //!
 //! INVARIANTS
 //! * The last valid version of each key pair, CA file and revocation file stays in use. An invalid one does
@@ -21,7 +21,6 @@
 
 mod client;
 mod files;
-mod key;
 mod material;
 mod names;
 mod origin;
@@ -34,7 +33,6 @@ mod settings;
 mod tests;
 mod verify;
 mod words;
-mod x509;
 
 use std::fmt::Display;
 use std::io;
@@ -42,6 +40,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keelson_tls::x509::Rejection;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -57,7 +56,6 @@ pub use names::Names;
 pub use protocol::Protocol;
 pub use settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
 use verify::Check;
-use x509::Rejection;
 
 use crate::util::clock;
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::x509::Parsed;
+use keelson_tls::x509::Parsed;
 
 /// The names in a certificate that was verified.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

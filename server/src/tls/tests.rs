@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use keelson_tls::verifier::ServerVerifier;
+use keelson_tls::{key, x509};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -10,7 +12,6 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
-use super::verify::Anybody;
 use super::*;
 
 const FILES: &str = include_str!("../../testdata/certificates/files.txt");
@@ -213,7 +214,7 @@ fn presenting_client(files: &PemFiles, version: &str) -> ClientConfig {
         .with_protocol_versions(&protocol.versions())
         .expect("suites")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody))
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier::Insecure))
         .with_client_cert_resolver(unchecked(files))
 }
 

@@ -6,18 +6,19 @@
 
 use std::sync::Arc;
 
+use keelson_tls::verifier::{parse, verify_chain, verify_signature};
+use keelson_tls::x509::{Parsed, Rejection, Roots, SCHEMES};
 use parking_lot::Mutex;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
 };
 
 use super::names::Names;
 use super::revocation::Revoked;
 use super::settings::AllowedNames;
-use super::x509::{Parsed, Rejection, Roots, SCHEMES, Usage};
 
 /// The trust roots, revocation lists and allowed names that certificates are checked against.
 #[derive(Debug)]
@@ -60,15 +61,7 @@ impl Trust {
         host: Option<&ServerName<'_>>,
         now: UnixTime,
     ) -> Result<(), Rejection> {
-        if self.roots.is_empty() {
-            let remedy =
-                "specify the CA with --peer-trusted-ca-file on a member, or with --cacert for a subcommand";
-            let rejection = Rejection::new("tls: failed to verify certificate: no CA is trusted", remedy);
-            return Err(rejection.with_error(CertificateError::UnknownIssuer));
-        }
-        let others = others.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let usage = if host.is_some() { Usage::Server } else { Usage::Client };
-        self.roots.verify(leaf, &others, usage, host, now)?;
+        let others = verify_chain(&self.roots, leaf, others, host, now)?;
         if let Some(revoked) =
             std::iter::once(leaf).chain(&others).find(|one| self.revoked.contains(&one.serial))
         {
@@ -110,12 +103,10 @@ pub(super) struct Presented {
 impl Presented {
     /// The rejection in one line, with the certificate that it is about.
     pub(super) fn explanation(&self) -> Option<String> {
-        let Rejection { reason, remedy, .. } = self.rejection.as_ref()?;
+        let rejection = self.rejection.as_ref()?;
         Some(match (&self.subject, &self.issuer) {
-            (Some(subject), Some(issuer)) => {
-                format!("{reason} (subject {subject:?}, issuer {issuer:?}); {remedy}")
-            }
-            _ => format!("{reason}; {remedy}"),
+            (Some(subject), Some(issuer)) => rejection.explain(subject, issuer),
+            _ => rejection.to_string(),
         })
     }
 }
@@ -142,14 +133,6 @@ impl Check {
         error.map_or(Ok(()), |error| Err(error.into()))
     }
 }
-
-/// Checks the servers of any number of connections. It remembers nothing, so the whole explanation is in the error.
-#[derive(Debug)]
-pub(super) struct ServerCheck(pub(super) Arc<Trust>);
-
-/// Accepts any server certificate, and verifies only that the server has its private key. For connections without a CA to verify against.
-#[derive(Debug)]
-pub(super) struct Anybody;
 
 /// The methods by which every verifier checks that the other side has the key of its certificate.
 macro_rules! verifies_signatures {
@@ -210,58 +193,4 @@ impl ServerCertVerifier for Check {
     }
 
     verifies_signatures!();
-}
-
-impl ServerCertVerifier for ServerCheck {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match self.0.check(end_entity, intermediates, Some(server_name), now).explanation() {
-            // rustls prints only this kind of error with `Display`.
-            Some(text) => Err(Error::Other(OtherError(Arc::new(std::io::Error::other(text))))),
-            None => Ok(ServerCertVerified::assertion()),
-        }
-    }
-
-    verifies_signatures!();
-}
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    verifies_signatures!();
-}
-
-fn verify_signature(
-    message: &[u8],
-    certificate: &CertificateDer<'_>,
-    signed: &DigitallySignedStruct,
-    is_tls13: bool,
-) -> Result<HandshakeSignatureValid, Error> {
-    let certificate = parse(certificate).map_err(|rejection| rejection.error)?;
-    if !certificate.key.verify_handshake(signed.scheme, is_tls13, message, signed.signature()) {
-        return Err(CertificateError::BadSignature.into());
-    }
-    Ok(HandshakeSignatureValid::assertion())
-}
-
-fn parse(der: &CertificateDer<'_>) -> Result<Parsed, Rejection> {
-    let rejection = |reason| {
-        Rejection::new(format!("tls: failed to parse certificate: x509: {reason}"), "reissue the certificate")
-    };
-    Parsed::new(der).map_err(rejection)
 }

@@ -2,9 +2,8 @@
 
 use std::io;
 
+use keelson_tls::x509::Rejection;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
-
-use super::x509::Rejection;
 
 const VERSIONS: &str = "enable a common version, TLS 1.2 or 1.3; see --tls-min-version and --tls-max-version";
 const SUITES: &str = "enable a common cipher suite with ECDHE and GCM or ChaCha20; see --cipher-suites";

@@ -24,14 +24,16 @@ const NAME_CHARS_MAX: usize = 256;
 
 /// What a certificate is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::tls) enum Usage {
+pub enum Usage {
+    /// To authenticate a client.
     Client,
+    /// To authenticate a server.
     Server,
 }
 
 /// A well-formed certificate. It is not verified.
 #[derive(Debug, Clone)]
-pub(in crate::tls) struct Parsed {
+pub struct Parsed {
     pub(super) der: Vec<u8>,
     /// The bytes that `signature` covers.
     pub(super) signed: Vec<u8>,
@@ -41,34 +43,41 @@ pub(in crate::tls) struct Parsed {
     /// From 1 to 3.
     pub(super) version: u32,
     /// The content of the INTEGER.
-    pub(in crate::tls) serial: Vec<u8>,
-    pub(in crate::tls) issuer: Name,
-    pub(in crate::tls) subject: Name,
+    pub serial: Vec<u8>,
+    /// Who signed it.
+    pub issuer: Name,
+    /// Whom it identifies.
+    pub subject: Name,
     /// Seconds since the epoch; both ends are valid.
     pub(super) not_before: i64,
-    pub(in crate::tls) not_after: i64,
+    /// The last second of its validity, since the epoch.
+    pub not_after: i64,
     /// The `SubjectPublicKeyInfo` that `key` was parsed from.
     pub(super) key_info: Vec<u8>,
-    pub(in crate::tls) key: PublicKey,
-    pub(in crate::tls) names: AltNames,
+    /// The subject's key.
+    pub key: PublicKey,
+    /// The subject's other names.
+    pub names: AltNames,
     pub(super) extensions: Extensions,
 }
 
 /// A subject or an issuer.
 #[derive(Debug, Clone)]
-pub(in crate::tls) struct Name {
-    pub(in crate::tls) der: Vec<u8>,
+pub struct Name {
+    pub(super) der: Vec<u8>,
     /// For messages, as `O=a, CN=b`.
-    pub(in crate::tls) text: String,
+    pub text: String,
     /// The last one, as in Go; empty if there is none.
-    pub(in crate::tls) common_name: String,
+    pub common_name: String,
 }
 
 /// The subject alternative names.
 #[derive(Debug, Clone, Default)]
-pub(in crate::tls) struct AltNames {
-    pub(in crate::tls) dns: Vec<String>,
-    pub(in crate::tls) ips: Vec<IpAddr>,
+pub struct AltNames {
+    /// DNS names, which may have a wildcard.
+    pub dns: Vec<String>,
+    /// IP addresses.
+    pub ips: Vec<IpAddr>,
     pub(super) emails: Vec<String>,
     pub(super) uris: Vec<String>,
 }
@@ -90,9 +99,11 @@ pub(super) struct Extensions {
 }
 
 impl Parsed {
+    /// Parses a certificate in DER.
+    ///
     /// # Errors
     /// What is wrong with it.
-    pub(in crate::tls) fn new(bytes: &[u8]) -> Result<Parsed, String> {
+    pub fn new(bytes: &[u8]) -> Result<Parsed, String> {
         check_encoding(bytes)?;
         let (_, certificate) =
             X509Certificate::from_der(bytes).map_err(|error| format!("malformed certificate: {error}"))?;
@@ -134,7 +145,7 @@ impl Parsed {
     }
 
     /// Whether one of its alternative names is `host`. The common name does not count.
-    pub(in crate::tls) fn is_valid_for(&self, host: &ServerName<'_>) -> bool {
+    pub fn is_valid_for(&self, host: &ServerName<'_>) -> bool {
         match host {
             ServerName::IpAddress(address) => {
                 let address = IpAddr::from(*address).to_canonical();

@@ -3,18 +3,21 @@
 
 use tokio_rustls::rustls::CertificateError;
 
+/// Why a certificate is rejected.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{reason}; {remedy}")]
-pub(in crate::tls) struct Rejection {
-    pub(in crate::tls) reason: String,
-    pub(in crate::tls) remedy: &'static str,
+pub struct Rejection {
+    /// Begins with Go's error message.
+    pub reason: String,
+    /// The suggested fix.
+    pub remedy: &'static str,
     /// Decides which alert the other side gets.
-    pub(in crate::tls) error: CertificateError,
+    pub error: CertificateError,
 }
 
 impl Rejection {
     /// A rejection that the other side sees as `bad certificate`.
-    pub(in crate::tls) fn new(reason: impl Into<String>, remedy: &'static str) -> Rejection {
+    pub fn new(reason: impl Into<String>, remedy: &'static str) -> Rejection {
         Rejection { reason: reason.into(), remedy, error: CertificateError::BadEncoding }
     }
 
@@ -47,7 +50,13 @@ impl Rejection {
         Rejection::x509("too many intermediates for path length constraint", "use a shorter chain of CAs")
     }
 
-    pub(in crate::tls) fn with_error(self, error: CertificateError) -> Rejection {
+    /// The rejection in one line, with the certificate that it is about.
+    pub fn explain(&self, subject: &str, issuer: &str) -> String {
+        format!("{} (subject {subject:?}, issuer {issuer:?}); {}", self.reason, self.remedy)
+    }
+
+    /// Sets the alert that the other side gets.
+    pub fn with_error(self, error: CertificateError) -> Rejection {
         Rejection { error, ..self }
     }
 }

@@ -25,7 +25,7 @@ const HINT_BYTES_MAX: usize = 60 * 1024;
 
 /// The trusted certificates.
 #[derive(Debug, Default)]
-pub(in crate::tls) struct Roots {
+pub struct Roots {
     certificates: Vec<Parsed>,
     /// One for each of `certificates`.
     anchors: Vec<TrustAnchor<'static>>,
@@ -36,7 +36,7 @@ impl Roots {
     ///
     /// # Errors
     /// Why it is too weak or not supported.
-    pub(in crate::tls) fn add(&mut self, certificate: Parsed) -> Result<(), String> {
+    pub fn add(&mut self, certificate: Parsed) -> Result<(), String> {
         if let Some(reason) = certificate.key.weakness().or_else(|| certificate.key.unsupported()) {
             return Err(reason);
         }
@@ -47,12 +47,13 @@ impl Roots {
         Ok(())
     }
 
-    pub(in crate::tls) fn is_empty(&self) -> bool {
+    /// Whether no certificate is trusted.
+    pub fn is_empty(&self) -> bool {
         self.certificates.is_empty()
     }
 
     /// The subjects by which a client chooses its certificate; none, which means any, if they do not fit in a request.
-    pub(in crate::tls) fn hints(&self) -> Vec<DistinguishedName> {
+    pub fn hints(&self) -> Vec<DistinguishedName> {
         let subjects = self.certificates.iter().map(|root| &root.subject.der);
         if subjects.clone().map(|subject| subject.len() + 2).sum::<usize>() > HINT_BYTES_MAX {
             return Vec::new();
@@ -64,7 +65,7 @@ impl Roots {
     ///
     /// # Errors
     /// Why it is rejected.
-    pub(in crate::tls) fn verify(
+    pub fn verify(
         &self,
         leaf: &Parsed,
         others: &[Parsed],

@@ -15,7 +15,7 @@ use x509_parser::signature_algorithm::RsaSsaPssParams;
 use super::der::{self, BIT_STRING, INTEGER, NULL, OID, SEQUENCE};
 
 /// The schemes that a handshake may be signed with, in order of preference.
-pub(in crate::tls) const SCHEMES: [SignatureScheme; 10] = [
+pub const SCHEMES: [SignatureScheme; 10] = [
     SignatureScheme::ECDSA_NISTP384_SHA384,
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ECDSA_NISTP521_SHA512,
@@ -113,7 +113,7 @@ impl KeyType {
 
 /// The public key of a certificate.
 #[derive(Debug, Clone)]
-pub(in crate::tls) struct PublicKey {
+pub struct PublicKey {
     /// `None` for one that cannot verify, such as DSA or Ed448.
     key_type: Option<KeyType>,
     bytes: Vec<u8>,
@@ -151,7 +151,7 @@ impl PublicKey {
     }
 
     /// Why no signature can be verified with it, if so.
-    pub(in crate::tls) fn unsupported(&self) -> Option<String> {
+    pub fn unsupported(&self) -> Option<String> {
         match (self.key_type, self.rsa()) {
             (None, _) => Some("its key is not RSA, ECDSA or Ed25519".to_owned()),
             (_, Some(key)) if !RSA_BITS.contains(&key.bits()) => {
@@ -163,13 +163,13 @@ impl PublicKey {
     }
 
     /// Why it is too weak for a CA, if so.
-    pub(in crate::tls) fn weakness(&self) -> Option<String> {
+    pub fn weakness(&self) -> Option<String> {
         let bits = self.rsa_bits().filter(|bits| *bits < RSA_STRONG_BITS)?;
         Some(format!("its RSA key has {bits} bits, fewer than {RSA_STRONG_BITS}"))
     }
 
     /// Whether its owner signed `message` in a handshake. TLS 1.3 has no PKCS #1 v1.5, and ties each scheme to one curve.
-    pub(in crate::tls) fn verify_handshake(
+    pub fn verify_handshake(
         &self,
         scheme: SignatureScheme,
         is_tls13: bool,

@@ -12,8 +12,6 @@
 //! 3. `certificate` parses one certificate, and `rejection` defines the error for a rejected one.
 //! 4. `normalized` builds the copies for webpki, and `chain` accepts or rejects a chain.
 //!
-//! The parent module `tls` handles files, handshakes, revocation and the lists of allowed names.
-//!
 //! INVARIANTS
 //! * Every certificate that Go rejects is rejected here too. `server/testdata/certificates/verdicts.txt`
 //!   records which test certificates etcd accepts.
@@ -31,7 +29,7 @@ mod rejection;
 mod signature;
 mod syntax;
 
-pub(super) use certificate::{Parsed, Usage};
-pub(super) use chain::Roots;
-pub(super) use rejection::Rejection;
-pub(super) use signature::{PublicKey, SCHEMES};
+pub use certificate::{AltNames, Name, Parsed, Usage};
+pub use chain::Roots;
+pub use rejection::Rejection;
+pub use signature::{PublicKey, SCHEMES};

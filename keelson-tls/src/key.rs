@@ -13,10 +13,10 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::sign::{Signer, SigningKey};
 use tokio_rustls::rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
-use super::x509::{PublicKey, SCHEMES};
+use crate::x509::{PublicKey, SCHEMES};
 
 /// Loads a key in PKCS #8, PKCS #1 or SEC 1. As in Go, the label of its PEM block does not matter. `None` if it is not supported.
-pub(super) fn load(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
+pub fn load(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     let formats =
         [PrivateKeyDer::Pkcs8(der.into()), PrivateKeyDer::Pkcs1(der.into()), PrivateKeyDer::Sec1(der.into())];
     if let Some(key) = formats.iter().find_map(|key| any_supported_type(key).ok()) {
@@ -58,7 +58,7 @@ pub(super) fn load(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
 }
 
 /// Whether `public` verifies what `private` signs.
-pub(super) fn is_pair(private: &dyn SigningKey, public: &PublicKey) -> bool {
+pub(crate) fn is_pair(private: &dyn SigningKey, public: &PublicKey) -> bool {
     const MESSAGE: &[u8] = b"keelson key pair check";
     private.choose_scheme(&SCHEMES).is_some_and(|signer| {
         signer
