@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use keelson_proto::etcdserverpb::{AuthenticateRequest, TxnRequest};
 
-use crate::cluster::{Cluster, Kind, Member, Secret, Timeouts};
-use crate::transport::{Address, Tls};
+use crate::cluster::{Cluster, Kind, Secret, Timeouts};
+use crate::member::Member;
+use crate::transport::{Address, Dialer, Tls};
 use crate::{Client, ConnectError};
 
 /// Configures the endpoints, TLS and login of a [`Client`].
@@ -26,6 +27,9 @@ use crate::{Client, ConnectError};
 ///
 /// The client uses the first endpoint until it fails, and then the next. A failed read is repeated there, at the same revision. A commit
 /// is repeated only if it is known to have had no effect; otherwise it fails with [`Error::Unknown`](crate::Error::Unknown).
+///
+/// Cancelling a request, as `tokio::time::timeout` does, counts as a failure once the endpoint has been silent for 250 ms. A connection
+/// that has been silent for the [request timeout](ClientBuilder::request_timeout) is replaced.
 #[derive(Debug, Clone)]
 #[must_use = "call `connect` to get a client"]
 pub struct ClientBuilder {
@@ -42,12 +46,21 @@ impl ClientBuilder {
     }
 
     /// Uses TLS, and trusts the CA certificates in `pem` instead of the system's.
+    ///
+    /// Certificates are verified as by etcdctl and Keelson's subcommands. To trust a self-signed one, such as that of `--auto-tls`, pass
+    /// the certificate itself.
     pub fn ca_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.tls.ca = Some(pem.into());
         self
     }
 
-    /// Uses TLS, and presents this certificate chain. The key may be RSA, P-256, P-384 or Ed25519.
+    /// Uses TLS, and accepts any server certificate. Anybody on the network path can then read the password and change the data.
+    pub fn insecure_skip_tls_verify(mut self) -> Self {
+        self.tls.is_insecure = true;
+        self
+    }
+
+    /// Uses TLS, and presents this certificate chain. The key may be RSA, P-256, P-384, P-521 or Ed25519.
     pub fn client_certificate(mut self, chain_pem: impl Into<Vec<u8>>, key_pem: impl Into<Vec<u8>>) -> Self {
         self.tls.identity = Some(Secret((chain_pem.into(), key_pem.into())));
         self
@@ -102,11 +115,10 @@ impl ClientBuilder {
                 plain.authority
             ));
         }
-        let tls = uses_tls.then(|| self.tls.connector()).transpose()?;
-        // Connecting times out before the request does, which proves that a commit was not sent.
-        let member = |address: Address| {
-            Member::new(address.authority.clone(), address.channel(tls.clone(), self.timeouts.request / 2))
-        };
+        let tls = uses_tls.then(|| self.tls.config()).transpose()?.map(Secret);
+        // Connecting times out before the request does, so that the error names the cause.
+        let connect_timeout = self.timeouts.request / 2;
+        let member = |address| Member::new(Dialer { address, tls: tls.clone(), connect_timeout });
         Ok(addresses.into_iter().map(member).collect())
     }
 }
@@ -129,6 +141,7 @@ mod tests {
             (Client::builder(["https://a:1", "http://b:1"]), "http://b:1 would bypass TLS"),
             (one("http://a:1").ca_certificate(""), "would bypass TLS"),
             (one("a:1").ca_certificate("ca.crt"), "content of a PEM file"),
+            (one("a:1").ca_certificate("").insecure_skip_tls_verify(), "exclude each other"),
             (one("http://user:password@a:1"), "contains credentials"),
             (one("a:1").request_timeout(Duration::ZERO), "greater than zero"),
         ] {

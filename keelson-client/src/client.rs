@@ -1,17 +1,17 @@
-//! The client: starts transactions, and retries them after conflicts.
+//! The client, which starts transactions.
 
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use keelson_proto::etcdserverpb::request_op::Request;
 use keelson_proto::etcdserverpb::{RequestOp, TxnRequest};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 
-use crate::cluster::{Call, Cluster, Kind, Member, Token, back_off};
-use crate::{ClientBuilder, Error, Isolation, Transaction};
+use crate::cluster::{Call, Cluster, Kind};
+use crate::member::{Member, Token};
+use crate::{ClientBuilder, Error, Isolation, Transaction, TransactionBuilder, TransactionGuard};
 
 /// A client of a Keelson or etcd cluster. Clones are cheap, and share the connections and the login.
 ///
@@ -33,6 +33,8 @@ use crate::{ClientBuilder, Error, Isolation, Transaction};
 pub struct Client {
     cluster: Arc<Cluster>,
     token: Token,
+    /// Of all requests. Only the copy in a [`TransactionBuilder`] has one.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl Client {
@@ -47,7 +49,7 @@ impl Client {
     /// Creates a client on your own channel. Unlike [`Client::builder`], it adds no timeouts and repeats no failed request.
     #[must_use]
     pub fn new(channel: Channel) -> Client {
-        Client::of(Cluster::new(vec![Member::new(String::new(), channel)], None, None))
+        Client::of(Cluster::new(vec![Member::on_channel(channel)], None, None))
     }
 
     /// Sends `token`, from etcd's `Authenticate`, with every request. It replaces [`ClientBuilder::login`], and is not renewed.
@@ -95,24 +97,19 @@ impl Client {
     /// Runs `run` in a transaction and commits it. The [crate's documentation](crate) has an example.
     ///
     /// After [`Error::Conflict`] or [`Error::Expired`] it waits for up to 256 ms and starts again, without limit, so `run` must be safe to
-    /// repeat. If the future is dropped during the commit, the outcome is unknown. Under `tokio::spawn`, use [`Client::transact_send`].
+    /// repeat. If the future is dropped during the commit, the outcome is unknown; for a deadline, use [`Client::transaction`]. Under
+    /// `tokio::spawn`, use [`Client::transact_send`].
+    ///
+    /// If `?` follows the call, the compiler cannot infer `E`. Name it in the closure, as in `Ok::<_, Box<dyn std::error::Error>>(())`.
     ///
     /// # Errors
     /// The error of `run`, in which case nothing was written; [`Error::Unknown`] or [`Error::Refused`] from the commit.
     pub async fn transact<T, E: From<Error>>(
         &self,
         isolation: Isolation,
-        mut run: impl AsyncFnMut(&mut Transaction) -> Result<T, E>,
+        run: impl AsyncFnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut retries = 0;
-        loop {
-            let mut transaction = self.begin(isolation);
-            let result = run(&mut transaction).await;
-            if let Some(result) = finish(transaction, result).await {
-                return result;
-            }
-            back_off(&mut retries).await;
-        }
+        Ok(self.transaction(isolation).run(run).await?.value)
     }
 
     /// As [`Client::transact`], but the future is `Send` even if `run` borrows local variables, so it works under `tokio::spawn`.
@@ -125,8 +122,8 @@ impl Client {
     /// tokio::spawn(async move {
     ///     client
     ///         .transact_send(Isolation::Snapshot, async |mut transaction| {
-    ///             let value = transaction.get(key.clone()).await?;
-    ///             transaction.delete(key.clone());
+    ///             let value = transaction.get(&key).await?;
+    ///             transaction.delete(&key);
     ///             Ok::<_, Error>(value)
     ///         })
     ///         .await
@@ -139,62 +136,22 @@ impl Client {
     pub async fn transact_send<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         isolation: Isolation,
-        mut run: impl FnMut(TransactionGuard) -> F,
+        run: impl FnMut(TransactionGuard) -> F,
     ) -> Result<T, E> {
-        let mut retries = 0;
-        loop {
-            let shared = Arc::new(Mutex::new(self.begin(isolation)));
-            let result = run(TransactionGuard(Arc::clone(&shared).lock_owned().await)).await;
-            let Some(transaction) = Arc::into_inner(shared) else {
-                let status = Status::failed_precondition(
-                    "cannot commit: the closure of transact_send must drop its TransactionGuard",
-                );
-                return result.and(Err(Error::Refused(status).into()));
-            };
-            if let Some(result) = finish(transaction.into_inner(), result).await {
-                return result;
-            }
-            back_off(&mut retries).await;
-        }
+        Ok(self.transaction(isolation).run_send(run).await?.value)
+    }
+
+    /// As [`Client::transact`], but with an optional deadline, and it also returns the revision of the commit.
+    pub fn transaction(&self, isolation: Isolation) -> TransactionBuilder {
+        TransactionBuilder::new(self.clone(), isolation)
     }
 
     pub(crate) fn of(cluster: Cluster) -> Client {
-        Client { cluster: Arc::new(cluster), token: None }
+        Client { cluster: Arc::new(cluster), token: None, deadline: None }
     }
 
     pub(crate) async fn send<C: Call>(&self, kind: Kind, message: C) -> Result<C::Response, Error> {
         // Boxed to keep the callers' futures small.
-        Box::pin(self.cluster.send(kind, message, &self.token)).await
-    }
-}
-
-/// The argument of the closure of [`Client::transact_send`]. Use it like a `&mut` [`Transaction`].
-#[derive(Debug)]
-pub struct TransactionGuard(OwnedMutexGuard<Transaction>);
-
-impl Deref for TransactionGuard {
-    type Target = Transaction;
-
-    fn deref(&self) -> &Transaction {
-        &self.0
-    }
-}
-
-impl DerefMut for TransactionGuard {
-    fn deref_mut(&mut self) -> &mut Transaction {
-        &mut self.0
-    }
-}
-
-/// Commits if the closure's `result` is a success. Returns `None` if the closure must run again.
-async fn finish<T, E: From<Error>>(transaction: Transaction, result: Result<T, E>) -> Option<Result<T, E>> {
-    if result.is_err() {
-        // The closure may have converted `Error::Expired` to its own error.
-        return (!transaction.is_expired()).then_some(result);
-    }
-    match transaction.commit().await {
-        Ok(_) => Some(result),
-        Err(Error::Conflict | Error::Expired) => None,
-        Err(error) => Some(Err(error.into())),
+        Box::pin(self.cluster.send(kind, message, &self.token, self.deadline)).await
     }
 }

@@ -13,20 +13,21 @@ use keelson_proto::etcdserverpb::{
 use keelson_proto::rpc::etcdserverpb::auth_client::AuthClient;
 use keelson_proto::rpc::etcdserverpb::kv_client::KvClient;
 use rand::Rng as _;
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use crate::delivery::{Delivery, Gated};
 use crate::error::{Error, had_no_effect, is_from_transport, is_transient, needs_login, root_cause};
+use crate::member::{Link, Member, Token};
 
 /// Longest pause before the first retry. It doubles with each further one, up to `DOUBLINGS_MAX` times.
 const PAUSE: Duration = Duration::from_millis(4);
 const DOUBLINGS_MAX: u32 = 6;
 
-/// `None` without authentication.
-pub(crate) type Token = Option<AsciiMetadataValue>;
+/// A member that has been silent for this long is left when a caller cancels a request. Otherwise a caller whose own timeout is
+/// shorter than the request timeout would never fail over.
+const CANCELLED_SILENCE_MAX: Duration = Duration::from_millis(250);
 
 /// The kind of a request, which determines the failures after which it is retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub(crate) trait Call: Clone {
     type Response;
 
     fn call(
-        kv: KvClient<Channel>,
+        kv: KvClient<Gated>,
         request: Request<Self>,
     ) -> impl Future<Output = tonic::Result<Response<Self::Response>>> + Send;
 }
@@ -50,10 +51,7 @@ pub(crate) trait Call: Clone {
 impl Call for RangeRequest {
     type Response = RangeResponse;
 
-    async fn call(
-        mut kv: KvClient<Channel>,
-        request: Request<Self>,
-    ) -> tonic::Result<Response<RangeResponse>> {
+    async fn call(mut kv: KvClient<Gated>, request: Request<Self>) -> tonic::Result<Response<RangeResponse>> {
         kv.range(request).await
     }
 }
@@ -61,7 +59,7 @@ impl Call for RangeRequest {
 impl Call for TxnRequest {
     type Response = TxnResponse;
 
-    async fn call(mut kv: KvClient<Channel>, request: Request<Self>) -> tonic::Result<Response<TxnResponse>> {
+    async fn call(mut kv: KvClient<Gated>, request: Request<Self>) -> tonic::Result<Response<TxnResponse>> {
         kv.txn(request).await
     }
 }
@@ -85,21 +83,6 @@ impl<T> std::fmt::Debug for Secret<T> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Member {
-    /// For error messages.
-    endpoint: String,
-    channel: Channel,
-    /// From the last login, since a token need not be valid on other members. Locked during a login, so concurrent requests share it.
-    token: Mutex<Option<Token>>,
-}
-
-impl Member {
-    pub(crate) fn new(endpoint: String, channel: Channel) -> Member {
-        Member { endpoint, channel, token: Mutex::default() }
-    }
-}
-
-#[derive(Debug)]
 pub(crate) struct Cluster {
     /// Never empty.
     members: Vec<Member>,
@@ -119,15 +102,30 @@ impl Cluster {
         Cluster { members, current: AtomicUsize::new(0), login, timeouts }
     }
 
-    /// Tries the members in turn. A `token` replaces the login.
+    /// Sends a request, unless the `deadline` passes first. A `token` replaces the login.
     pub(crate) async fn send<C: Call>(
         &self,
         kind: Kind,
         message: C,
         token: &Token,
+        deadline: Option<Instant>,
+    ) -> Result<C::Response, Error> {
+        let mut outgoing = Outgoing { kind, message, delivery: None };
+        let result = within(deadline, self.fail_over(&mut outgoing, token)).await;
+        result.unwrap_or_else(|status| {
+            let may_be_sent = outgoing.delivery.is_some_and(|delivery| !delivery.withdraw());
+            Err(if may_be_sent { Error::Unknown(status) } else { Error::Refused(status) })
+        })
+    }
+
+    /// Tries the members in turn.
+    async fn fail_over<C: Call>(
+        &self,
+        outgoing: &mut Outgoing<C>,
+        token: &Token,
     ) -> Result<C::Response, Error> {
         let Some(timeouts) = self.timeouts else {
-            return self.attempt(&self.members[0], kind, message, token).await;
+            return self.attempt(&self.members[0].link(Duration::MAX), outgoing, token).await;
         };
         let (start, count, mut rounds) = (Instant::now(), self.members.len(), 0);
         loop {
@@ -135,23 +133,20 @@ impl Cluster {
             let mut failures = BTreeMap::new();
             for index in (first..count).chain(0..first) {
                 let member = &self.members[index];
-                let result = self.attempt_logged_in(member, kind, &message, token).await;
+                let link = member.link(timeouts.request);
+                let mut pending = Pending { cluster: self, index, link: &link, since: Some(Instant::now()) };
+                let result = self.attempt_logged_in(member, &link, outgoing, token).await;
+                pending.since = None;
                 match &result {
                     Err(Error::Refused(status) | Error::Unknown(status)) if is_transient(status) => {}
                     _ => return result,
                 }
-                // Fails if a concurrent request has moved on already.
-                let _ = self.current.compare_exchange(
-                    index,
-                    (index + 1) % count,
-                    Ordering::Relaxed,
-                    Ordering::Relaxed,
-                );
+                self.leave(index);
                 let Err(Error::Refused(status)) = result else { return result };
-                failures.insert(&member.endpoint, status);
+                failures.insert(member.endpoint(), status);
             }
             if start.elapsed() >= timeouts.retry
-                || kind == Kind::Probe && failures.values().all(is_from_transport)
+                || outgoing.kind == Kind::Probe && failures.values().all(is_from_transport)
             {
                 let causes: Vec<_> = failures
                     .iter()
@@ -169,17 +164,17 @@ impl Cluster {
     async fn attempt_logged_in<C: Call>(
         &self,
         member: &Member,
-        kind: Kind,
-        message: &C,
+        link: &Link,
+        outgoing: &mut Outgoing<C>,
         token: &Token,
     ) -> Result<C::Response, Error> {
         let (Some(Secret(login)), None) = (&self.login, token) else {
-            return self.attempt(member, kind, message.clone(), token).await;
+            return self.attempt(link, outgoing, token).await;
         };
         let mut rejected = None;
         for _ in 0..2 {
-            let token = self.timed(self.token(member, login, rejected)).await?;
-            match self.attempt(member, kind, message.clone(), &token).await {
+            let token = self.timed(link, self.token(member, link, login, rejected)).await?;
+            match self.attempt(link, outgoing, &token).await {
                 Err(Error::Refused(status)) if needs_login(&status) => rejected = Some(token),
                 // Authentication was enabled since the login, and the member took the client certificate for the user.
                 Err(Error::Refused(status)) if token.is_none() && status.code() == Code::PermissionDenied => {
@@ -196,6 +191,7 @@ impl Cluster {
     async fn token(
         &self,
         member: &Member,
+        link: &Link,
         login: &AuthenticateRequest,
         rejected: Option<Token>,
     ) -> tonic::Result<Token> {
@@ -206,7 +202,7 @@ impl Cluster {
             return Ok(token.clone());
         }
         let token =
-            match AuthClient::new(member.channel.clone()).authenticate(self.request(login.clone())).await {
+            match AuthClient::new(link.channel.clone()).authenticate(self.request(login.clone())).await {
                 Ok(response) => {
                     let mut token =
                         AsciiMetadataValue::try_from(response.into_inner().token).map_err(|_| {
@@ -224,25 +220,38 @@ impl Cluster {
     /// Sends the request once.
     async fn attempt<C: Call>(
         &self,
-        member: &Member,
-        kind: Kind,
-        message: C,
+        link: &Link,
+        outgoing: &mut Outgoing<C>,
         token: &Token,
     ) -> Result<C::Response, Error> {
-        let mut request = self.request(message);
+        let mut request = self.request(outgoing.message.clone());
         if let Some(token) = token {
             request.metadata_mut().insert("token", token.clone());
         }
+        outgoing.delivery = (outgoing.kind == Kind::Write).then(Delivery::default);
         // The server limits the size of its responses.
-        let kv = KvClient::new(member.channel.clone()).max_decoding_message_size(usize::MAX);
-        match self.timed(C::call(kv, request)).await {
+        let kv = KvClient::new(link.gated(outgoing.delivery.clone())).max_decoding_message_size(usize::MAX);
+        let call = async {
+            let result = C::call(kv, request).await;
+            link.record_response();
+            result
+        };
+        let result = self.timed(link, call).await;
+        let may_be_sent = outgoing.delivery.take().is_some_and(|delivery| !delivery.withdraw());
+        match result {
             Ok(response) => Ok(response.into_inner()),
-            Err(status) if kind == Kind::Write && !had_no_effect(&status) => Err(Error::Unknown(status)),
+            Err(status) if may_be_sent && !had_no_effect(&status) => Err(Error::Unknown(status)),
             Err(status) if status.message().contains("required revision has been compacted") => {
                 Err(Error::Expired)
             }
             Err(status) => Err(Error::Refused(status)),
         }
+    }
+
+    /// Makes the member after `index` the first to be tried, unless a concurrent request has moved on already.
+    fn leave(&self, index: usize) {
+        let next = (index + 1) % self.members.len();
+        let _ = self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -254,11 +263,54 @@ impl Cluster {
         request
     }
 
-    async fn timed<T>(&self, call: impl Future<Output = tonic::Result<T>>) -> tonic::Result<T> {
+    async fn timed<T>(&self, link: &Link, call: impl Future<Output = tonic::Result<T>>) -> tonic::Result<T> {
         let Some(Timeouts { request, .. }) = self.timeouts else { return call.await };
-        let result = tokio::time::timeout(request, call).await;
-        result.map_err(|_| Status::deadline_exceeded(format!("no response within {request:?}")))?
+        let start = Instant::now();
+        tokio::time::timeout(request, call).await.map_err(|_| {
+            link.record_silence(start);
+            Status::deadline_exceeded(format!("no response within {request:?}"))
+        })?
     }
+}
+
+/// A request, across its attempts.
+struct Outgoing<C> {
+    kind: Kind,
+    message: C,
+    /// Of the attempt in flight, if it is a write.
+    delivery: Option<Delivery>,
+}
+
+/// Notices that an attempt is cancelled.
+struct Pending<'a> {
+    cluster: &'a Cluster,
+    index: usize,
+    link: &'a Link,
+    /// When the attempt began; `None` once it has ended.
+    since: Option<Instant>,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        let Some(since) = self.since else { return };
+        self.link.record_silence(since);
+        if self.link.is_silent_for(CANCELLED_SILENCE_MAX) {
+            self.cluster.leave(self.index);
+        }
+    }
+}
+
+/// Runs `future` until `deadline`. If that has passed, it is not even started.
+pub(crate) async fn within<T>(
+    deadline: Option<Instant>,
+    future: impl Future<Output = T>,
+) -> tonic::Result<T> {
+    let Some(deadline) = deadline else { return Ok(future.await) };
+    let exceeded = || Status::deadline_exceeded("the transaction's deadline has passed");
+    if deadline <= Instant::now() {
+        return Err(exceeded());
+    }
+    tokio::time::timeout_at(deadline, future).await.map_err(|_| exceeded())
 }
 
 /// Waits for a random time that grows with `retries`, and counts this retry.

@@ -59,9 +59,11 @@ pub(crate) fn had_no_effect(status: &Status) -> bool {
         }
         Code::ResourceExhausted => text.starts_with("grpc: received message larger than max"),
         Code::DataLoss => text == "etcdserver: corrupt cluster",
+        Code::NotFound => text == "etcdserver: requested lease not found",
+        Code::OutOfRange => text.starts_with("etcdserver: mvcc: required revision "),
         _ => false,
     };
-    is_rejected || is_not_admitted(status) || causes(status).any(|cause| cause.is::<tonic::ConnectError>())
+    is_rejected || is_not_admitted(status) || causes(status).any(is_unprocessed)
 }
 
 /// Whether the request might succeed later or on another member. That does not make it safe to repeat.
@@ -105,6 +107,15 @@ fn is_not_admitted(status: &Status) -> bool {
     )
 }
 
+/// Whether the member has declared that it did not process the stream, as it does while it shuts down (RFC 9113, section 8.7).
+fn is_unprocessed(cause: &(dyn StdError + 'static)) -> bool {
+    let Some(error) = cause.downcast_ref::<h2::Error>().filter(|error| error.is_remote()) else {
+        return false;
+    };
+    // h2 fails a stream with the remote's GOAWAY only if it is above the last stream that the frame names.
+    error.reason() == Some(if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
+}
+
 fn causes(status: &Status) -> impl Iterator<Item = &(dyn StdError + 'static)> {
     std::iter::successors(status.source(), |&cause| cause.source())
 }
@@ -123,6 +134,8 @@ mod tests {
             (Code::PermissionDenied, "etcdserver: permission denied", true),
             (Code::Unavailable, "etcdserver: no leader", true),
             (Code::Unknown, "etcdserver: too many requests", true),
+            (Code::NotFound, "etcdserver: requested lease not found", true),
+            (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted", true),
             (Code::Unavailable, "etcdserver: request timed out", false),
             (Code::Unavailable, "etcdserver: server stopped", false),
             (Code::DataLoss, "etcdserver: storage error", false),

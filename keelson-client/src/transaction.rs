@@ -1,28 +1,31 @@
 //! Implements a client-side transaction, which reads at one revision and buffers its writes until the commit.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use bytes::Bytes;
+use keelson_proto::etcdserverpb::range_request::SortOrder;
 use keelson_proto::etcdserverpb::request_op::Request;
 use keelson_proto::etcdserverpb::response_op::Response;
-use keelson_proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest};
+use keelson_proto::etcdserverpb::{
+    RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
+};
 use tonic::Status;
 
-use crate::cluster::Kind;
-use crate::commit::{Reads, Writes, request};
-use crate::{Client, Error, Isolation};
+use crate::cluster::{Call, Kind};
+use crate::commit::{Check, Commit, OPS_MAX, Put, Reads, Writes};
+use crate::range_read::Options;
+use crate::{Client, Error, IntoBytes, Isolation, KeyRange, RangeRead};
 
 /// Keys per range request.
-const PAGE_KEYS: i64 = 1000;
+const PAGE_KEYS: usize = 1000;
 
 /// Reads at one revision, and buffers writes until [`commit`](Transaction::commit). Dropping it discards them.
 ///
 /// ```no_run
-/// # use keelson_client::{Client, Error, Isolation};
+/// # use keelson_client::{Client, Error, Isolation, KeyRange};
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let mut transaction = client.begin(Isolation::Snapshot);
-/// if let Some((key, job)) = transaction.prefix("queue/").await?.pop_first() {
+/// if let Some((key, job)) = transaction.range(KeyRange::prefix("queue/")).limit(1).await?.pop() {
 ///     transaction.delete(key);
 ///     transaction.put("workers/1/job", job);
 /// }
@@ -44,7 +47,7 @@ pub struct Transaction {
 
 impl Transaction {
     pub(crate) fn new(client: Client, isolation: Isolation, revision: i64) -> Self {
-        let (reads, writes) = (Reads::default(), Writes::new());
+        let (reads, writes) = (Reads::default(), Writes::default());
         Transaction { client, isolation, revision, reads, writes, is_expired: false }
     }
 
@@ -62,60 +65,78 @@ impl Transaction {
     ///
     /// # Errors
     /// [`Error::Expired`] if the revision was compacted; [`Error::Refused`] if the request fails.
-    pub async fn get(&mut self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
-        let key = key.into();
+    pub async fn get<K>(&mut self, key: impl IntoBytes<K>) -> Result<Option<Bytes>, Error> {
+        let key = IntoBytes::into_bytes(key);
         if let Some(value) = self.writes.get(&key) {
-            return Ok(value.clone());
+            return Ok(value.cloned());
         }
-        let found = self.read(RangeRequest { key: key.clone(), ..RangeRequest::default() }).await?;
-        let found = found.kvs.into_iter().next();
-        self.reads.keys.insert(key, found.as_ref().map_or(0, |pair| pair.mod_revision));
-        Ok(found.map(|pair| pair.value))
+        let response = self.read_range(RangeRequest { key: key.clone(), ..RangeRequest::default() }).await?;
+        Ok(self.record_key(key, response))
     }
 
-    /// Returns all keys that begin with `prefix`, with their values. Sees this transaction's writes. Takes one request per 1,000 keys.
+    /// Returns the values of `keys` in their order, each as [`Transaction::get`] would. Takes one request per 128 keys.
     ///
     /// # Errors
     /// As [`Transaction::get`].
-    pub async fn prefix(&mut self, prefix: impl Into<Bytes>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
-        let (start, end) = interval(&prefix.into());
-        let mut all = BTreeMap::new();
-        let mut next = start.clone();
-        loop {
-            let page = RangeRequest {
-                key: next,
-                range_end: end.clone(),
-                limit: PAGE_KEYS,
-                ..RangeRequest::default()
+    pub fn get_many(
+        &mut self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> + Send {
+        // Collected first, so that the future is `Send` whatever the iterator is.
+        let keys: Vec<_> = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
+        async move {
+            let stored: Vec<_> = keys.iter().filter(|key| self.writes.get(key).is_none()).cloned().collect();
+            let mut values = self.read_keys(&stored, false).await?.into_iter();
+            let value = |key: &Bytes| match self.writes.get(key) {
+                Some(written) => written.cloned(),
+                None => values.next().expect("each stored key has a result"),
             };
-            let RangeResponse { kvs, more, .. } = self.read(page).await?;
-            let last = kvs.last().map(|pair| pair.key.clone());
-            for pair in kvs {
-                self.reads.keys.insert(pair.key.clone(), pair.mod_revision);
-                all.insert(pair.key, pair.value);
-            }
-            let Some(last) = last.filter(|_| more) else { break };
-            next = [&last[..], &[0]].concat().into();
+            Ok(keys.iter().map(value).collect())
         }
-        let to = if end[..] == [0] { Bound::Unbounded } else { Bound::Excluded(&end) };
-        for (key, value) in self.writes.range::<Bytes, _>((Bound::Included(&start), to)) {
-            match value {
-                Some(value) => all.insert(key.clone(), value.clone()),
-                None => all.remove(key),
-            };
-        }
-        self.reads.ranges.insert((start, end));
-        Ok(all)
     }
 
-    /// Sets the value of a key at the commit.
-    pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.writes.insert(key.into(), Some(value.into()));
+    /// Reads the keys in `range` with their values, in ascending order. Sees this transaction's writes. Takes one request per 1,000 keys.
+    ///
+    /// [`RangeRead`] has the options. It fails as [`Transaction::get`] does.
+    pub fn range(&mut self, range: impl Into<KeyRange>) -> RangeRead<'_> {
+        RangeRead::new(self, range.into())
+    }
+
+    /// Returns all keys that begin with `prefix`, with their values. For a limit and other options, use [`Transaction::range`].
+    ///
+    /// # Errors
+    /// As [`Transaction::get`].
+    pub async fn prefix<K>(&mut self, prefix: impl IntoBytes<K>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+        let options = Options { limit: usize::MAX, is_reverse: false, keys_only: false };
+        let range = KeyRange::prefix(IntoBytes::into_bytes(prefix));
+        Ok(self.scan(range, options).await?.into_iter().collect())
+    }
+
+    /// Sets the value of a key at the commit, and detaches the key from its lease.
+    pub fn put<K, V>(&mut self, key: impl IntoBytes<K>, value: impl IntoBytes<V>) {
+        self.put_with_lease(key, value, 0);
+    }
+
+    /// As [`Transaction::put`], but the key is deleted when the lease with the ID `lease` ends. 0 is no lease.
+    ///
+    /// If the lease does not exist, the commit fails with [`Error::Refused`]. Grant and renew it with
+    /// [another client](crate#watches-leases-and-the-rest).
+    pub fn put_with_lease<K, V>(&mut self, key: impl IntoBytes<K>, value: impl IntoBytes<V>, lease: i64) {
+        let put = Put { value: IntoBytes::into_bytes(value), lease };
+        self.writes.keys.insert(IntoBytes::into_bytes(key), Some(put));
     }
 
     /// Deletes a key at the commit, if it exists.
-    pub fn delete(&mut self, key: impl Into<Bytes>) {
-        self.writes.insert(key.into(), None);
+    pub fn delete<K>(&mut self, key: impl IntoBytes<K>) {
+        self.writes.keys.insert(IntoBytes::into_bytes(key), None);
+    }
+
+    /// Deletes all keys in `range` at the commit, except those that are put after this call.
+    ///
+    /// It counts as one write, plus one for each such put. A concurrent put in the range is a conflict, and so is the deletion of a key
+    /// that this transaction has read.
+    pub fn delete_range(&mut self, range: impl Into<KeyRange>) {
+        self.writes.delete_range(range.into());
     }
 
     /// Applies all writes atomically, and returns the revision of the commit. Without writes it returns the transaction's revision, or 0
@@ -125,7 +146,7 @@ impl Transaction {
     ///
     /// # Errors
     /// After [`Error::Unknown`] the writes may have been applied. After the others they were not: [`Error::Conflict`];
-    /// [`Error::Expired`] from that lookup; [`Error::Refused`], for example for more writes or comparisons than the server allows
+    /// [`Error::Expired`] if the revision was compacted; [`Error::Refused`], for example for more writes or comparisons than the server allows
     /// (`--max-txn-ops`, 128 by default).
     pub async fn commit(mut self) -> Result<i64, Error> {
         if self.writes.is_empty() {
@@ -134,63 +155,162 @@ impl Transaction {
         if self.revision > 0 {
             self.read_written_keys().await?;
         }
-        let request = request(self.isolation, self.revision, &self.reads, &self.writes);
-        let response = self.client.send(Kind::Write, request).await?;
-        if response.succeeded {
-            Ok(response.header.map_or(0, |header| header.revision))
-        } else {
-            Err(Error::Conflict)
+        let commit = Commit::new(self.isolation, self.revision, &self.reads, &self.writes);
+        if commit.needs_whole_range()
+            && let Some(revision) = self.commit_whole_range(&commit).await?
+        {
+            return Ok(revision);
         }
+        let response = self.client.send(Kind::Write, commit.request(Check::EachKey)).await?;
+        if response.succeeded { Ok(revision_of(response.header)) } else { Err(Error::Conflict) }
+    }
+
+    /// Commits with [`Check::WholeRange`]. Returns `None`, having written nothing, if the server does not support that.
+    ///
+    /// Support is never cached, since it changes with failovers and upgrades.
+    async fn commit_whole_range(&self, commit: &Commit<'_>) -> Result<Option<i64>, Error> {
+        let mut request = commit.request(Check::WholeRange);
+        // Nested, the probe is evaluated by the same member as the commit. But it counts against the request's limit.
+        if request.compare.len().max(request.success.len()) < OPS_MAX {
+            request.failure.push(RequestOp { request: Some(Request::RequestTxn(commit.probe())) });
+        }
+        let mut response = self.client.send(Kind::Write, request).await?;
+        if response.succeeded {
+            return Ok(Some(revision_of(response.header)));
+        }
+        let probe = match response.responses.pop().and_then(|op| op.response) {
+            Some(Response::ResponseTxn(probe)) => probe,
+            _ => self.client.send(Kind::Read, commit.probe()).await?,
+        };
+        if probe.succeeded { Err(Error::Conflict) } else { Ok(None) }
+    }
+
+    /// Reads `range` page by page, merges in this transaction's writes, and adds the part that the result depends on to the read set.
+    pub(crate) async fn scan(
+        &mut self,
+        range: KeyRange,
+        options: Options,
+    ) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let Options { limit, is_reverse, .. } = options;
+        let (mut rows, mut parts) = (Vec::new(), self.writes.deleted.divide(&range));
+        if !is_reverse {
+            parts.reverse();
+        }
+        while rows.len() < limit
+            && let Some((part, is_deleted)) = parts.pop()
+        {
+            let wanted = limit - rows.len();
+            let page = if is_deleted {
+                RangeResponse::default()
+            } else {
+                self.read_page(&part, Options { limit: wanted, ..options }).await?
+            };
+            let mut covered = part.clone();
+            if let Some(last) = page.kvs.last().filter(|_| page.more) {
+                let rest;
+                (covered, rest) = part.split_at(&last.key, is_reverse);
+                parts.extend((!rest.is_empty()).then_some((rest, false)));
+            }
+            let mut merged: BTreeMap<_, _> =
+                page.kvs.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect();
+            for (key, put) in self.writes.keys.range::<Bytes, _>(covered.bounds()) {
+                match put {
+                    Some(put) => merged.insert(key.clone(), put.value.clone()),
+                    None => merged.remove(key),
+                };
+            }
+            if is_reverse {
+                rows.extend(merged.into_iter().rev().take(wanted));
+            } else {
+                rows.extend(merged.into_iter().take(wanted));
+            }
+            if let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) {
+                covered = covered.split_at(last, is_reverse).0;
+            }
+            if !is_deleted {
+                let read = page.kvs.into_iter().filter(|pair| covered.contains(&pair.key));
+                self.reads.keys.extend(read.map(|pair| (pair.key, pair.mod_revision)));
+                self.reads.ranges.insert(covered);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Reads one page of `range`, with enough keys to reach the limit without those that this transaction deletes.
+    async fn read_page(&mut self, range: &KeyRange, options: Options) -> Result<RangeResponse, Error> {
+        let deleted =
+            self.writes.keys.range::<Bytes, _>(range.bounds()).filter(|(_, put)| put.is_none()).count();
+        let (key, range_end) = range.encode();
+        let request = RangeRequest {
+            key,
+            range_end,
+            limit: options.limit.saturating_add(deleted).min(PAGE_KEYS) as i64,
+            sort_order: if options.is_reverse { SortOrder::Descend } else { SortOrder::None } as i32,
+            keys_only: options.keys_only,
+            ..RangeRequest::default()
+        };
+        self.read_range(request).await
     }
 
     /// Reads the modification revisions of the keys that were only written. No comparison could otherwise distinguish a key that was
     /// deleted concurrently from one that never existed.
     async fn read_written_keys(&mut self) -> Result<(), Error> {
-        let keys: Vec<_> =
-            self.writes.keys().filter(|key| self.reads.revision_of(key).is_none()).cloned().collect();
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let lookup = |key: &Bytes| {
-            let range = RangeRequest {
-                key: key.clone(),
-                revision: self.revision,
-                keys_only: true,
-                ..RangeRequest::default()
+        let is_unread =
+            |key: &&Bytes| self.reads.revision_of(key).is_none() && !self.writes.deleted.contains(key);
+        let keys: Vec<_> = self.writes.keys.keys().filter(is_unread).cloned().collect();
+        self.read_keys(&keys, true).await.map(drop)
+    }
+
+    /// Returns the stored value of each key, and adds the keys to the read set.
+    async fn read_keys(&mut self, keys: &[Bytes], keys_only: bool) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut values = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(OPS_MAX) {
+            let revision = self.revision;
+            let lookup = |key: &Bytes| {
+                let range = RangeRequest { key: key.clone(), revision, keys_only, ..RangeRequest::default() };
+                RequestOp { request: Some(Request::RequestRange(range)) }
             };
-            RequestOp { request: Some(Request::RequestRange(range)) }
-        };
-        let request = TxnRequest { success: keys.iter().map(lookup).collect(), ..TxnRequest::default() };
-        let mut responses = self.client.send(Kind::Read, request).await?.responses.into_iter();
-        for key in keys {
-            let Some(Response::ResponseRange(range)) = responses.next().and_then(|op| op.response) else {
-                return Err(Status::internal("the response lacks the result of a read").into());
-            };
-            self.reads.keys.insert(key, range.kvs.first().map_or(0, |pair| pair.mod_revision));
+            let request = TxnRequest { success: keys.iter().map(lookup).collect(), ..TxnRequest::default() };
+            let TxnResponse { header, responses, .. } = self.read(request).await?;
+            self.fix_revision(header);
+            let mut responses = responses.into_iter();
+            for key in keys {
+                let Some(Response::ResponseRange(range)) = responses.next().and_then(|op| op.response) else {
+                    return Err(Status::internal("the response lacks the result of a read").into());
+                };
+                values.push(self.record_key(key.clone(), range));
+            }
         }
-        Ok(())
+        Ok(values)
+    }
+
+    /// Adds `key` to the read set, and returns its value.
+    fn record_key(&mut self, key: Bytes, response: RangeResponse) -> Option<Bytes> {
+        let found = response.kvs.into_iter().next();
+        self.reads.keys.insert(key, found.as_ref().map_or(0, |pair| pair.mod_revision));
+        found.map(|pair| pair.value)
     }
 
     /// Reads at the transaction's revision. If it has none, the response fixes it.
-    async fn read(&mut self, range: RangeRequest) -> Result<RangeResponse, Error> {
-        let result = self.client.send(Kind::Read, RangeRequest { revision: self.revision, ..range }).await;
-        self.is_expired |= matches!(result, Err(Error::Expired));
-        let response = result?;
-        if self.revision == 0 {
-            self.revision = response.header.as_ref().map_or(0, |header| header.revision);
-        }
+    async fn read_range(&mut self, range: RangeRequest) -> Result<RangeResponse, Error> {
+        let mut response = self.read(RangeRequest { revision: self.revision, ..range }).await?;
+        self.fix_revision(response.header.take());
         Ok(response)
+    }
+
+    async fn read<C: Call>(&mut self, request: C) -> Result<C::Response, Error> {
+        let result = self.client.send(Kind::Read, request).await;
+        self.is_expired |= matches!(result, Err(Error::Expired));
+        result
+    }
+
+    fn fix_revision(&mut self, header: Option<ResponseHeader>) {
+        if self.revision == 0 {
+            self.revision = revision_of(header);
+        }
     }
 }
 
-/// The `key` and `range_end` of a request for all keys with `prefix`.
-fn interval(prefix: &Bytes) -> (Bytes, Bytes) {
-    let all = Bytes::from_static(b"\0");
-    if prefix.is_empty() {
-        return (all.clone(), all);
-    }
-    let Some(last) = prefix.iter().rposition(|byte| *byte != 0xff) else { return (prefix.clone(), all) };
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    (prefix.clone(), end.into())
+fn revision_of(header: Option<ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
 }

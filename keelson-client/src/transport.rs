@@ -2,16 +2,21 @@
 //! message of `ConnectError::Config`.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use keelson_tls::pem::{self, PairError};
+use keelson_tls::verifier::ServerVerifier;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
+use tokio_rustls::rustls::{ClientConfig, crypto};
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::cluster::Secret;
@@ -24,14 +29,16 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Tls {
     pub(crate) ca: Option<Vec<u8>>,
     pub(crate) identity: Option<Secret<(Vec<u8>, Vec<u8>)>>,
+    /// Any server certificate is accepted.
+    pub(crate) is_insecure: bool,
 }
 
 impl Tls {
     pub(crate) fn is_configured(&self) -> bool {
-        self.ca.is_some() || self.identity.is_some()
+        self.ca.is_some() || self.identity.is_some() || self.is_insecure
     }
 
-    pub(crate) fn connector(&self) -> Result<TlsConnector, String> {
+    pub(crate) fn config(&self) -> Result<Arc<ClientConfig>, String> {
         #[allow(
             deprecated,
             reason = "it lacks post-quantum key exchange, for which rustls would need aws-lc"
@@ -39,33 +46,39 @@ impl Tls {
         let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
-            .with_root_certificates(self.roots()?);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(self.verifier()?));
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
             Some(Secret((chain, key))) => {
-                // The parser's error may quote the key.
-                let key = PrivateKeyDer::from_pem_slice(&trimmed(key)).map_err(
-                    |_| "client key: expected the content of a PEM file with an unencrypted private key",
-                )?;
-                builder
-                    .with_client_auth_cert(certificates("client certificate", chain)?, key)
-                    .map_err(|error| format!("cannot use the client certificate with this key: {error}"))?
+                let (chain, key) = (trimmed("client certificate", chain)?, trimmed("client key", key)?);
+                let (certified, _) = pem::key_pair(&chain, &key).map_err(|error| match error {
+                    PairError::Certificate(reason) => format!("client certificate: {reason}"),
+                    PairError::Key(reason) => format!("client key: {reason}"),
+                })?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Arc::new(config).into())
+        Ok(Arc::new(config))
     }
 
-    fn roots(&self) -> Result<RootCertStore, String> {
-        let mut roots = RootCertStore::empty();
-        if let Some(ca) = &self.ca {
-            for certificate in certificates("CA certificate", ca)? {
-                roots.add(certificate).map_err(|error| format!("CA certificate: {error}"))?;
+    fn verifier(&self) -> Result<ServerVerifier, String> {
+        let roots = match (&self.ca, self.is_insecure) {
+            (None, true) => return Ok(ServerVerifier::Insecure),
+            (Some(_), true) => {
+                return Err("`ca_certificate` and `insecure_skip_tls_verify` exclude each other".to_owned());
             }
-        } else if roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs).0 == 0 {
+            (Some(ca), false) => {
+                let ca = trimmed("CA certificate", ca)?;
+                pem::roots(&ca).map_err(|reason| format!("CA certificate: {reason}"))?.0
+            }
+            (None, false) => pem::system_roots(),
+        };
+        if roots.is_empty() {
             return Err("found no CA certificates on this system; set `ca_certificate`".to_owned());
         }
-        Ok(roots)
+        Ok(ServerVerifier::Trusting(roots))
     }
 }
 
@@ -104,29 +117,44 @@ impl Address {
             format!("endpoint {text:?}: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT")
         })
     }
+}
 
-    /// A channel that connects on first use, and again after a failure.
-    pub(crate) fn channel(self, tls: Option<TlsConnector>, connect_timeout: Duration) -> Channel {
-        let uri =
-            |scheme| format!("{scheme}://{}", self.authority).parse::<Uri>().expect("validated by parse");
+/// Opens channels to one endpoint.
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    pub(crate) address: Address,
+    pub(crate) tls: Option<Secret<Arc<ClientConfig>>>,
+    pub(crate) connect_timeout: Duration,
+}
+
+impl Dialer {
+    /// Returns a channel that connects on first use, and again after a failure; and whether the member has sent anything on its
+    /// latest connection.
+    pub(crate) fn channel(self: &Arc<Self>) -> (Channel, watch::Receiver<bool>) {
+        let uri = |scheme| {
+            format!("{scheme}://{}", self.address.authority).parse::<Uri>().expect("validated by parse")
+        };
         // With https here, tonic would demand its own TLS configuration if another crate enables that feature.
         let endpoint = Endpoint::from(uri("http"))
-            .origin(uri(if tls.is_some() { "https" } else { "http" }))
+            .origin(uri(if self.tls.is_some() { "https" } else { "http" }))
             .http2_keep_alive_interval(PING_INTERVAL);
-        let address = Arc::new(self);
-        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (address, tls) = (Arc::clone(&address), tls.clone());
-            async move { tokio::time::timeout(connect_timeout, address.connect(tls)).await?.map(TokioIo::new) }
-        }))
+        let (dialer, (established, is_established)) = (Arc::clone(self), watch::channel(false));
+        let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+            let (dialer, established) = (Arc::clone(&dialer), established.clone());
+            async move {
+                established.send_replace(false);
+                let stream = tokio::time::timeout(dialer.connect_timeout, dialer.connect()).await??;
+                io::Result::Ok(TokioIo::new(Observed { stream, established: Some(established) }))
+            }
+        }));
+        (channel, is_established)
     }
 
-    async fn connect(&self, tls: Option<TlsConnector>) -> io::Result<Box<dyn Stream>> {
-        let stream = TcpStream::connect(&self.authority).await?;
+    async fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        let stream = TcpStream::connect(&self.address.authority).await?;
         stream.set_nodelay(true)?;
-        Ok(match tls {
-            Some(tls) => Box::new(tls.connect(self.host.clone(), stream).await?),
-            None => Box::new(stream),
-        })
+        let Some(Secret(tls)) = &self.tls else { return Ok(Box::new(stream)) };
+        Ok(Box::new(TlsConnector::from(Arc::clone(tls)).connect(self.address.host.clone(), stream).await?))
     }
 }
 
@@ -134,17 +162,62 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_slice_iter(&trimmed(pem)).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err(format!(
-            "{what}: expected the content of a PEM file in UTF-8, with complete CERTIFICATE sections"
-        )),
+/// A stream that reports the first bytes that it receives.
+struct Observed {
+    stream: Box<dyn Stream>,
+    established: Option<watch::Sender<bool>>,
+}
+
+impl AsyncRead for Observed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let poll = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if let Some(established) = self.established.take_if(|_| buffer.filled().len() > before) {
+            established.send_replace(true);
+        }
+        poll
+    }
+}
+
+impl AsyncWrite for Observed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
 /// Removes byte order marks and indentation, behind which the parser would skip a section.
-fn trimmed(pem: &[u8]) -> Vec<u8> {
+fn trimmed(what: &str, pem: &[u8]) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(pem).replace('\u{feff}', "");
-    text.lines().map(str::trim).collect::<Vec<_>>().join("\n").into_bytes()
+    if !text.contains("-----BEGIN ") {
+        return Err(format!("{what}: expected the content of a PEM file in UTF-8"));
+    }
+    Ok(text.lines().map(str::trim).collect::<Vec<_>>().join("\n").into_bytes())
 }

@@ -1,5 +1,7 @@
 //! `keelson-client` with endpoints that are down, reset streams or do not respond.
 
+use std::cell::Cell;
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +10,15 @@ use client::{Client, Error, Isolation};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::ServiceExt as _;
 
 use crate::common::program::port;
-use crate::common::{Connection, served, until};
+use crate::common::{Connection, served, soon, until};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
@@ -54,6 +58,58 @@ async fn proxy(server: SocketAddr) -> (String, Arc<Mutex<Option<Fault>>>) {
         }
     });
     (url, switch)
+}
+
+/// What a TCP proxy does with a connection, instead of forwarding the client's next bytes.
+#[derive(Debug, Clone, Copy)]
+enum Outage {
+    /// Keeps it open, and never forwards again.
+    Silence,
+    /// Declares that it has processed no open stream, as a member does that shuts down.
+    GoAway,
+    Close,
+}
+
+/// Starts a TCP proxy for `server`. Returns its address, and a queue of outages of which each hits one connection.
+async fn tcp_proxy(server: SocketAddr) -> (String, Arc<Mutex<VecDeque<Outage>>>) {
+    async fn forward(
+        mut client: TcpStream,
+        server: SocketAddr,
+        outages: Arc<Mutex<VecDeque<Outage>>>,
+    ) -> std::io::Result<()> {
+        const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        let mut server = TcpStream::connect(server).await?;
+        client.set_nodelay(true).and(server.set_nodelay(true))?;
+        let (mut up, mut down, mut is_spoken_to) = (vec![0; 1 << 14], vec![0; 1 << 14], false);
+        loop {
+            tokio::select! {
+                len = client.read(&mut up) => {
+                    let (len, outage) = (len?, outages.lock().pop_front());
+                    match outage {
+                        None if len > 0 => server.write_all(&up[..len]).await?,
+                        None | Some(Outage::Close) => return Ok(()),
+                        Some(Outage::Silence) => break,
+                        Some(Outage::GoAway) => break client.write_all(&GOAWAY).await?,
+                    }
+                    is_spoken_to = true;
+                }
+                len = server.read(&mut down), if is_spoken_to => match len? {
+                    0 => return Ok(()),
+                    len => client.write_all(&down[..len]).await?,
+                },
+            }
+        }
+        std::future::pending().await
+    }
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (address, outages) = (listener.local_addr().expect("an address").to_string(), Arc::default());
+    let queue = Arc::clone(&outages);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(forward(stream, server, Arc::clone(&outages)));
+        }
+    });
+    (address, queue)
 }
 
 /// Has no comparison, so a repeated commit would take a second revision.
@@ -128,5 +184,99 @@ fn after_the_retry_timeout_the_error_names_each_endpoint() {
             text.contains("no leader") && text.contains(&format!("{down}: Connection refused")),
             "{text}"
         );
+    });
+}
+
+#[test]
+fn callers_with_a_shorter_timeout_leave_a_frozen_member() {
+    served(async |running| {
+        let (frozen, outages) = tcp_proxy(running.client).await;
+        let builder =
+            Client::builder([frozen, running.client.to_string()]).request_timeout(Duration::from_secs(600));
+        for timeout in [Duration::from_millis(100), Duration::from_millis(400)] {
+            outages.lock().clear();
+            let client = builder.clone().connect().await.expect("connected");
+            outages.lock().extend([Outage::Silence; 1000]);
+            until(async || matches!(tokio::time::timeout(timeout, put(&client)).await, Ok(Ok(_)))).await;
+        }
+    });
+}
+
+/// Keepalive pings would replace it only after the deadline of `soon`.
+#[test]
+fn a_silent_connection_is_replaced() {
+    served(async |running| {
+        let (address, outages) = tcp_proxy(running.client).await;
+        let builder = Client::builder([address]).request_timeout(Duration::from_millis(500));
+        let client = builder.connect().await.expect("connected");
+        outages.lock().push_back(Outage::Silence);
+        soon(client.revision()).await.expect("read on a new connection");
+        outages.lock().push_back(Outage::Silence);
+        until(async || tokio::time::timeout(Duration::from_millis(200), client.revision()).await.is_ok())
+            .await;
+    });
+}
+
+#[test]
+fn a_commit_that_was_not_sent_or_not_processed_is_retried() {
+    served(async |running| {
+        let (address, outages) = tcp_proxy(running.client).await;
+        let builder = Client::builder([address]).request_timeout(Duration::from_secs(2));
+        let client = builder.connect().await.expect("connected");
+        let before = client.revision().await.expect("a revision");
+        // The last two hit new connections, on which the member has sent nothing.
+        outages.lock().extend([Outage::GoAway, Outage::Close, Outage::Silence]);
+        assert_eq!(soon(put(&client)).await.expect("committed"), before + 1);
+        assert!(outages.lock().is_empty());
+    });
+}
+
+#[test]
+fn no_commit_fails_during_clean_restarts() {
+    served(async |running| {
+        let client = Client::builder([running.client.to_string()]).connect().await.expect("connected");
+        let before = client.revision().await.expect("a revision");
+        let (commits, is_done) = (Cell::new(0), Cell::new(false));
+        let write = async || {
+            while !is_done.get() {
+                put(&client).await.expect("committed");
+                commits.set(commits.get() + 1);
+            }
+        };
+        let restart = async {
+            for _ in 0..3 {
+                let goal = commits.get() + 8;
+                until(async || commits.get() >= goal).await;
+                running.restart().await;
+            }
+            is_done.set(true);
+        };
+        tokio::join!(restart, write(), write(), write(), write());
+        assert_eq!(client.revision().await.expect("a revision"), before + commits.get());
+    });
+}
+
+#[test]
+fn at_the_deadline_only_a_commit_in_flight_is_unknown() {
+    served(async |running| {
+        let (url, switch) = proxy(running.client).await;
+        let client = Client::builder([url]).connect().await.expect("connected");
+        *switch.lock() = Some(Fault::Hang);
+        for is_reading in [true, false] {
+            let timeout = Duration::from_millis(if is_reading { 50 } else { 1000 });
+            let run = client.transaction(Isolation::Snapshot).timeout(timeout).run(async |transaction| {
+                if is_reading {
+                    transaction.get("key").await?;
+                }
+                transaction.put("key", "value");
+                Ok::<_, Error>(())
+            });
+            match (is_reading, soon(run).await) {
+                (true, Err(Error::Refused(status))) | (false, Err(Error::Unknown(status))) => {
+                    assert_eq!(status.message(), "the transaction's deadline has passed");
+                }
+                other => panic!("{other:?}"),
+            }
+        }
     });
 }

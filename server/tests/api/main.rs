@@ -30,4 +30,5 @@ mod quotas;
 mod recipes;
 mod snapshot;
 mod surfaces;
+mod transaction_api;
 mod transactions;

@@ -14,11 +14,11 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::{served_with, settings};
 
 /// Runs `test` against each kind of store.
-fn everywhere(test: impl AsyncFn(Client)) {
+pub(crate) fn everywhere(test: impl AsyncFn(Client)) {
     at_every_url(async |url| test(empty(url).await).await);
 }
 
-fn at_every_url(test: impl AsyncFn(String)) {
+pub(crate) fn at_every_url(test: impl AsyncFn(String)) {
     if let Ok(url) = std::env::var("ENDPOINT") {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         return runtime.block_on(test(url));
@@ -35,21 +35,17 @@ fn at_every_url(test: impl AsyncFn(String)) {
     }
 }
 
-async fn empty(url: String) -> Client {
+pub(crate) async fn empty(url: String) -> Client {
     let channel = Channel::from_shared(url).expect("a URL").connect().await.expect("it listens");
     let client = Client::new(channel);
-    let cleared = client.transact(Isolation::Snapshot, async |transaction| {
-        for key in transaction.prefix("").await?.into_keys() {
-            transaction.delete(key);
-        }
-        Ok::<_, Error>(())
-    });
-    cleared.await.expect("empty");
+    let mut transaction = client.begin(Isolation::Snapshot);
+    transaction.delete_range(..);
+    transaction.commit().await.expect("empty");
     client
 }
 
 /// Gives keys their values, in one transaction.
-async fn put(client: &Client, pairs: &[(&'static str, &'static str)]) {
+pub(crate) async fn put(client: &Client, pairs: &[(&'static str, &'static str)]) {
     let mut transaction = client.begin(Isolation::Snapshot);
     for (key, value) in pairs {
         transaction.put(*key, *value);
@@ -57,11 +53,11 @@ async fn put(client: &Client, pairs: &[(&'static str, &'static str)]) {
     transaction.commit().await.expect("nobody is in the way");
 }
 
-async fn all(client: &Client) -> BTreeMap<Bytes, Bytes> {
+pub(crate) async fn all(client: &Client) -> BTreeMap<Bytes, Bytes> {
     client.begin(Isolation::Snapshot).prefix("").await.expect("read")
 }
 
-fn pairs(pairs: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, Bytes> {
+pub(crate) fn pairs(pairs: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, Bytes> {
     pairs.iter().map(|(key, value)| (Bytes::from(*key), Bytes::from(*value))).collect()
 }
 

@@ -191,7 +191,7 @@ async fn the_client_renews_its_token_and_reports_bad_credentials() {
     let stranger = Authority::new("stranger");
     for (builder, want) in [
         (cluster.client(0).login("teller", "wrong"), "authentication failed"),
-        (cluster.client(0).ca_certificate(&*stranger.pem), "invalid peer certificate"),
+        (cluster.client(0).ca_certificate(&*stranger.pem), "certificate signed by unknown authority"),
         (cluster.client(0).client_certificate(&*stranger.pem, ""), "client key"),
     ] {
         let error = soon(builder.connect()).await.expect_err(want).to_string();

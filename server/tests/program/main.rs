@@ -10,6 +10,7 @@ mod backup_of_follower;
 mod backup_of_sets;
 mod backups;
 mod bank;
+mod client_certificates;
 mod commands;
 mod connections;
 mod corruption;
