@@ -10,6 +10,7 @@ mod loads;
 mod nodes;
 mod scale_out;
 mod servers;
+mod transfers;
 mod unread;
 mod watch;
 
@@ -28,6 +29,7 @@ pub(crate) use loads::{
 pub(crate) use nodes::NodesArgs;
 pub(crate) use scale_out::{ScaleOutArgs, ScaleOutCase};
 pub(crate) use servers::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
+pub(crate) use transfers::TransfersArgs;
 pub(crate) use unread::UnreadArgs;
 pub(crate) use watch::WatchArgs;
 
@@ -112,6 +114,8 @@ pub(crate) enum Command {
     Compare(CompareArgs),
     /// Run kubemix on etcd or Keelson at growing sizes, until one exceeds the latency bounds; writes a table and a plot.
     Nodes(NodesArgs),
+    /// Measure transactional transfers per second on etcd, and on Keelson with one and three raft groups; prints a table.
+    Transfers(TransfersArgs),
     /// Measure bytes written, sent and stored, CPU and latency: of etcd, and of Keelson with value compression on and off.
     Compression(CompressionArgs),
     /// Print how well the realistic values compress by resource, and those of a real control plane.

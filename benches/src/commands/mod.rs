@@ -13,6 +13,7 @@ mod loads;
 mod nodes;
 mod scale_out;
 mod servers;
+mod transfers;
 mod unread;
 mod watch;
 
@@ -50,6 +51,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Kubemix(args) => kube::kubemix(&args).await,
         Command::Compare(args) => compare::compare(&args).await,
         Command::Nodes(args) => nodes::nodes(&args).await,
+        Command::Transfers(args) => transfers::transfers(&args).await,
         Command::Compression(args) => compression::compression(&args).await,
         Command::Ratios(args) => compression::ratios(&args),
         Command::ScaleOut(args) => scale_out::scale_out(&args).await,

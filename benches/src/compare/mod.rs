@@ -10,7 +10,7 @@
 //!
 //! Reading order: [`figures`] (what is read from a report), [`cases`], [`machine`], [`conditions`], [`members`], [`upkeep`], [`trial`] (one
 //! case on one server), [`storm`], [`distance`], [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`],
-//! and the comparisons of their own: [`cold`], [`compression`], [`nodes`].
+//! and the comparisons of their own: [`cold`], [`compression`], [`nodes`], [`transfers`].
 
 pub(crate) mod cases;
 pub(crate) mod cold;
@@ -27,5 +27,6 @@ pub(crate) mod samples;
 mod storm;
 pub(crate) mod svg;
 pub(crate) mod table;
+pub(crate) mod transfers;
 mod trial;
 pub(crate) mod upkeep;

@@ -1,7 +1,7 @@
 //! Load: works that call a server over and over, what drives them, and what is measured.
 //!
-//! Reading order: [`payload`] (keys and values), [`work`] (what one call is), [`known`], [`pages`], [`mixture`], [`pace`] (open loop), [`driver`],
-//! [`process`] (CPU, memory and disk of a process), [`report`].
+//! Reading order: [`payload`] (keys and values), [`work`] (what one call is), [`known`], [`pages`], [`mixture`], [`transfer`],
+//! [`pace`] (open loop), [`driver`], [`process`] (CPU, memory and disk of a process), [`report`].
 
 pub(crate) mod cgroup;
 pub(crate) mod driver;
@@ -12,4 +12,5 @@ pub(crate) mod pages;
 pub(crate) mod payload;
 pub(crate) mod process;
 pub(crate) mod report;
+pub(crate) mod transfer;
 pub(crate) mod work;
