@@ -15,10 +15,12 @@
 //! [`sets`] is a model of replica sets, on top of these rules. Six separate models are exhaustive: `founding`, of `--auto-join`;
 //! `switch`, of choosing the etcd log that `--import-etcd-data` imports; `placement`, of leaders in a partial partition;
 //! `versions`, of raising the cluster version; `dictionaries`, of retiring a compression dictionary; and `read_index`, of linearizable reads.
-//! `repair`, of rebuilding a corrupt store, is seeded.
+//! `repair`, of rebuilding a corrupt store, and `claims`, of transactions that share keys, are seeded.
 
 mod across;
 mod checker;
+#[cfg(test)]
+mod claims;
 mod client;
 #[cfg(test)]
 mod dictionaries;
