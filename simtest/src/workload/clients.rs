@@ -21,6 +21,8 @@ const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 /// One in so many operations is a rare one. Told by the number itself, so that the others stay what they are, and with them
 /// the plans that are kept.
 const RARE: u64 = 55;
+/// In the same way, one in so many is a put under a hot guard.
+const GUARDED: u64 = 7;
 
 /// The numbers from which a client makes its operations.
 pub(crate) enum Work {
@@ -84,6 +86,9 @@ impl Asker {
         }
         let request = match self.profile {
             Profile::Mixed if number.is_multiple_of(RARE) => mixed::rare(&mut random, &mut known),
+            Profile::Mixed if number.is_multiple_of(GUARDED) => {
+                Request::Txn(mixed::guarded(&mut random, &mut known))
+            }
             Profile::Mixed => mixed::next(&mut random, &mut known),
             Profile::Kubernetes => habits.next(&mut random, &mut known),
         };

@@ -11,6 +11,9 @@ use crate::workload::knowledge::Knowledge;
 /// Keys of the plain kind.
 const KEYS: usize = 64;
 
+/// The plain keys that guard transactions.
+const GUARDS: [usize; 3] = [0, 0, 5];
+
 /// Kinds of requests, by how often.
 const KINDS: [(u32, Kind); 11] = [
     (220, Kind::Put),
@@ -298,6 +301,20 @@ enum Shape {
     Clear,
     /// Anything that is refused by its form.
     Wrong,
+}
+
+/// A put under one or two of a few guards, as under a lock. Other requests write these keys most often.
+pub(super) fn guarded(random: &mut StdRng, known: &mut Knowledge) -> Txn {
+    let guards = random.random_range(1..=2);
+    let guard = |_| {
+        let key = plain_key(GUARDS[random.random_range(0..GUARDS.len())]);
+        let operand = Some(Operand::ModRevision(known.mod_revision(&key)));
+        Compare { key, range_end: Bytes::new(), result: 0, target: 2, operand }
+    };
+    let compare = (0..guards).map(guard).collect();
+    let key = plain_key(random.random_range(0..KEYS));
+    let put = Put { key, value: value(known.number(), value_len(random)), ..Put::default() };
+    Txn { compare, success: vec![TxnOp::Put(put)], failure: Vec::new() }
 }
 
 fn txn(random: &mut StdRng, known: &mut Knowledge) -> Txn {
