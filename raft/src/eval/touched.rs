@@ -30,6 +30,20 @@ impl Touched {
         touched
     }
 
+    /// The keys that `write` may put or delete.
+    pub(crate) fn written_by(write: &Write) -> Vec<KeyRange> {
+        fn of_txn(txn: &Txn) -> Vec<KeyRange> {
+            let of_op = |op: &TxnOp| match op {
+                TxnOp::Put(put) => vec![KeyRange::single(&put.key)],
+                TxnOp::DeleteRange(delete) => vec![key_range(&delete.key, &delete.range_end)],
+                TxnOp::Txn(nested) => of_txn(nested),
+                TxnOp::Range(_) | TxnOp::Unknown => Vec::new(),
+            };
+            txn.success.iter().chain(&txn.failure).flat_map(of_op).collect()
+        }
+        if let Write::Txn(txn) = write { of_txn(txn) } else { Touched::by(write).keys }
+    }
+
     fn txn(&mut self, txn: &Txn) {
         for compare in &txn.compare {
             self.add(&compare.key, &compare.range_end);

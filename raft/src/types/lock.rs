@@ -4,7 +4,7 @@ use engine::KeyRange;
 use serde::{Deserialize, Serialize};
 
 /// Identifies a cross-group transaction by its home leader's fence and a sequence number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub(crate) struct TxnId {
     pub(crate) term: u64,
     pub(crate) generation: u32,

@@ -17,6 +17,7 @@ mod distance;
 mod erasure;
 mod group_leases;
 mod groups;
+mod guards;
 mod install;
 mod joiner;
 mod key_history;

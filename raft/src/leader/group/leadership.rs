@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::GroupEvaluator;
+use super::lock_queue::LockQueue;
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, Queued, TURN_REQUESTS_MAX};
 use crate::leader::pipeline::DEPTH_MIN;
@@ -143,6 +144,7 @@ impl Evaluator for GroupEvaluator {
         self.backlog_bytes = 0;
         self.pending.clear();
         self.blocked.clear();
+        self.lock_queue = LockQueue::default();
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! * `leadership` starts and ends a term, and runs the event loop in between.
 //! * `turn` orders the queued requests and builds batches. `writes` evaluates one write.
+//! * `lock_queue` orders lock requests behind the writes that wait for their keys.
 //! * `pending` holds the written key-value pairs that have no revision yet.
 //! * `receive` logs the key-value pairs of a range that moves here from another replica set.
 //! * `visible` refreshes the evaluator's copy of the applied state, which changes on another thread.
@@ -18,6 +19,7 @@
 
 mod drain;
 mod leadership;
+mod lock_queue;
 mod pending;
 mod receive;
 mod reports;
@@ -43,6 +45,7 @@ use crate::replica::OtherGroups;
 use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage, ValueCompression};
 use crate::state::Order;
 use crate::types::{Lock, Reply, Settled, TxnId};
+use lock_queue::LockQueue;
 use pending::PendingRows;
 use visible::Visible;
 
@@ -82,8 +85,9 @@ struct GroupEvaluator {
     visible: Visible,
     /// Responses of this turn that need no revision. They are sent together.
     responses: Vec<(Reply, Settled)>,
-    /// Requests that wait for keys, in order.
-    blocked: Vec<Queued>,
+    /// Writes that wait for keys, in order, each with its barrier (see `lock_queue`).
+    blocked: Vec<(Queued, Option<TxnId>)>,
+    lock_queue: LockQueue,
     /// When this member last reported that it is out of space.
     reported_shortage: Option<Instant>,
     /// The home group's log floor, and the index up to which this log had revisions when that was first seen.
@@ -126,6 +130,7 @@ pub(crate) async fn run_group_evaluator(
         visible: Visible::default(),
         responses: Vec::new(),
         blocked: Vec::new(),
+        lock_queue: LockQueue::default(),
         reported_shortage: None,
         floor_wanted: (0, 0),
     };

@@ -23,7 +23,7 @@ use crate::state::{Latches, Note, Order};
 use crate::types::Error;
 use crate::types::auth::Caller;
 use crate::types::request::At;
-use crate::types::{Command, Lock, Reply, Request, Response, Result, Settled};
+use crate::types::{Command, FormatVersion, Lock, Reply, Request, Response, Result, Settled};
 
 /// A batch being built.
 struct GroupBatch {
@@ -51,22 +51,22 @@ impl GroupEvaluator {
         let replies = Vec::with_capacity(requests.len());
         let (fill, mut batch) =
             (self.io.admission.fill(), GroupBatch { encoder, replies, originals: Vec::new() });
-        // A batch has transactions or notes, so the locks of this turn follow its writes.
-        let mut new_locks = GroupBatch::default();
+        self.lock_queue.start_turn(&self.locks, &self.locked_leases);
         let mut slices = Vec::new();
-        let mut all = std::mem::take(&mut self.blocked);
-        all.append(requests);
-        for (request, reply) in all.into_iter().filter(|queued| !is_abandoned(queued)) {
+        let all = std::mem::take(&mut self.blocked)
+            .into_iter()
+            .chain(requests.drain(..).map(|queued| (queued, None)));
+        for ((request, reply), barrier) in all.filter(|(queued, _)| !is_abandoned(queued)) {
             // A leadership transfer is handled after the turn, and no other internal request is sent here.
             let Request::Command(command) = request else { continue };
             let (caller, write) = match command.split_caller() {
                 (caller, Command::Write(write)) => (caller, write),
                 (_, Command::Lock(lock)) => {
-                    self.lock(lock, None, &mut held, &mut new_locks);
+                    self.lock_queue.request(lock, None);
                     continue;
                 }
                 (_, Command::LockWithLease(lock, lease)) => {
-                    self.lock(lock, Some(lease), &mut held, &mut new_locks);
+                    self.lock_queue.request(lock, Some(lease));
                     continue;
                 }
                 (_, Command::Receive(txn, rows)) => {
@@ -84,9 +84,10 @@ impl GroupEvaluator {
             let touched = Touched::by(&write);
             let is_locked = |lease| self.locked_leases.values().any(|locked| locked == lease);
             let is_held = touched.keys.iter().any(|keys| held.meets(keys));
+            let has_locked_lease = touched.leases.iter().any(is_locked);
             let Some(reply) = reply else { continue };
             let verdict = match self.pending.dependence(&write, &touched) {
-                _ if is_held || touched.leases.iter().any(is_locked) => None,
+                _ if is_held || has_locked_lease => None,
                 Dependence::Revisions => None,
                 Dependence::Contents => Some(self.evaluate(&caller, &write, &touched, fill))
                     .filter(|verdict| matches!(verdict, Ok(Verdict::Propose(_)))),
@@ -94,7 +95,8 @@ impl GroupEvaluator {
             };
             let Some(verdict) = verdict else {
                 touched.keys.iter().for_each(|keys| held.take(keys));
-                self.blocked.push((Command::Write(write).by(caller).into(), Some(reply)));
+                let barrier = self.lock_queue.block(touched.keys, has_locked_lease, barrier);
+                self.blocked.push(((Command::Write(write).by(caller).into(), Some(reply)), barrier));
                 continue;
             };
             match verdict {
@@ -112,6 +114,13 @@ impl GroupEvaluator {
         self.propose(batch).await?;
         for encoder in slices {
             self.propose(GroupBatch { encoder, ..GroupBatch::default() }).await?;
+        }
+        // Below version 7 no claim is shared, and a revocation's lock may not name its lease.
+        let has_barriers = !self.blocked.is_empty() && self.io.applied.cluster_version() >= FormatVersion::V7;
+        // A batch has transactions or notes, so the locks of this turn follow its writes.
+        let mut new_locks = GroupBatch::default();
+        for (lock, lease) in self.lock_queue.end_turn(has_barriers) {
+            self.lock(lock, lease, &mut new_locks);
         }
         self.propose(new_locks).await
     }
@@ -171,7 +180,7 @@ impl GroupEvaluator {
     }
 
     /// Locks keys, and perhaps a lease, for a transaction, unless they are locked already or the transaction has ended.
-    fn lock(&mut self, lock: Lock, lease: Option<i64>, held: &mut Latches, batch: &mut GroupBatch) {
+    fn lock(&mut self, lock: Lock, lease: Option<i64>, batch: &mut GroupBatch) {
         let is_over = self.io.applied.locks().is_over(lock.txn);
         if is_over || self.locks.contains_key(&lock.txn) {
             return;
@@ -181,7 +190,6 @@ impl GroupEvaluator {
             batch.encoder.note(&Note::LeaseLock { txn: lock.txn, id }.encode());
             self.locked_leases.insert(lock.txn, id);
         }
-        lock.keys.iter().for_each(|keys| held.take(keys));
         self.locks.insert(lock.txn, lock);
     }
 

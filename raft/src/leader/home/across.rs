@@ -11,7 +11,7 @@ use super::batch::Building;
 use super::machines::{Ended, Release};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Error, Reply, Result};
+use crate::types::{Command, Error, FormatVersion, Reply, Result, Settled};
 
 impl HomeEvaluator {
     /// The keys that a command other than a write must lock; `None` if it concerns no other group.
@@ -53,7 +53,19 @@ impl HomeEvaluator {
             Duration::from_millis(self.io.config.request_ms())
         };
         let deadline = Instant::now() + time;
+        if self.io.applied.cluster_version() >= FormatVersion::V7 {
+            self.across.share_claims();
+        }
         self.across.submit(caller, command, keys, reply, deadline);
+    }
+
+    /// Rejects the waiting writes that have less than a fifth of the request timeout left to take their locks.
+    pub(super) fn shed_waiting(&mut self, now: Instant) {
+        let replies = self.across.shed(now + Duration::from_millis(self.io.config.request_ms() / 5));
+        if !replies.is_empty() {
+            let reject = |reply| (reply, Settled::failed(Error::TooManyRequests));
+            self.io.shards.respond(replies.into_iter().map(reject).collect());
+        }
     }
 
     /// Requests the locks that are not held yet.

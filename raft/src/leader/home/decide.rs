@@ -52,6 +52,7 @@ impl HomeEvaluator {
             }
         }
         self.propose_with_cut(batch).await?;
+        self.shed_waiting(Instant::now());
         self.across.start_waiting(&self.layout, Instant::now());
         self.retry_blocked().await
     }
@@ -120,6 +121,12 @@ impl HomeEvaluator {
         let (running, locks) = (self.across.get(number).expect("it runs"), self.io.applied.locks());
         let group =
             running.missing_lock(self.across.txn_id(number), |group, txn| locks.is_held(group, txn))?;
-        Some(Error::SetUnavailable(self.layout.sets.of_group(group)))
+        // A group that responds to probes is only busy, or its writes hold the lock back.
+        let is_busy = !running.is_slice() && self.across.first_silent([group]).is_none();
+        Some(if is_busy {
+            Error::TooManyRequests
+        } else {
+            Error::SetUnavailable(self.layout.sets.of_group(group))
+        })
     }
 }

@@ -143,6 +143,7 @@ impl HomeEvaluator {
         waiting.is_maintenance_due = !self.standing.is_alone;
         waiting.requests.retain(|queued| !is_abandoned(queued));
         self.inbox.drop_abandoned();
+        self.shed_waiting(now);
         if self.layout.sets.is_divided() {
             self.suspect_slow_groups(now);
             self.across.tick();

@@ -109,7 +109,7 @@ impl Latches {
     pub(crate) fn take(&mut self, keys: &KeyRange) {
         if is_single(keys) {
             self.keys.insert(keys.start.clone());
-        } else {
+        } else if self.intervals.last() != Some(keys) {
             self.intervals.push(keys.clone());
         }
     }

@@ -1,6 +1,6 @@
 //! Coordinates cross-group transactions, and other commands that touch keys outside the home group.
 //!
-//! 1. A transaction starts once no other one concerns the same keys.
+//! 1. A transaction starts once no earlier one conflicts with its CLAIMS: it shares the keys that it only reads.
 //! 2. Each group that owns some of them is sent a lock request, which is retried until the lock is in that
 //!    group's log.
 //! 3. Once a cut (the home log record that assigns revisions to a group's entries) covers the lock, all
@@ -12,6 +12,9 @@
 //! All this is in the memory of the home leader. If it loses leadership, the transaction has no effect, and
 //! the next leader's first batch (its fence) releases the locks. A group that does not lock in time also ends
 //! the transaction without effect.
+//!
+//! A write that cannot start in time is SHED: it is rejected without effect, and its router retries it. One whose
+//! client no longer waits is dropped.
 //!
 //! With several sets, a transaction that needs an unresponsive group is WITHDRAWN: it ends without effect,
 //! and its request is parked until the group responds or its deadline passes (see `remote::outages`). A
@@ -51,6 +54,8 @@ const EXPIRY_EXTENSION: Duration = Duration::from_secs(60);
 pub(crate) struct Coordinator {
     /// The fence under which locks are taken.
     fence: Order,
+    /// Whether the cluster version is 7 or higher. Below, a group would let readers starve its own writes.
+    shares_claims: bool,
     /// Number of the next transaction.
     next: u64,
     running: BTreeMap<u64, Transaction>,
@@ -103,6 +108,11 @@ impl Coordinator {
         self.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
     }
 
+    /// Lets the transactions that are submitted from now on share the keys that they only read.
+    pub(crate) fn share_claims(&mut self) {
+        self.shares_claims = true;
+    }
+
     /// Queues a transaction: a write, or a command that must lock `keys`.
     pub(crate) fn submit(
         &mut self,
@@ -123,11 +133,13 @@ impl Coordinator {
             }
             _ => (keys, Vec::new()),
         };
+        let written = command.as_write().filter(|_| self.shares_claims).map(Touched::written_by);
         self.waiting.push(Transaction {
             caller,
             command,
             reply,
             keys,
+            written,
             leases,
             locks: BTreeMap::new(),
             earlier_phases: Vec::new(),
@@ -171,6 +183,18 @@ impl Coordinator {
         }
     }
 
+    /// Removes the waiting writes that are abandoned, or whose deadline is not after `deadline`. Returns their replies.
+    pub(crate) fn shed(&mut self, deadline: Instant) -> Vec<Reply> {
+        let is_shed = |txn: &mut Transaction| {
+            txn.command.as_write().is_some()
+                && txn.reply.as_ref().is_some_and(|reply| txn.deadline <= deadline || reply.is_abandoned())
+        };
+        let replies = Vec::from_iter(self.waiting.extract_if(.., is_shed).filter_map(|txn| txn.reply));
+        // Others may have waited for their claims.
+        self.has_arrivals |= !replies.is_empty();
+        replies
+    }
+
     /// Schedules the requests for missing locks immediately.
     pub(crate) fn retry_locks(&mut self, now: Instant) {
         self.retry_at = Some(now);
@@ -186,7 +210,9 @@ impl Coordinator {
         for (number, running) in &self.running {
             let txn = self.txn_id(*number);
             for (group, keys) in running.locks.iter().filter(|(group, _)| !is_held(**group, txn)) {
-                let lease = running.revokes().filter(|_| running.lease_locks.contains(group));
+                // A group recognizes a revocation by its lease: see `group::lock_queue`.
+                let lease =
+                    running.revokes().filter(|_| self.shares_claims || running.lease_locks.contains(group));
                 requests.push((*group, Lock { txn, keys: keys.clone() }, lease));
             }
         }
@@ -394,7 +420,11 @@ impl Coordinator {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::oneshot::Receiver;
+
     use super::*;
+    use crate::types::request::{Compare, CompareResult, CompareTarget, Put, Txn, TxnOp};
+    use crate::types::{Settled, Write};
 
     const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -419,6 +449,49 @@ mod tests {
         assert!(matches!(across.end(0).notes[..], [Note::Decide { number: 0, live: 1 }]));
         across.start_waiting(&layout, now);
         assert_eq!(across.decidable(|_, _| false, now + TIMEOUT), [(1, false)], "overdue");
+    }
+
+    /// Starts transactions that each compare the first key, and put the second.
+    fn guarded(keys: &[[&'static str; 2]], shares: bool) -> (Coordinator, Layout, Vec<Receiver<Settled>>) {
+        let (mut across, layout, now) = (Coordinator::default(), Layout::default(), Instant::now());
+        across.shares_claims = shares;
+        let submit = |&[guard, key]: &[&'static str; 2]| {
+            let (result, target) = (CompareResult::Equal, CompareTarget::Version(1));
+            let compare = vec![Compare { key: guard.into(), range_end: "".into(), result, target }];
+            let success = vec![TxnOp::Put(Put { key: key.into(), ..Put::default() })];
+            let write = Command::Write(Write::Txn(Txn { compare, success, failure: Vec::new() }));
+            let (reply, response) = Reply::channel(0);
+            across.submit(Caller::Member, write, Vec::new(), Some(reply), now + TIMEOUT);
+            response
+        };
+        let responses = keys.iter().map(submit).collect();
+        across.start_waiting(&layout, now);
+        (across, layout, responses)
+    }
+
+    #[test]
+    fn only_readers_share_a_claim() {
+        for (keys, shares, running, why) in [
+            (&[["g", "a"], ["g", "b"]][..], true, 2, "both read g"),
+            (&[["g", "a"], ["g", "b"]], false, 1, "below version 7"),
+            (&[["g", "a"], ["h", "a"]], true, 1, "both write a"),
+            (&[["g", "a"], ["a", "b"]], true, 1, "a reader after a writer"),
+            (&[["g", "a"], ["h", "g"], ["g", "b"]], true, 1, "a reader behind a writer that waits"),
+        ] {
+            assert_eq!(guarded(keys, shares).0.running(), running, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_waiting_write_is_shed_once_it_is_abandoned_or_late() {
+        let (mut across, layout, mut responses) =
+            guarded(&[["g", "a"], ["h", "g"], ["g", "b"], ["h", "a"]], true);
+        let now = Instant::now();
+        assert!(across.shed(now).is_empty());
+        drop(responses.remove(1));
+        assert!(across.shed(now).len() == 1 && across.has_arrivals());
+        across.start_waiting(&layout, now);
+        assert_eq!((across.shed(now + TIMEOUT).len(), across.running()), (1, 2));
     }
 
     #[test]

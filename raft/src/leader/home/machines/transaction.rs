@@ -38,6 +38,8 @@ pub(crate) struct Transaction {
     pub(super) reply: Option<Reply>,
     /// All keys that it concerns. Of a move: the range as it was when requested, whatever is split or merged later.
     pub(crate) keys: Vec<KeyRange>,
+    /// Those of `keys` that it claims exclusively, if it shares the others.
+    pub(super) written: Option<Vec<KeyRange>>,
     /// Leases that it revokes, or attaches keys to.
     pub(super) leases: Vec<i64>,
     /// The keys that each group must lock; empty until the transaction runs.
@@ -81,6 +83,10 @@ impl Transaction {
         owners.chain(open).chain(layout.sets.jobs.front().filter(|_| is_slice).map(|job| job.to))
     }
 
+    fn exclusive_keys(&self) -> &[KeyRange] {
+        self.written.as_ref().unwrap_or(&self.keys)
+    }
+
     /// Whether it moves a slice to another set.
     pub(crate) fn is_slice(&self) -> bool {
         matches!(self.command, Command::Set(_))
@@ -89,20 +95,25 @@ impl Transaction {
 
 /// The keys and leases of earlier transactions.
 ///
-/// A revocation needs its lease exclusively, while any number of writes may attach keys to it. Revocations share keys with each other,
-/// since each deletes only those that are attached to its own lease at the end.
+/// Transactions share the keys that none of them writes. A revocation needs its lease exclusively, while any number of writes may attach
+/// keys to it. Revocations share keys with each other, since each deletes only those that are attached to its own lease at the end.
 #[derive(Default)]
 pub(super) struct Claims {
     of_revocations: (Latches, BTreeSet<i64>),
     of_others: (Latches, BTreeSet<i64>),
+    /// All keys of the others that share some. Only their exclusive keys are in `of_others`.
+    read: Latches,
 }
 
 impl Claims {
     pub(super) fn add(&mut self, txn: &Transaction) {
         let (keys, leases) =
             if txn.revokes().is_some() { &mut self.of_revocations } else { &mut self.of_others };
-        txn.keys.iter().for_each(|claimed| keys.take(claimed));
+        txn.exclusive_keys().iter().for_each(|claimed| keys.take(claimed));
         leases.extend(&txn.leases);
+        if txn.written.is_some() {
+            txn.keys.iter().for_each(|claimed| self.read.take(claimed));
+        }
     }
 
     pub(super) fn conflict_with(&self, txn: &Transaction) -> bool {
@@ -110,6 +121,7 @@ impl Claims {
         let on_leases =
             |(_, leases): &(_, BTreeSet<i64>)| txn.leases.iter().any(|lease| leases.contains(lease));
         on_keys(&self.of_others)
+            || txn.exclusive_keys().iter().any(|claimed| self.read.meets(claimed))
             || on_leases(&self.of_revocations)
             || if txn.revokes().is_some() {
                 on_leases(&self.of_others)

@@ -1,0 +1,102 @@
+//! Cross-group transactions that read the same key, as under a lock or an election.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use raft::request::{CompareResult, CompareTarget, Txn, TxnOp};
+use raft::{Error, FormatVersion};
+use tokio::time::sleep;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::division::settled;
+use crate::harness::{compare, put, txn, wait_while};
+use crate::sets::six;
+
+/// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them the home group.
+async fn clusters() -> [(Cluster, &'static str); 2] {
+    let clusters = [(settled().await, "c"), (six().await, "x")];
+    // The groups reach their preferred leaders.
+    sleep(Duration::from_secs(10)).await;
+    for (cluster, _) in &clusters {
+        wait_while(Duration::from_millis(10), || !cluster.store(1).allows(FormatVersion::V7)).await;
+        cluster.server(1).put("b", "").await;
+        (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(2)));
+    }
+    clusters
+}
+
+/// Puts `key` if `b` has `version`.
+fn guarded(key: &str, version: i64) -> Txn {
+    let guard = compare("b", CompareResult::Equal, CompareTarget::Version(version));
+    txn(vec![guard], vec![TxnOp::Put(put(key, ""))], vec![])
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_of_a_guard_share_log_entries() {
+    for (cluster, prefix) in clusters().await {
+        let store = cluster.store(1);
+        let before = store.metrics().proposals_applied;
+        for response in join_all((0..1_000).map(|i| store.txn(guarded(&format!("{prefix}{i}"), 1)))).await {
+            assert!(response.expect("the burst waits").answer.succeeded);
+        }
+        let entries = store.metrics().proposals_applied - before;
+        // An entry decides at most `part_keys` of them. One at a time, each would take two.
+        assert!(entries < 400, "1,000 transactions took {entries} entries");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_do_not_starve_a_writer_of_their_guard() {
+    const READERS: u64 = 32;
+    for (cluster, prefix) in clusters().await {
+        let store = cluster.store(1);
+        let within = vec![TxnOp::Put(put("b", ""))];
+        let across = vec![TxnOp::Put(put("b", "")), TxnOp::Put(put(prefix, ""))];
+        for (version, ops) in [(1, within), (2, across)] {
+            let commits = Cell::new(0);
+            let read = async |reader| {
+                // Staggered, so that some reader always holds a lock.
+                sleep(Duration::from_millis(reader)).await;
+                let (request, mut last) = (guarded(&format!("{prefix}{reader}"), version), 0);
+                loop {
+                    let response = store.txn(request.clone()).await.expect("a reader is served");
+                    if !response.answer.succeeded {
+                        return last;
+                    }
+                    last = response.revision;
+                    commits.set(commits.get() + 1);
+                }
+            };
+            let write = async {
+                wait_while(Duration::from_millis(1), || commits.get() < 4 * READERS).await;
+                let before = commits.get();
+                let revision =
+                    store.txn(txn(vec![], ops, vec![])).await.expect("the writer is served").revision;
+                (revision, commits.get() - before)
+            };
+            let (lasts, (revision, overtaken)) = join(join_all((0..READERS).map(read)), write).await;
+            assert!(
+                lasts.iter().all(|last| *last < revision),
+                "{lasts:?} passed a guard that changed at {revision}"
+            );
+            assert!(overtaken <= 3 * READERS, "{overtaken} readers committed while the writer waited");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_of_writers_rejects_without_effect() {
+    for (cluster, prefix) in clusters().await {
+        (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
+        let request = txn(vec![], ["b", prefix].map(|key| TxnOp::Put(put(key, ""))).into(), vec![]);
+        let responses = join_all((0..200).map(|_| cluster.store(1).txn(request.clone()))).await;
+        let errors = Vec::from_iter(responses.into_iter().filter_map(Result::err));
+        assert!(
+            !errors.is_empty() && errors.iter().all(|error| *error == Error::TooManyRequests),
+            "{errors:?}"
+        );
+        let written = cluster.server(1).get(prefix, 0).await.expect("some succeed").version;
+        assert_eq!(written, 200 - errors.len() as i64);
+    }
+}
