@@ -601,6 +601,18 @@ impl Engine {
         self.count_in(&*self.view_at(revision)?, space, range, revision)
     }
 
+    /// Whether a key of `range` was put or deleted after revision `since`, up to `revision`. A transfer is neither. Skips the
+    /// tables, blocks and leaves that have no such revision.
+    ///
+    /// # Errors
+    /// As [`Engine::get`] at `since`.
+    pub fn has_changed(&self, space: Space, range: &KeyRange, since: i64, revision: i64) -> Result<bool> {
+        if since >= revision {
+            return Ok(false);
+        }
+        self.damages.noted(self.view_at(since)?.has_changed(space, range, (since + 1, revision)))
+    }
+
     /// As [`Engine::count`], in a view that holds everything up to `revision`.
     pub(crate) fn count_in(&self, view: &View, space: Space, range: &KeyRange, revision: i64) -> Result<u64> {
         if self.sums_wrong.load(Ordering::Acquire) {

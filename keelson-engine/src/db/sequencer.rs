@@ -254,7 +254,7 @@ impl Sequencer {
         let view = self.engine.view();
         for space in SPACES {
             for range in reads[space].ranges() {
-                if self.engine.noted(view.has_changed(space, &range, revision))? {
+                if self.engine.noted(view.has_changed(space, &range, (revision + 1, i64::MAX)))? {
                     return Err(Error::Conflict);
                 }
             }

@@ -54,20 +54,21 @@ impl View {
         Ok(self.newest_in_tables(space, key, main)?.map(|version| found(version).into_meta()))
     }
 
-    /// Whether there is a version in `range` above revision `main`. Compaction above it may have left some out.
-    pub(crate) fn has_changed(&self, space: Space, range: &KeyRange, main: i64) -> Result<bool> {
-        let window = (main + 1, i64::MAX);
-        for memtable in self.memtables() {
-            let versions = Versions::of_memtable(Arc::clone(memtable), space, range.clone(), window);
-            if versions.peek().is_some() {
-                return Ok(true);
-            }
+    /// Whether `range` has a put or deletion with a revision in `window` (both ends belong to it). Compaction above its start may have
+    /// left some out.
+    pub(crate) fn has_changed(&self, space: Space, range: &KeyRange, window: (i64, i64)) -> Result<bool> {
+        if self.memtables().any(|memtable| memtable.has_changed(space, range, window)) {
+            return Ok(true);
         }
-        for row in self.tables.meeting(space, range) {
-            if row.iter().any(|table| table.footer().revisions.meet(window))
-                && Versions::of_tables(row, space, range.clone(), window, true)?.peek().is_some()
-            {
-                return Ok(true);
+        let tables = self.tables.meeting(space, range).into_iter().flatten();
+        for table in tables.filter(|table| table.footer().revisions.meet(window)) {
+            let mut versions =
+                Versions::of_tables(std::slice::from_ref(table), space, range.clone(), window, true)?;
+            while let Some((_, version)) = versions.peek() {
+                if !version.is_transfer() {
+                    return Ok(true);
+                }
+                versions.advance()?;
             }
         }
         Ok(false)

@@ -155,6 +155,13 @@ impl Memtable {
         content.leaves(space).weight(range, main)
     }
 
+    /// Whether `range` has a version other than a transfer with a revision in `window` (both ends belong to it).
+    pub(crate) fn has_changed(&self, space: Space, range: &KeyRange, window: (i64, i64)) -> bool {
+        let origin = self.origin.load(Ordering::Acquire);
+        let window = (window.0.saturating_sub(origin), window.1.saturating_sub(origin));
+        self.content.read().leaves(space).has_changed(range, window)
+    }
+
     /// A key that splits the keys of `range` about evenly; `None` if they are in one leaf.
     pub(crate) fn middle(&self, space: Space, range: &KeyRange) -> Option<Bytes> {
         self.content.read().leaves(space).middle(range)

@@ -6,6 +6,7 @@
 //! * The versions of a key ascend by revision.
 //! * A leaf's weight totals (see `totals`) are the sums over its keys, and a branch's are the sums over its
 //!   leaves.
+//! * No version in a leaf is above its `newest`.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -36,6 +37,8 @@ struct Branch {
 struct Leaf {
     slots: Node<Box<Slot>>,
     totals: Totals,
+    /// Highest main revision of its versions.
+    newest: i64,
 }
 
 /// A key with its versions.
@@ -118,6 +121,18 @@ impl Leaves {
         let (to, before_end) = range.end.as_deref().map_or((self.branches.len(), 0), bound);
         let whole: i64 = self.branches[from..to].iter().map(|branch| branch.weight_at(main)).sum();
         whole - before_start + before_end
+    }
+
+    /// Whether `range` has a version in `from..=to` that is no transfer. Skips the leaves without a version that new.
+    pub(super) fn has_changed(&self, range: &KeyRange, (from, to): (i64, i64)) -> bool {
+        let leaves = self.leaves_from(&range.start).take_while(|leaf| !range.is_past(leaf.key()));
+        let mut slots = leaves.filter(|leaf| leaf.newest >= from).flat_map(|leaf| leaf.slots.items());
+        slots.any(|slot| {
+            let mut newer = slot.versions.iter().rev().take_while(|version| version.main >= from);
+            slot.newest() >= from
+                && range.contains(&slot.key)
+                && newer.any(|version| version.main <= to && !version.is_transfer())
+        })
     }
 
     /// The first key of the middle branch of `range`, or within one branch, of the middle leaf.
@@ -207,7 +222,8 @@ impl Leaf {
             }
         }
         let totals = Totals::of(weights, known_from);
-        Leaf { slots: Node::new(slots), totals }
+        let newest = slots.iter().map(|slot| slot.newest()).fold(i64::MIN, i64::max);
+        Leaf { slots: Node::new(slots), totals, newest }
     }
 
     /// Inserts a slot. If the leaf overflows, returns a new leaf to place after it.
@@ -218,6 +234,7 @@ impl Leaf {
             return Some(Leaf::new(vec![slot]));
         }
         self.totals.add(slot.newest_weight, slot.weight.into());
+        self.newest = self.newest.max(slot.newest());
         self.slots.insert(position, slot);
         if len < ITEMS_MAX {
             return None;
@@ -231,6 +248,7 @@ impl Leaf {
     /// Adds a version to the slot at `position`.
     fn push(&mut self, position: usize, version: Version) {
         self.totals.add(version.main, version.weight.into());
+        self.newest = self.newest.max(version.main);
         self.slots.item_mut(position).push(version);
     }
 
@@ -267,6 +285,10 @@ impl Slot {
         } else {
             self.versions.push(version);
         }
+    }
+
+    fn newest(&self) -> i64 {
+        self.versions.last().expect("a slot has versions").main
     }
 
     /// The newest version at or below `main`.

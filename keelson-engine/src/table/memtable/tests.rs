@@ -58,6 +58,10 @@ proptest! {
             let weight: i64 = inside().flat_map(|(_, versions)| versions).filter(|version| version.0 <= main)
                 .map(|version| i64::from(version.1)).sum();
             prop_assert_eq!(table.weight(Space::Kv, &range, main), weight);
+            for window in [(main, main), (main, main + 20), (main, i64::MAX)] {
+                let has_changed = inside().flat_map(|(_, versions)| versions).any(|version| (window.0..=window.1).contains(&version.0));
+                prop_assert_eq!(table.has_changed(Space::Kv, &range, window), has_changed);
+            }
             let mut want: Vec<_> = inside()
                 .filter_map(|(key, versions)| Some((key, versions.iter().rev().find(|version| version.0 <= main)?.0)))
                 .map(|(key, main)| (Bytes::copy_from_slice(&key.to_be_bytes()), Revision { main, sub: 0 }))
