@@ -36,6 +36,8 @@ pub(crate) enum Need {
     Count,
     /// The first rows up to this limit, without values.
     Rows(usize),
+    /// Whether it has changed after the past revision.
+    Changed,
 }
 
 /// A read view over rows fetched from their holders, which records the data that it lacks.
@@ -44,6 +46,8 @@ pub(crate) struct Fetched {
     revision: i64,
     keys: BTreeMap<When, BTreeMap<Bytes, Option<Row>>>,
     counts: BTreeMap<(When, Bounds), i64>,
+    /// Whether a range has changed after a revision, unless that is compacted.
+    changed: BTreeMap<(When, Bounds), Result<bool>>,
     /// With the limit that they were fetched with.
     rows: BTreeMap<(When, Bounds), (usize, Vec<Row>)>,
     /// The key of each [`RowValue::Elsewhere`].
@@ -55,11 +59,12 @@ pub(crate) struct Fetched {
 
 impl Fetched {
     pub(crate) fn new(revision: i64, value_bytes_max: usize) -> Fetched {
-        let (keys, counts, rows, slots, needs) = Default::default();
+        let (keys, counts, changed, rows, slots, needs) = Default::default();
         Fetched {
             revision,
             keys,
             counts,
+            changed,
             rows,
             slots,
             needs,
@@ -80,6 +85,10 @@ impl Fetched {
 
     pub(crate) fn add_count(&mut self, when: When, keys: &KeyRange, count: i64) {
         self.counts.insert((when, bounds(keys)), count);
+    }
+
+    pub(crate) fn add_changed(&mut self, since: When, keys: &KeyRange, changed: Result<bool>) {
+        self.changed.insert((since, bounds(keys)), changed);
     }
 
     pub(crate) fn add_rows(&mut self, when: When, keys: &KeyRange, limit: usize, rows: &[SentRow]) {
@@ -147,6 +156,14 @@ impl View for Fetched {
             self.need(when, range, Need::Count);
             0
         }))
+    }
+
+    fn has_changed(&self, range: &KeyRange, since: i64) -> Result<bool> {
+        let when @ Some(_) = self.when(since) else { return Ok(false) };
+        self.changed.get(&(when, bounds(range))).cloned().unwrap_or_else(|| {
+            self.need(when, range, Need::Changed);
+            Ok(false)
+        })
     }
 
     fn load(&self, value: &RowValue) -> Result<Bytes> {

@@ -6,6 +6,7 @@
 //! INVARIANT: the versions of a key ascend by revision, and all are newer than anything the view below has.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Range;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -58,15 +59,17 @@ impl Overlay {
         range: &KeyRange,
         revision: i64,
     ) -> impl Iterator<Item = (&Bytes, &Option<Row>)> {
+        self.within(range).filter_map(move |(key, versions)| Some((key, newest(versions, revision)?)))
+    }
+
+    fn within(&self, range: &KeyRange) -> Range<'_, Bytes, Vec<Version>> {
         let empty = range.end.as_ref().is_some_and(|end| *end <= range.start);
         let upper = match &range.end {
             _ if empty => Bound::Excluded(&range.start[..]),
             Some(end) => Bound::Excluded(&end[..]),
             None => Bound::Unbounded,
         };
-        self.keys
-            .range::<[u8], _>((Bound::Included(&range.start[..]), upper))
-            .filter_map(move |(key, versions)| Some((key, newest(versions, revision)?)))
+        self.keys.range::<[u8], _>((Bound::Included(&range.start[..]), upper))
     }
 }
 
@@ -147,6 +150,12 @@ impl<V: View> View for Layered<'_, V> {
         Ok(count)
     }
 
+    fn has_changed(&self, range: &KeyRange, since: i64) -> Result<bool> {
+        let mut versions = self.overlay.within(range).flat_map(|(_, versions)| versions);
+        Ok(self.below.has_changed(range, since)?
+            || versions.any(|(at, _)| since < *at && *at <= self.revision))
+    }
+
     fn load(&self, value: &RowValue) -> Result<Bytes> {
         self.below.load(value)
     }
@@ -180,6 +189,9 @@ mod tests {
             let mut rows = Vec::new();
             self.rows(range, revision, usize::MAX, &mut rows)?;
             Ok(rows.len() as i64)
+        }
+        fn has_changed(&self, range: &KeyRange, since: i64) -> Result<bool> {
+            Ok(self.0.values().any(|row| range.contains(&row.key) && row.modified > since))
         }
         fn load(&self, _: &RowValue) -> Result<Bytes> {
             Ok(Bytes::new())

@@ -17,6 +17,8 @@ pub(crate) struct Touched {
     pub(crate) needs_home: bool,
     /// Leases that keys are attached to.
     pub(crate) leases: Vec<i64>,
+    /// The oldest revision since which a range must be unchanged.
+    pub(crate) since: Option<i64>,
 }
 
 impl Touched {
@@ -47,6 +49,7 @@ impl Touched {
     fn txn(&mut self, txn: &Txn) {
         for compare in &txn.compare {
             self.add(&compare.key, &compare.range_end);
+            self.since = self.since.into_iter().chain(compare.since()).min();
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match op {

@@ -94,6 +94,9 @@ pub(crate) trait View {
     /// How many keys the range has.
     fn count(&self, range: &KeyRange, revision: i64) -> Result<i64>;
 
+    /// Whether a key of the range was put or deleted after revision `since`, which may be above the view's.
+    fn has_changed(&self, range: &KeyRange, since: i64) -> Result<bool>;
+
     /// The bytes of a row's value; at most one read of the log.
     fn load(&self, value: &RowValue) -> Result<Bytes>;
 
@@ -177,6 +180,10 @@ impl View for EngineView<'_> {
     fn count(&self, range: &KeyRange, revision: i64) -> Result<i64> {
         let count = self.engine.count(Space::Kv, range, revision)?;
         Ok(i64::try_from(count).expect("fewer keys than i64 counts"))
+    }
+
+    fn has_changed(&self, range: &KeyRange, since: i64) -> Result<bool> {
+        Ok(self.engine.has_changed(Space::Kv, range, since, self.revision)?)
     }
 
     fn load(&self, value: &RowValue) -> Result<Bytes> {

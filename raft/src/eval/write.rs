@@ -176,6 +176,10 @@ impl<V: View> View for OfTxn<'_, V> {
         self.view.count(range, revision)
     }
 
+    fn has_changed(&self, range: &KeyRange, since: i64) -> Result<bool> {
+        self.view.has_changed(range, since)
+    }
+
     fn load(&self, value: &RowValue) -> Result<Bytes> {
         spend(&self.left.bytes, value.len())?;
         self.view.load(value)
@@ -214,6 +218,9 @@ fn choose(view: &impl View, txn: &Txn) -> Result<Path> {
 }
 
 fn holds(view: &impl View, compare: &Compare) -> Result<bool> {
+    if let Some(since) = compare.since() {
+        return Ok(!view.has_changed(&key_range(&compare.key, &compare.range_end), since)?);
+    }
     let mut rows = Vec::new();
     if compare.range_end.is_empty() {
         rows.extend(view.get(&compare.key, view.revision())?);

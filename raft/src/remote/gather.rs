@@ -190,6 +190,10 @@ impl Remote {
                 let revision = when.unwrap_or(now);
                 match *need {
                     Need::Count => view.add_count(*when, keys, self.count(keys, revision).await?),
+                    Need::Changed => match self.has_changed(keys, revision, now).await {
+                        changed @ (Ok(_) | Err(Error::Compacted)) => view.add_changed(*when, keys, changed),
+                        Err(error) => return Err(error),
+                    },
                     Need::Rows(limit) => {
                         view.add_rows(*when, keys, limit, &self.first_rows(keys, revision, limit).await?)
                     }
@@ -230,6 +234,21 @@ impl Remote {
             }
         }
         Ok(rows)
+    }
+
+    /// Whether one of `keys` was put or deleted after `since`, up to `revision`.
+    async fn has_changed(&self, keys: &KeyRange, since: i64, revision: i64) -> Result<bool> {
+        'placement: loop {
+            let placement = self.placement_at(since)?;
+            let ask =
+                |set| self.query(set, revision, placement.sets.epoch, Subject::Changed(keys.clone(), since));
+            let mut has_changed = false;
+            for found in try_join_all(placement.holders_since(keys, since).into_iter().map(ask)).await? {
+                let Some(Found::Changed(changed)) = found else { continue 'placement };
+                has_changed |= changed;
+            }
+            return Ok(has_changed);
+        }
     }
 
     async fn first_rows(&self, keys: &KeyRange, revision: i64, limit: usize) -> Result<Vec<SentRow>> {

@@ -80,6 +80,9 @@ impl Remote {
                 Found::Keys(rows)
             }
             Subject::Count(keys) => Found::Count(engine.count(Space::Kv, keys, revision)?.cast_signed()),
+            Subject::Changed(keys, since) => {
+                Found::Changed(engine.has_changed(Space::Kv, keys, *since, revision)?)
+            }
             Subject::Rows(keys, page) => {
                 let direction = if page.is_descending { Direction::Backward } else { Direction::Forward };
                 let keys_max = page.keys_max.clamp(1, Page::KEYS_MAX);

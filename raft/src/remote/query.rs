@@ -29,6 +29,8 @@ pub(super) enum Subject {
         lease: i64,
         from: Bytes,
     },
+    /// Whether this set has a put or deletion in an interval after this revision. Since format version 7.
+    Changed(#[serde(with = "interval")] KeyRange, i64),
 }
 
 /// How much of an interval is read.
@@ -66,4 +68,6 @@ pub(crate) enum Found {
     /// Keys have moved since the sender's epoch. The value is the holder's epoch.
     Moved(u32),
     Compacted,
+    /// Since format version 7.
+    Changed(bool),
 }

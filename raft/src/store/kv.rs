@@ -12,10 +12,10 @@ use crate::eval::{
 };
 use crate::read::{RangePieces, RangeRead};
 use crate::types::request::{
-    At, Compare, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Range, RangeAnswer, Txn, TxnAnswer, TxnOp,
-    TxnOpAnswer,
+    At, Compare, CompareTarget, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Range, RangeAnswer, Txn,
+    TxnAnswer, TxnOp, TxnOpAnswer,
 };
-use crate::types::{Budget, Command, Counters, Error, Response, Result, Write};
+use crate::types::{Budget, Command, Counters, Error, FormatVersion, Response, Result, Write};
 
 /// A read of more rows than this delays other requests noticeably.
 pub(super) const LONG_ROWS: usize = 256;
@@ -128,7 +128,8 @@ impl Store {
     #[must_use]
     pub fn is_long_txn(&self, txn: &Txn) -> bool {
         let read = |range: &Range| rows_read(&self.parts.engine, range);
-        let compared = txn.compare.iter().map(|Compare { key, range_end, .. }| {
+        let by_rows = txn.compare.iter().filter(|compare| compare.since().is_none());
+        let compared = by_rows.map(|Compare { key, range_end, .. }| {
             read(&Range { key: key.clone(), range_end: range_end.clone(), ..Range::default() })
         });
         let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
@@ -187,8 +188,11 @@ impl Store {
     ///
     /// # Errors
     /// Any of [`Error`].
-    pub async fn txn(&self, txn: Txn) -> Result<At<TxnAnswer>> {
+    pub async fn txn(&self, mut txn: Txn) -> Result<At<TxnAnswer>> {
         check_txn(&txn, self.parts.config.max_txn_ops)?;
+        if !self.allows(FormatVersion::V7) {
+            Box::pin(self.disable_unchanged(&mut txn)).await?;
+        }
         Counters::add(&self.parts.counters.txns, 1);
         let wanted = |answer| if let TxnOpAnswer::Txn(answer) = answer { Some(answer) } else { None };
         if !txn.is_read_only() {
@@ -229,6 +233,20 @@ impl Store {
     pub async fn linearizable_barrier(&self) -> Result<i64> {
         self.confirm().await?;
         Ok(self.parts.engine.revision())
+    }
+
+    /// Makes each [`Compare::unchanged_since`] false if the cluster version is below 7. It confirms that version first, so that no member
+    /// denies the condition once another has evaluated it.
+    async fn disable_unchanged(&self, txn: &mut Txn) -> Result<()> {
+        let mut has_any = false;
+        txn.visit_unchanged(&mut |_| has_any = true);
+        if has_any {
+            self.confirm().await?;
+            if self.parts.applied.cluster_version() < FormatVersion::V7 {
+                txn.visit_unchanged(&mut |compare| compare.target = CompareTarget::Version(0));
+            }
+        }
+        Ok(())
     }
 
     /// Admits a read. Returns its pacer, or `None` for a point read.

@@ -141,6 +141,34 @@ pub struct Compare {
     pub target: CompareTarget,
 }
 
+impl Compare {
+    /// Revisions above this one are clamped to it. It is beyond any store's.
+    const SINCE_MAX: i64 = 1 << 62;
+
+    /// The condition that no key of the range was put or deleted after `revision`. It is false if `revision` is negative, or the
+    /// cluster version is below 7. The transaction may fail with [`crate::Error::Compacted`] if `revision` is compacted.
+    ///
+    /// It is encoded as "the version is less than `i64::MIN + revision`", which is false wherever that encoding is unknown.
+    #[must_use]
+    pub fn unchanged_since(key: Bytes, range_end: Bytes, revision: i64) -> Compare {
+        let version = if revision < 0 { 0 } else { i64::MIN + revision.min(Self::SINCE_MAX) };
+        Compare { key, range_end, result: CompareResult::Less, target: CompareTarget::Version(version) }
+    }
+
+    /// The revision of a condition made by [`Compare::unchanged_since`].
+    #[must_use]
+    pub fn since(&self) -> Option<i64> {
+        match (self.result, &self.target) {
+            (CompareResult::Less, &CompareTarget::Version(version))
+                if version <= i64::MIN + Self::SINCE_MAX =>
+            {
+                Some(version - i64::MIN)
+            }
+            _ => None,
+        }
+    }
+}
+
 /// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names say it")]
@@ -170,6 +198,16 @@ impl Txn {
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| matches!(op, TxnOp::Range(_)))
+    }
+
+    /// Calls `visit` with each [`Compare::unchanged_since`], also of nested transactions.
+    pub(crate) fn visit_unchanged(&mut self, visit: &mut impl FnMut(&mut Compare)) {
+        self.compare.iter_mut().filter(|compare| compare.since().is_some()).for_each(&mut *visit);
+        for op in self.success.iter_mut().chain(&mut self.failure) {
+            if let TxnOp::Txn(nested) = op {
+                nested.visit_unchanged(visit);
+            }
+        }
     }
 
     /// Whether there are but serializable ranges in it.

@@ -38,7 +38,7 @@ impl FormatVersion {
     /// Adds the peer messages by which a store is rebuilt from several members. Version 5 changes only embedded stores.
     pub const V6: FormatVersion = FormatVersion(6);
     /// Adds a peer's promise to keep its store for a member that discards its own: one message, and the file `KEEPING`.
-    /// Cross-group transactions share the keys that they only read.
+    /// Cross-group transactions share the keys that they only read, and may compare a range's last change.
     pub const V7: FormatVersion = FormatVersion(7);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;

@@ -46,6 +46,7 @@ mod slow_members;
 mod space;
 mod threads;
 mod transfers;
+mod unchanged;
 mod versions;
 mod watch;
 mod watch_steps;

@@ -10,6 +10,9 @@ use raft::request::{
 use crate::protocol::pb::etcdserverpb::{self as pb, compare, range_request, request_op, response_op};
 use crate::protocol::pb::mvccpb;
 
+/// Keelson's own compare target: the revision of the last put or deletion in the range. Only `LESS` is defined for it.
+const LAST_CHANGE: i32 = 1000;
+
 pub(super) fn range(request: pb::RangeRequest) -> Range {
     let sort_order = match range_request::SortOrder::try_from(request.sort_order) {
         Ok(range_request::SortOrder::None) => SortOrder::None,
@@ -74,8 +77,13 @@ fn operation(operation: pb::RequestOp) -> TxnOp {
 fn condition(condition: pb::Compare) -> Compare {
     use compare::{CompareTarget as Target, TargetUnion as Union};
     let pb::Compare { result, target, key, range_end, target_union } = condition;
+    if target == LAST_CHANGE && result == compare::CompareResult::Less as i32 {
+        let bound = if let Some(Union::ModRevision(bound)) = target_union { bound } else { 0 };
+        return Compare::unchanged_since(key, range_end, bound.saturating_sub(1));
+    }
     let target = match (Target::try_from(target), target_union) {
-        (Ok(Target::Version), Some(Union::Version(n))) => CompareTarget::Version(n),
+        // All negative numbers compare alike with a version, and the lowest encode `Compare::unchanged_since`.
+        (Ok(Target::Version), Some(Union::Version(n))) => CompareTarget::Version(n.max(-1)),
         (Ok(Target::Version), _) => CompareTarget::Version(0),
         (Ok(Target::Create), Some(Union::CreateRevision(n))) => CompareTarget::Create(n),
         (Ok(Target::Create), _) => CompareTarget::Create(0),
@@ -181,6 +189,23 @@ mod tests {
         ] {
             let given = pb::Compare { target, target_union: union, ..pb::Compare::default() };
             assert_eq!(condition(given).target, want, "{why}");
+        }
+    }
+
+    #[test]
+    fn only_the_last_change_with_less_means_unchanged() {
+        use compare::TargetUnion as Union;
+        for (target, result, union, want, why) in [
+            (1000, 2, Union::ModRevision(8), Some(7), "below 8"),
+            (1000, 2, Union::ModRevision(1), Some(0), "never changed"),
+            (1000, 2, Union::ModRevision(i64::MAX), Some(1 << 62), "a probe"),
+            (1000, 2, Union::ModRevision(i64::MIN), None, "no revision is that low"),
+            (1000, 2, Union::Version(8), None, "another kind"),
+            (1000, 0, Union::ModRevision(8), None, "another relation"),
+            (0, 2, Union::Version(i64::MIN), None, "an ordinary compare"),
+        ] {
+            let given = pb::Compare { target, result, target_union: Some(union), ..pb::Compare::default() };
+            assert_eq!(condition(given).since(), want, "{why}");
         }
     }
 

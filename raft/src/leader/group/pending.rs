@@ -75,7 +75,8 @@ impl PendingRows {
     fn are_revisions_read_by(&self, txn: &Txn) -> bool {
         let is_pending = |key: &Bytes, end: &Bytes| self.rows(&key_range(key, end)).next().is_some();
         txn.compare.iter().any(|compare| {
-            matches!(compare.target, CompareTarget::Mod(_)) && is_pending(&compare.key, &compare.range_end)
+            (matches!(compare.target, CompareTarget::Mod(_)) || compare.since().is_some())
+                && is_pending(&compare.key, &compare.range_end)
         }) || txn.success.iter().chain(&txn.failure).any(|op| match op {
             TxnOp::Range(range) => is_pending(&range.key, &range.range_end),
             TxnOp::Put(put) => put.prev_kv && is_pending(&put.key, &Bytes::new()),

@@ -49,7 +49,7 @@ impl GroupEvaluator {
         if !self.is_authorized(caller, write) {
             return as_read;
         }
-        if touched.needs_home || !self.may_attach(caller, &touched.leases) {
+        if touched.needs_home || !self.has_history(touched) || !self.may_attach(caller, &touched.leases) {
             return at_home;
         }
         self.admit(caller, write, fill)?;
@@ -91,6 +91,17 @@ impl GroupEvaluator {
     fn owns(&self, touched: &Touched) -> bool {
         let ranges = self.io.applied.ranges();
         touched.keys.iter().all(|keys| ranges.owner_of(keys) == Some(self.group.id()))
+    }
+
+    /// Whether this set has held the keys ever since the revision that they are compared with. History does not move.
+    fn has_history(&self, touched: &Touched) -> bool {
+        let Some(since) = touched.since else { return true };
+        // It is published after the ranges, so it may lack the move that brought the keys here.
+        let placement = self.io.applied.placement();
+        touched.keys.iter().all(|keys| {
+            placement.ranges.owner_of(keys) == Some(self.group.id())
+                && placement.holders_since(keys, since).iter().all(|set| *set == placement.own_set)
+        })
     }
 
     /// A user other than root needs permission for all keys of the lease, and this member may not have applied those of other groups.

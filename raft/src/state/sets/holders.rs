@@ -5,14 +5,14 @@
 //! valid from the compaction revision on. The watch event of revision R is stored by the holder at R − 1.
 //! That holder is known even if R is the compaction revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
 
 use super::{Moved, Sets};
-use crate::state::groups::Ranges;
+use crate::state::groups::{Ranges, meet};
 use crate::state::home::HomeState;
 use crate::types::sets::SetId;
 
@@ -47,6 +47,13 @@ impl Placement {
 
     pub(crate) fn holder(&self, key: &[u8], revision: i64) -> SetId {
         self.sets.holder(&self.ranges, key, revision)
+    }
+
+    /// The sets that have held any of `keys` at `revision` or later. Together they have all later changes.
+    pub(crate) fn holders_since(&self, keys: &KeyRange, revision: i64) -> BTreeSet<SetId> {
+        let now = self.ranges.parts(keys).into_iter().map(|(_, group)| self.sets.of_group(group));
+        let moves = self.sets.moved_after(revision).filter(|moved| meet(&moved.keys, keys));
+        now.chain(moves.map(|moved| moved.from)).collect()
     }
 
     /// The parts of an interval in key order, each with its holder. Neighbours have different holders.

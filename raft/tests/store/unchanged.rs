@@ -1,0 +1,154 @@
+//! The condition that a range is unchanged since a revision.
+
+use std::time::Duration;
+
+use engine::disk::MemoryDisk;
+use futures_util::future::{join, join_all};
+use raft::request::{Compare, Txn, TxnOp};
+use raft::{Error, FormatVersion, Result, Store};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::division::settled;
+use crate::harness::{Server, bytes, config, delete, put, txn, wait_while};
+use crate::sets::{move_range, six, start};
+
+/// Puts `keys` if `range` is unchanged since `revision`.
+fn request(range: [&str; 2], revision: i64, keys: &[&str]) -> Txn {
+    let unchanged = Compare::unchanged_since(bytes(range[0]), bytes(range[1]), revision);
+    txn(vec![unchanged], keys.iter().map(|key| TxnOp::Put(put(key, ""))).collect(), vec![])
+}
+
+async fn holds(store: &Store, range: [&str; 2], revision: i64, keys: &[&str]) -> Result<bool> {
+    store.linearizable_barrier().await?;
+    Ok(store.txn(request(range, revision, keys)).await?.answer.succeeded)
+}
+
+async fn until_version_7(store: &Store) {
+    wait_while(Duration::from_millis(10), || !store.allows(FormatVersion::V7)).await;
+}
+
+/// One group, three groups, and two sets.
+async fn clusters() -> [Cluster; 3] {
+    let clusters = [Cluster::start(3).await, settled().await, six().await];
+    for cluster in &clusters {
+        until_version_7(cluster.store(1)).await;
+    }
+    clusters
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_put_and_deletion_in_the_range_is_a_change() {
+    for cluster in clusters().await {
+        let (server, store) = (cluster.server(1), cluster.store(2));
+        // Within one group, and over all groups and sets.
+        for (range, key) in [(["b1", "b5"], "b3"), (["b1", "y"], "x")] {
+            let assert_holds = async |revision, want: Result<bool>, why: &str| {
+                // As a read, as a write of the range's first group, and as a write of another one.
+                for keys in [&[][..], &["b0"], &["z"]] {
+                    assert_eq!(holds(store, range, revision, keys).await, want, "{range:?} {keys:?}: {why}");
+                }
+            };
+            let empty = server.put("a", "").await;
+            server.put(range[1], "").await;
+            assert_holds(empty, Ok(true), "the range's end is outside").await;
+            let created = server.put(key, "").await;
+            assert_holds(created - 1, Ok(false), "a creation").await;
+            assert_holds(created, Ok(true), "the revision itself").await;
+            let updated = server.put(key, "").await;
+            assert_holds(created, Ok(false), "an update").await;
+            let deleted = server.delete(key).await;
+            assert_holds(updated, Ok(false), "a deletion").await;
+            assert_holds(empty, Ok(false), "a key that came and went").await;
+            assert_holds(-1, Ok(false), "before the first revision").await;
+
+            let mut filled = 0;
+            for number in 0..2 * config().part_keys {
+                filled = server.put(&format!("{key}{number}"), "").await;
+            }
+            let cleared =
+                server.store.delete_range(delete(key, &format!("{key}:"))).await.expect("deleted").revision;
+            assert_holds(filled, Ok(false), "a large deletion").await;
+            server.store.compact(cleared).await.expect("compacted");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_holds(deleted, Err(Error::Compacted), "below the compaction").await;
+            assert_holds(cleared, Ok(true), "at the compaction").await;
+            assert_holds(i64::MAX - 1, Ok(true), "a future revision").await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_in_flight_are_changes() {
+    for cluster in clusters().await {
+        for (range, keys) in [(["b", "c"], ["b1", "b2", "b3"]), (["a", "z"], ["b1", "c1", "x1"])] {
+            let revision = cluster.server(1).put("zz", "").await;
+            let commit =
+                async |key| cluster.store(1).txn(request(range, revision, &[key])).await.expect("served");
+            let responses = join_all(keys.map(commit)).await;
+            assert_eq!(responses.iter().filter(|response| response.answer.succeeded).count(), 1, "{range:?}");
+
+            let after = cluster.server(1).put("b5", "").await;
+            let guarded = cluster.store(1).txn(request(range, after, &["b1"]));
+            let (deleted, guarded) = join(cluster.server(1).delete("b5"), guarded).await;
+            let guarded = guarded.expect("served");
+            assert_eq!(guarded.answer.succeeded, guarded.revision < deleted, "{range:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_between_sets_is_no_change_and_hides_none() {
+    let cluster = six().await;
+    let server = cluster.server(1);
+    until_version_7(&server.store).await;
+    let created = server.put("b1", "").await;
+    server.put("b2", "").await;
+    let deleted = server.delete("b2").await;
+    for group in [2, 1] {
+        server.put("z", "").await;
+        move_range(&cluster, "b", group).await;
+        for (member, keys) in [(1, &[][..]), (4, &[]), (1, &["c"]), (4, &["c", "z"])] {
+            for (revision, want) in [(created, false), (deleted, true)] {
+                let got = holds(cluster.store(member), ["b", "c"], revision, keys).await;
+                assert_eq!(got, Ok(want), "group {group}, member {member}, {keys:?}, revision {revision}");
+            }
+        }
+    }
+    // Only a set that held the range in between knows of this key.
+    move_range(&cluster, "b", 2).await;
+    server.put("b3", "").await;
+    server.delete("b3").await;
+    move_range(&cluster, "b", 1).await;
+    for keys in [&[][..], &["c"]] {
+        assert_eq!(holds(&server.store, ["b", "c"], deleted, keys).await, Ok(false), "{keys:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_is_false_below_version_7() {
+    let mut cluster = Cluster::new(3);
+    cluster.max_versions.insert(3, FormatVersion::V6);
+    let cluster = start(cluster).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    for keys in [&[][..], &["a"]] {
+        assert_eq!(holds(cluster.store(1), ["b", "c"], i64::MAX - 1, keys).await, Ok(false));
+    }
+    let nested = txn(vec![], vec![TxnOp::Txn(request(["b", "c"], i64::MAX - 1, &["a"]))], vec![]);
+    cluster.store(1).txn(nested).await.expect("served");
+    assert_eq!(cluster.server(1).get("a", 0).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_may_have_more_keys_than_a_transaction_may_read() {
+    let server = Server::open_with(&MemoryDisk::new(), engine::Options::default(), config()).await;
+    until_version_7(&server.store).await;
+    let mut revision = 0;
+    for first in (0..100_100).step_by(100) {
+        let puts = (first..first + 100).map(|number| TxnOp::Put(put(&format!("k{number:06}"), "")));
+        revision = server.store.txn(txn(vec![], puts.collect(), vec![])).await.expect("written").revision;
+    }
+    assert_eq!(holds(&server.store, ["k", "l"], revision, &["a"]).await, Ok(true));
+    assert_eq!(holds(&server.store, ["k", "l"], revision, &["a"]).await, Ok(true), "after another write");
+    server.delete("k050000").await;
+    assert_eq!(holds(&server.store, ["k", "l"], revision, &["a"]).await, Ok(false));
+}
