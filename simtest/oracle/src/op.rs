@@ -134,10 +134,21 @@ pub struct Compare {
     pub range_end: Bytes,
     /// 0 equal, 1 greater, 2 less, 3 not equal; any other number holds always.
     pub result: i32,
-    /// 0 version, 1 create revision, 2 mod revision, 3 value, 4 lease.
+    /// 0 version, 1 create revision, 2 mod revision, 3 value, 4 lease, or [`Compare::LAST_CHANGE`].
     pub target: i32,
     /// What is compared with; `None` stands for 0 and for no bytes, as one of another kind does.
     pub operand: Option<Operand>,
+}
+
+impl Compare {
+    /// Keelson's own target: the revision of the last put or deletion in the range. It is defined only with "less".
+    pub const LAST_CHANGE: i32 = 1000;
+
+    /// The revision since which the range must be unchanged, if that is the condition.
+    pub(crate) fn since(&self) -> Option<i64> {
+        let bound = if let Some(Operand::ModRevision(bound)) = self.operand { bound } else { 0 };
+        (self.target == Compare::LAST_CHANGE && self.result == 2 && bound > 0).then(|| bound - 1)
+    }
 }
 
 /// Conditions and two branches.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -10,7 +11,7 @@ use tonic::Code;
 
 use crate::client::Client;
 use crate::history::{Clock, Operation, Outcome};
-use crate::op::{Refusal, Request};
+use crate::op::{Answer, Refusal, Request, Txn};
 use crate::workload::knowledge::Knowledge;
 use crate::workload::kubernetes::Habits;
 use crate::workload::{Options, Profile, mixed};
@@ -23,6 +24,10 @@ const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 const RARE: u64 = 55;
 /// In the same way, one in so many is a put under a hot guard.
 const GUARDED: u64 = 7;
+/// And one in so many requires a range to be unchanged, if the store supports that.
+const UNCHANGED: u64 = 9;
+/// Pause between two probes for that support.
+const PROBE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The numbers from which a client makes its operations.
 pub(crate) enum Work {
@@ -89,6 +94,9 @@ impl Asker {
             Profile::Mixed if number.is_multiple_of(GUARDED) => {
                 Request::Txn(mixed::guarded(&mut random, &mut known))
             }
+            Profile::Mixed if number.is_multiple_of(UNCHANGED) && known.has_unchanged => {
+                Request::Txn(mixed::if_unchanged(&mut random, &mut known))
+            }
             Profile::Mixed => mixed::next(&mut random, &mut known),
             Profile::Kubernetes => habits.next(&mut random, &mut known),
         };
@@ -97,6 +105,20 @@ impl Asker {
 
     async fn ask(&mut self, member: usize, request: Request) -> Operation {
         ask(&mut self.members[member], self.client, &self.clock, self.options.request_timeout, request).await
+    }
+}
+
+/// Probes until the store evaluates the condition that a range is unchanged. The probes are in no history: the model has no cluster version.
+pub(super) async fn probe_unchanged(mut members: Vec<Client>, known: Arc<Mutex<Knowledge>>) {
+    let compare = vec![mixed::unchanged(mixed::plain_key(0), Bytes::new(), i64::MAX - 1)];
+    let probe = Request::Txn(Txn { compare, ..Txn::default() });
+    for at in (0..members.len()).cycle() {
+        let response = tokio::time::timeout(PROBE_PAUSE, members[at].ask(&probe)).await;
+        if matches!(response, Ok(Ok(Answer::Txn(txn))) if txn.succeeded) {
+            known.lock().has_unchanged = true;
+            return;
+        }
+        tokio::time::sleep(PROBE_PAUSE).await;
     }
 }
 

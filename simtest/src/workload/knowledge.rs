@@ -39,6 +39,8 @@ pub(crate) struct Knowledge {
     /// When the clients end, in the history's time.
     pub(crate) until: Duration,
     pub(super) bursts: Bursts,
+    /// Whether the store has been seen to evaluate the condition that a range is unchanged. etcd never does.
+    pub(super) has_unchanged: bool,
 }
 
 impl Knowledge {

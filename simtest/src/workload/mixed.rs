@@ -317,6 +317,33 @@ pub(super) fn guarded(random: &mut StdRng, known: &mut Knowledge) -> Txn {
     Txn { compare, success: vec![TxnOp::Put(put)], failure: Vec::new() }
 }
 
+/// A transaction under the condition that an interval is unchanged. Often it puts only the interval's first key, so that one group decides it.
+pub(super) fn if_unchanged(random: &mut StdRng, known: &mut Knowledge) -> Txn {
+    let (key, range_end) = interval(random);
+    let since = match revision(random, known) {
+        0 => known.newest - random.random_range(0..3),
+        revision => revision,
+    };
+    let mut txn = if random.random_bool(0.5) {
+        txn(random, known)
+    } else {
+        Txn { success: vec![TxnOp::Put(put(random, known, Some(key.clone())))], ..Txn::default() }
+    };
+    txn.compare.insert(random.random_range(0..=txn.compare.len()), unchanged(key, range_end, since));
+    txn
+}
+
+/// The condition that no key of an interval was put or deleted after revision `since`.
+pub(super) fn unchanged(key: Bytes, range_end: Bytes, since: i64) -> Compare {
+    Compare {
+        key,
+        range_end,
+        result: 2,
+        target: Compare::LAST_CHANGE,
+        operand: Some(Operand::ModRevision(since + 1)),
+    }
+}
+
 fn txn(random: &mut StdRng, known: &mut Knowledge) -> Txn {
     let shapes = [(150, Shape::Read), (700, Shape::Write), (110, Shape::Clear), (40, Shape::Wrong)];
     let shape = weighted(random, &shapes);

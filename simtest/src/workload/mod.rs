@@ -274,6 +274,10 @@ impl Session {
         let seed = self.seed.wrapping_add(self.windows.wrapping_mul(0x1_0000));
         self.windows += 1;
         let clients = self.options.clients;
+        let mut probe = JoinSet::new();
+        if self.profile == Profile::Mixed {
+            probe.spawn(clients::probe_unchanged(self.members(), Arc::clone(&self.known)));
+        }
         let mut askers = JoinSet::new();
         for client in 0..clients {
             let work = match &mut given {
@@ -305,7 +309,7 @@ impl Session {
         while let Some(done) = askers.join_next().await {
             history.operations.extend(done.expect("a client does not panic"));
         }
-        drop(working);
+        drop((working, probe));
         while let Some(done) = keepers.join_next().await {
             history.operations.extend(done.expect("a keeper does not panic"));
         }

@@ -6,6 +6,7 @@ use crate::checkers::Case;
 use crate::checkers::facts::leases_named;
 use crate::history::Operation;
 use crate::model::View;
+use crate::op::Request;
 
 /// Every combination of compaction and leases that can have held while `operation` was under way, the likely ones
 /// first; at revision 0, which is to be filled in.
@@ -33,7 +34,9 @@ pub(crate) fn possible(case: &Case<'_>, operation: &Operation) -> Vec<View> {
         choices.extend((0..open.len()).map(|away| with(&sure, &open, Some(away))));
     }
     let mut views = Vec::new();
-    for compacted in compactions.during(operation, options) {
+    // A leader that has not applied a compaction yet still knows whether a range has changed.
+    let uses_history = matches!(&operation.request, Request::Txn(txn) if txn.compare.iter().any(|compare| compare.since().is_some()));
+    for compacted in compactions.during(operation, options).into_iter().chain(uses_history.then_some(-1)) {
         for leases in &choices {
             views.push(View { revision: 0, compacted, leases: leases.clone() });
         }

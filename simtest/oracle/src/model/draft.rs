@@ -83,6 +83,16 @@ impl<'a> Draft<'a> {
         pairs.into_values().collect()
     }
 
+    /// Whether a key of the interval was put or deleted after revision `since`, before this request.
+    pub(crate) fn has_changed(&self, key: &Bytes, range_end: &Bytes, since: i64) -> Result<bool, Refusal> {
+        if since < self.view.compacted {
+            return Err(refuse::compacted());
+        }
+        let mut versions =
+            range::keys_within(&self.model.keys, key, range_end).flat_map(|(_, versions)| versions);
+        Ok(versions.any(|version| since < version.revision && version.revision <= self.view.revision))
+    }
+
     /// The pair of `key` now.
     fn pair(&self, key: &Bytes) -> Option<KeyValue> {
         match self.written.get(key) {

@@ -396,3 +396,27 @@ fn a_history_has_the_hash_that_etcd_gives_it() {
     assert_eq!(store.model.hash(5, -1), None, "what was hidden is forgotten");
     assert_eq!(store.model.hash(1, -1), None, "without a key etcd's depends on what it has removed");
 }
+
+/// Keelson's own condition: etcd takes its target for an unknown one.
+#[test]
+fn a_range_is_unchanged_until_a_put_or_deletion() {
+    let mut store = Store::new();
+    for request in [Request::Put(put("a", "")), Request::Put(put("b", "")), Request::Delete(delete("b", ""))]
+    {
+        store.ask(&request).expect("written");
+    }
+    store.compacted = 2;
+    for (range_end, since, want, why) in [
+        ("b", 2, Ok(true), "b is outside"),
+        ("c", 2, Ok(false), "b came and went"),
+        ("c", 3, Ok(false), "the deletion"),
+        ("c", 4, Ok(true), "the newest revision"),
+        ("c", 1, Err(refuse::compacted()), "compacted"),
+    ] {
+        let (target, operand) = (Compare::LAST_CHANGE, Some(Operand::ModRevision(since + 1)));
+        let compare =
+            vec![Compare { key: bytes("a"), range_end: bytes(range_end), result: 2, target, operand }];
+        let answer = store.ask(&Request::Txn(Txn { compare, ..Txn::default() }));
+        assert_eq!(answer.map(|answer| matches!(answer, Answer::Txn(txn) if txn.succeeded)), want, "{why}");
+    }
+}

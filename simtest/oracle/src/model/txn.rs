@@ -19,7 +19,7 @@ pub(crate) fn run(draft: &mut Draft<'_>, txn: &Txn) -> Result<TxnAnswer, Refusal
     check(txn, OPERATIONS_MAX)?;
     check_intervals(&txn.success)?;
     check_intervals(&txn.failure)?;
-    let way = choose(draft, txn);
+    let way = choose(draft, txn)?;
     admit(draft, &way)?;
     let mut answer = execute(draft, &way)?;
     answer.revision = draft.revision();
@@ -98,14 +98,21 @@ enum Step<'a> {
     Inner(Way<'a>),
 }
 
-fn choose<'a>(draft: &Draft<'_>, txn: &'a Txn) -> Way<'a> {
-    let succeeded = txn.compare.iter().all(|compare| holds(draft, compare));
+fn choose<'a>(draft: &Draft<'_>, txn: &'a Txn) -> Result<Way<'a>, Refusal> {
+    let mut succeeded = true;
+    for compare in &txn.compare {
+        succeeded = succeeded
+            && match compare.since() {
+                Some(since) => !draft.has_changed(&compare.key, &compare.range_end, since)?,
+                None => holds(draft, compare),
+            };
+    }
     let branch = if succeeded { &txn.success } else { &txn.failure };
     let step = |operation: &'a TxnOp| match operation {
-        TxnOp::Txn(inner) => Step::Inner(choose(draft, inner)),
-        other => Step::Do(other),
+        TxnOp::Txn(inner) => choose(draft, inner).map(Step::Inner),
+        other => Ok(Step::Do(other)),
     };
-    Way { succeeded, operations: branch.iter().map(step).collect() }
+    Ok(Way { succeeded, operations: branch.iter().map(step).collect::<Result<_, _>>()? })
 }
 
 /// Whether every key of the range satisfies the compare. No key at all is compared as one of zeros, but has no
