@@ -356,6 +356,12 @@ impl LockView<'_> {
         self.state.locks.stands(group, txn)
     }
 
+    /// [`LockView::is_held`] for many lookups, each of which would scan all locks.
+    pub(crate) fn held(&self) -> impl Fn(GroupId, TxnId) -> bool + use<> {
+        let held = self.state.locks.held();
+        move |group, txn| held.contains(&(group, txn))
+    }
+
     /// The locks of a group that a cut has passed.
     pub(crate) fn of(&self, group: GroupId) -> impl Iterator<Item = &Lock> {
         self.state.locks.of(group)

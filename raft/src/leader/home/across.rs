@@ -70,8 +70,7 @@ impl HomeEvaluator {
 
     /// Requests the locks that are not held yet.
     pub(super) fn request_locks(&mut self) {
-        let locks = self.io.applied.locks();
-        let is_held = |group, txn| locks.is_held(group, txn);
+        let is_held = self.io.applied.locks().held();
         for (group, lock, lease) in self.across.lock_requests(is_held, Instant::now()) {
             self.io.to_groups.request_lock(group, lock, lease);
         }

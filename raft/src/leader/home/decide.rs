@@ -23,7 +23,7 @@ impl HomeEvaluator {
             // Writes before a lock may not be in the index yet. They will be once the batch with the cut is published.
             return Vec::new();
         }
-        self.across.decidable(|group, txn| locks.is_held(group, txn), now)
+        self.across.decidable(locks.held(), now)
     }
 
     /// Ends as many [`HomeEvaluator::decidable`] transactions as fit into one batch.

@@ -85,6 +85,11 @@ impl Locks {
         self.standing.iter().filter(move |(of, _)| *of == group).map(|(_, lock)| lock)
     }
 
+    /// Each lock's group and transaction.
+    pub(crate) fn held(&self) -> BTreeSet<(GroupId, TxnId)> {
+        self.standing.iter().map(|(group, lock)| (*group, lock.txn)).collect()
+    }
+
     /// Whether a group holds a lock for a transaction.
     pub(crate) fn stands(&self, group: GroupId, txn: TxnId) -> bool {
         self.of(group).any(|lock| lock.txn == txn)

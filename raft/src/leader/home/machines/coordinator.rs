@@ -144,6 +144,7 @@ impl Coordinator {
             locks: BTreeMap::new(),
             earlier_phases: Vec::new(),
             lease_locks: BTreeSet::new(),
+            retry_at: None,
             supply: Supply::Nothing,
             deadline,
         });
@@ -195,7 +196,7 @@ impl Coordinator {
         replies
     }
 
-    /// Schedules the requests for missing locks immediately.
+    /// Schedules a check for locks to request immediately.
     pub(crate) fn retry_locks(&mut self, now: Instant) {
         self.retry_at = Some(now);
     }
@@ -207,16 +208,25 @@ impl Coordinator {
         now: Instant,
     ) -> Vec<(GroupId, Lock, Option<i64>)> {
         let mut requests = Vec::new();
-        for (number, running) in &self.running {
-            let txn = self.txn_id(*number);
-            for (group, keys) in running.locks.iter().filter(|(group, _)| !is_held(**group, txn)) {
-                // A group recognizes a revocation by its lease: see `group::lock_queue`.
-                let lease =
-                    running.revokes().filter(|_| self.shares_claims || running.lease_locks.contains(group));
-                requests.push((*group, Lock { txn, keys: keys.clone() }, lease));
+        let (first, mut retry_at) = (self.txn_id(0), None);
+        for (&number, running) in &mut self.running {
+            let txn = TxnId { number, ..first };
+            if running.missing_lock(txn, &is_held).is_none() {
+                continue;
             }
+            if running.retry_at.is_none_or(|at| at <= now) {
+                running.retry_at = Some(now + LOCK_RETRY);
+                for (group, keys) in running.locks.iter().filter(|(group, _)| !is_held(**group, txn)) {
+                    // A group recognizes a revocation by its lease: see `group::lock_queue`.
+                    let lease = running
+                        .revokes()
+                        .filter(|_| self.shares_claims || running.lease_locks.contains(group));
+                    requests.push((*group, Lock { txn, keys: keys.clone() }, lease));
+                }
+            }
+            retry_at = retry_at.into_iter().chain(running.retry_at).min();
         }
-        self.retry_at = (!requests.is_empty()).then(|| now + LOCK_RETRY);
+        self.retry_at = retry_at;
         requests
     }
 
@@ -262,8 +272,10 @@ impl Coordinator {
         let mut running = self.running.remove(&number).expect("it runs");
         running.earlier_phases.push(number);
         self.earlier_phases.insert(number);
-        self.waiting
-            .insert(0, Transaction { keys, locks: BTreeMap::new(), supply: Supply::Nothing, ..running });
+        self.waiting.insert(
+            0,
+            Transaction { keys, locks: BTreeMap::new(), retry_at: None, supply: Supply::Nothing, ..running },
+        );
     }
 
     pub(crate) fn end(&mut self, number: u64) -> Ended {
@@ -443,6 +455,7 @@ mod tests {
     fn conflicting_transactions_lock_and_end_in_turn() {
         let (mut across, layout, now) = two_conflicting(None);
         assert!(matches!(across.lock_requests(|_, _| false, now)[..], [(1, _, None)]));
+        assert!(across.lock_requests(|_, _| false, now + LOCK_RETRY / 2).is_empty(), "just requested");
         assert_eq!(across.retry_at(), Some(now + LOCK_RETRY));
         assert!(across.decidable(|_, _| false, now).is_empty());
         assert_eq!(across.decidable(|_, _| true, now), [(0, true)]);

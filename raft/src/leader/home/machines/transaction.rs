@@ -48,6 +48,8 @@ pub(crate) struct Transaction {
     pub(super) earlier_phases: Vec<u64>,
     /// The groups that lock the lease which it revokes, in this phase.
     pub(crate) lease_locks: BTreeSet<GroupId>,
+    /// When its missing locks are requested again; `None` before the first request of this phase.
+    pub(super) retry_at: Option<Instant>,
     pub(super) supply: Supply,
     pub(super) deadline: Instant,
 }
