@@ -37,6 +37,15 @@ workspace_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)
 # The directory of the static binaries that scripts/release.sh builds for this machine.
 static_directory() { echo "${STATIC:-${CARGO_TARGET_DIR:-$ROOT/target}/$(uname -m)-unknown-linux-gnu/dist}"; }
 
+# build_release COMMIT: builds the server of that commit without optimization, and prints its path.
+build_release() {
+  local checkout=${CARGO_TARGET_DIR:-$ROOT/target}/release-$1
+  git -C "$ROOT" cat-file -e "$1^{commit}" || reject "commit $1 is not in this clone; fetch it, or set OLD"
+  mkdir -p "$checkout" && git -C "$ROOT" archive "$1" | tar -x -C "$checkout" &&
+    step cargo build --locked --manifest-path "$checkout/Cargo.toml" --target-dir "$checkout/target" --bin keelson &&
+    echo "$checkout/target/debug/keelson"
+}
+
 # Processes
 
 # await PID COMMAND...: waits until the command succeeds. Fails once the process has ended, and ends the script after two minutes.

@@ -21,14 +21,7 @@ PATH=$PEERS/bin:$PATH
 [ "$EUID" = 0 ] || reject "needs root, to mount a tmpfs for each member"
 need 'run cargo build --release' "$SERVER" "$LOAD"
 need 'run scripts/peers/etcd.sh' etcd etcdctl
-if [ -z "${OLD:-}" ]; then
-  checkout=$TARGET/release-$RELEASE
-  git cat-file -e "$RELEASE^{commit}" || reject "commit $RELEASE is not in this clone; fetch it, or set OLD"
-  mkdir -p "$checkout"
-  git archive "$RELEASE" | tar -x -C "$checkout"
-  step cargo build --locked --manifest-path "$checkout/Cargo.toml" --target-dir "$checkout/target" --bin keelson
-  OLD=$checkout/target/debug/keelson
-fi
+[ -n "${OLD:-}" ] || OLD=$(build_release "$RELEASE")
 OLD=$(realpath -m "$OLD")
 need 'set OLD to the binary of the last release' "$OLD"
 

@@ -16,19 +16,13 @@ LAYOUTS=$RAFT_GROUPS
 if [ "${TWO_SETS:-1}" = 1 ] && [ "$RELEASE" != 1068678 ]; then LAYOUTS+=" sets"; fi
 # Acknowledged writes between two steps, and the seconds that anything may take.
 WRITES=${WRITES:-30} PATIENCE=${PATIENCE:-120}
-ROOT=$(cd "$(dirname "$0")/../../.." && pwd)
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$(realpath "$0")")/../../lib.sh"
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 
 fail() { echo "FAILED: $*" >&2; exit 1; }
 for tool in curl jq; do command -v "$tool" >/dev/null || fail "$tool is not installed"; done
-if [ -z "${OLD:-}" ]; then
-  checkout=$TARGET/release-$RELEASE
-  git -C "$ROOT" cat-file -e "$RELEASE^{commit}" || fail "commit $RELEASE is not in this clone; fetch it, or set OLD"
-  mkdir -p "$checkout"
-  git -C "$ROOT" archive "$RELEASE" | tar -x -C "$checkout"
-  cargo build --locked --manifest-path "$checkout/Cargo.toml" --target-dir "$checkout/target" -p server
-  OLD=$checkout/target/debug/keelson
-fi
+[ -n "${OLD:-}" ] || OLD=$(build_release "$RELEASE")
 if [ -z "${NEW:-}" ]; then
   cargo build --locked --manifest-path "$ROOT/Cargo.toml" --target-dir "$TARGET" -p server
   NEW=$TARGET/debug/keelson
