@@ -23,7 +23,7 @@ use super::router::Router;
 use crate::consensus::GroupSet;
 use crate::replica::{AppliedState, Availability};
 use crate::transport::{Lane, Links};
-use crate::types::{Error, Result};
+use crate::types::{Error, Result, is_majority};
 
 /// The parts of a member that it needs to catch up before a copy.
 pub(crate) struct CatchUp<'a> {
@@ -93,8 +93,4 @@ impl CatchUp<'_> {
         groups.iter().all(|voters| is_majority(voters, |voter| voter == me || applied.contains_key(&voter)))
             && applied.values().any(|index| *index > self.applied.index())
     }
-}
-
-fn is_majority(voters: &BTreeSet<u64>, counts: impl Fn(u64) -> bool) -> bool {
-    2 * voters.iter().filter(|voter| counts(**voter)).count() > voters.len()
 }

@@ -59,3 +59,8 @@ pub(crate) const HOME: engine::log::GroupId = 0;
 
 /// A pseudo group ID, for the handshake of a connection that carries only store transfers. It runs on the home shard.
 pub(crate) const TRANSFERS: engine::log::GroupId = u32::MAX;
+
+/// Whether `counts` holds for more than half of `voters`.
+pub(crate) fn is_majority(voters: &std::collections::BTreeSet<u64>, counts: impl Fn(u64) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| counts(**voter)).count() > voters.len()
+}

@@ -15,7 +15,7 @@ pub(crate) fn now() -> Instant {
 /// The wall time since the Unix epoch, for timestamps.
 #[allow(
     clippy::disallowed_methods,
-    reason = "the one place where the calendar is looked at; nothing is decided by it but when a login ends"
+    reason = "the only read of the wall clock; it decides only when tokens, certificates and backups expire"
 )]
 pub(crate) fn since_epoch() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()

@@ -8,8 +8,8 @@ use super::Failure;
 use super::inventory::Inventories;
 use super::promises::Promises;
 use super::sources::Sources;
-use crate::types::Error;
 use crate::types::sets::FIRST_SET;
+use crate::types::{Error, is_majority};
 
 /// The advice if no member has the data.
 pub(super) const RESTORE: &str = "restore a backup, or recover the rest with `keelson salvage`";
@@ -68,12 +68,11 @@ fn advice(failure: &Failure, sources: &Sources<'_>) -> Option<String> {
 
 /// Whether the running members can change the membership of all groups.
 fn has_quorum(me: u64, inventories: &Inventories) -> bool {
-    let is_running = |voter: &&u64| inventories.get(voter).is_some_and(|it| it.is_running);
+    let is_running = |voter: u64| inventories.get(&voter).is_some_and(|it| it.is_running);
     let groups = inventories.values().flat_map(|it| it.groups.keys());
     let configs: Vec<_> =
         groups.flat_map(|&group| Promises { me, group, inventories }.voters().configs).collect();
-    !configs.is_empty()
-        && configs.iter().all(|voters| voters.iter().filter(is_running).count() > voters.len() / 2)
+    !configs.is_empty() && configs.iter().all(|voters| is_majority(voters, is_running))
 }
 
 fn without_quorum(inventories: &Inventories) -> String {

@@ -19,7 +19,7 @@ use super::source::ImageSource;
 use super::sources::Sources;
 use super::{Piece, Want, fetch};
 use crate::transport::Links;
-use crate::types::FormatVersion;
+use crate::types::{FormatVersion, is_majority};
 
 /// How often a member checks whether its promises have ended.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
@@ -75,7 +75,7 @@ impl<'a> Verifiers<'a> {
 
     fn is_quorum(&self, members: &BTreeSet<u64>) -> bool {
         !self.configs.is_empty()
-            && self.configs.iter().all(|voters| voters.intersection(members).count() > voters.len() / 2)
+            && self.configs.iter().all(|voters| is_majority(voters, |voter| members.contains(&voter)))
     }
 }
 

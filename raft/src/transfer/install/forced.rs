@@ -20,7 +20,7 @@ use crate::consensus::Voters;
 use crate::local::Versions;
 use crate::local::identity::Identity;
 use crate::types::request::Member;
-use crate::types::{Dialer, HOME, Result};
+use crate::types::{Dialer, HOME, Result, is_majority};
 
 /// Election timeouts for which peers are polled, so that one failed connection does not decide.
 const PATIENCE: u32 = 3;
@@ -80,10 +80,8 @@ async fn has_running_cluster(port: &RebuildPort) -> bool {
         let counted: Vec<u64> = sources.members.iter().copied().filter(counts).collect();
         let reports = || counted.iter().filter_map(|member| sources.inventories.get(member));
         let newest = reports().map(voters).max().unwrap_or_default();
-        let has_majority = newest
-            .configs
-            .iter()
-            .all(|config| counted.iter().filter(|member| config.contains(member)).count() > config.len() / 2);
+        let has_majority =
+            newest.configs.iter().all(|config| is_majority(config, |member| counted.contains(&member)));
         if counted.len() > 1 && has_majority {
             return true;
         }
