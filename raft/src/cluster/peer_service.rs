@@ -127,13 +127,16 @@ impl PeerService {
                 codec::encode(&confirmed)
             }
             kinds::QUERY => {
-                let pacer = || self.watch_sources.gate.pacer(Method::List, Sender::peer(from), lanes);
-                Box::pin(self.for_other_set(&request, |query| self.remote.serve(query, self.lags(), pacer)))
-                    .await?
+                let serve = |query, is_for_client: bool| {
+                    let pacer =
+                        move || self.watch_sources.gate.pacer(Method::List, Sender::peer(from), lanes);
+                    self.remote.serve(query, self.lags(), is_for_client.then_some(pacer))
+                };
+                Box::pin(self.for_other_set(&request, serve)).await?
             }
             kinds::WATCH => {
                 let serve =
-                    |poll| self.watch_sources.serve(Requester { member: from, lanes }, poll, self.lags());
+                    |poll, _| self.watch_sources.serve(Requester { member: from, lanes }, poll, self.lags());
                 Box::pin(self.for_other_set(&request, serve)).await?
             }
             _ => Box::pin(self.handle_infrequent(from, kind, request)).await?,
@@ -159,7 +162,7 @@ impl PeerService {
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?).await),
             kinds::OPEN_HISTORY => {
-                self.for_other_set(&request, |span| self.histories.open(from, span)).await?
+                self.for_other_set(&request, |span, _| self.histories.open(from, span)).await?
             }
             kinds::READ_HISTORY => codec::encode(&self.histories.step(from, decode_request(&request)?).await),
             kinds::USAGE => codec::encode(&self.space.serve_usage(decode_request(&request)?).await),
@@ -171,14 +174,15 @@ impl PeerService {
     }
 
     /// Serves a read at a revision, once this member has applied an entry of the sender's term. Before that it may have diverged, and have
-    /// other data at that revision.
+    /// other data at that revision. `serve` also gets whether the read is a client's.
     async fn for_other_set<R: DeserializeOwned, T: Serialize, F: Future<Output = Option<T>>>(
         &self,
         request: &[u8],
-        serve: impl FnOnce(R) -> F,
+        serve: impl FnOnce(R, bool) -> F,
     ) -> io::Result<Bytes> {
-        let (request, term) = postcard::take_from_bytes(request).map_err(|_| malformed())?;
-        let (term, applied) = (codec::decode(term).unwrap_or(0), &self.raft.applied);
+        let (request, trailer) = postcard::take_from_bytes(request).map_err(|_| malformed())?;
+        let (term, flag) = postcard::take_from_bytes::<u64>(trailer).unwrap_or_default();
+        let (is_for_client, applied) = (codec::decode(flag).unwrap_or(false), &self.raft.applied);
         let catching_up = async {
             while let Some((_, index)) = Some(applied.position()).filter(|at| at.0 < term) {
                 applied.until_index(index + 1).await;
@@ -186,7 +190,7 @@ impl PeerService {
         };
         let patience = if self.lags() { std::time::Duration::ZERO } else { self.links.silence / 2 };
         let is_current = tokio::time::timeout(patience, catching_up).await.is_ok();
-        Ok(codec::encode(&if is_current { serve(request).await } else { None }))
+        Ok(codec::encode(&if is_current { serve(request, is_for_client).await } else { None }))
     }
 
     /// Whether another member of this set would apply an entry much sooner.

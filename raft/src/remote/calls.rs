@@ -28,7 +28,7 @@ const LEADER_ATTEMPTS: usize = 3;
 impl Remote {
     /// Sends a read-only request to the members of another set in turn, until one responds with `Some`. `None` means
     /// that the member cannot serve it now. From cluster version 6, the term of this member's state follows the
-    /// request.
+    /// request, and then whether it is a client's. Earlier releases ignore that flag.
     ///
     /// # Errors
     /// [`Error::SetUnavailable`].
@@ -51,8 +51,9 @@ impl Remote {
     ) -> Result<(u64, T)> {
         let deadline = Instant::now() + self.patience;
         let mut attempts = 0;
-        let term = self.links.us.versions.allows(FormatVersion::V6).then(|| self.applied.position().0);
-        let request: Vec<Bytes> = std::iter::once(request).chain(term.as_ref().map(codec::encode)).collect();
+        let trailer = || codec::encode(&(self.applied.position().0, self.is_for_clients));
+        let trailer = self.links.us.versions.allows(FormatVersion::V6).then(trailer);
+        let request: Vec<Bytes> = std::iter::once(request).chain(trailer).collect();
         while Instant::now() < deadline {
             let placement = self.applied.placement();
             let known = self.holders.lock().get(&set).copied();

@@ -23,13 +23,13 @@ impl Remote {
     /// Serves a peer's query. `None` if the peer should try another member: this one is behind, or its copy is corrupt.
     /// A member that `lags` does not wait to catch up.
     ///
-    /// A page of rows is a step of a list, and waits for its turn at `pacer`. The wait is bounded, since the peer would otherwise time out
+    /// A page of a client's list waits for its turn at `pacer`. The wait is bounded, since the peer would otherwise time out
     /// and repeat the query at another member.
     pub(crate) async fn serve(
         &self,
         query: Query,
         lags: bool,
-        pacer: impl FnOnce() -> Pacer,
+        pacer: Option<impl FnOnce() -> Pacer>,
     ) -> Option<Found> {
         tokio::time::timeout(
             if lags { Duration::ZERO } else { self.election / 2 },
@@ -37,8 +37,10 @@ impl Remote {
         )
         .await
         .ok()?;
-        let turn = match query.subject {
-            Subject::Rows(..) => tokio::time::timeout(self.election / 4, pacer().turn()).await.ok(),
+        let turn = match (&query.subject, pacer) {
+            (Subject::Rows(..), Some(pacer)) => {
+                tokio::time::timeout(self.election / 4, pacer().turn()).await.ok()
+            }
             _ => None,
         };
         self.read(query, turn).await.ok()

@@ -46,6 +46,8 @@ use crate::types::sets::SetId;
 pub(crate) struct Remote {
     /// The shard whose connections it reads through.
     shard: u32,
+    /// Its reads are those of clients, which hold no locks. So their holders may make them wait.
+    is_for_clients: bool,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) disk: DiskReads,
@@ -78,6 +80,7 @@ impl Remote {
     ) -> Remote {
         Remote {
             shard: 0,
+            is_for_clients: false,
             engine,
             applied,
             disk: DiskReads::default(),
@@ -95,8 +98,8 @@ impl Remote {
         }
     }
 
-    /// The client of another shard; 0 is the home shard.
-    pub(crate) fn for_shard(&self, shard: u32) -> Remote {
-        Remote { shard, ..self.clone() }
+    /// A copy for the reads of a shard's clients; 0 is the home shard.
+    pub(crate) fn for_clients(&self, shard: u32) -> Remote {
+        Remote { shard, is_for_clients: true, ..self.clone() }
     }
 }

@@ -1,10 +1,14 @@
 //! Finds the shard (per-core executor) that runs a raft group other than home. On first use it registers that
 //! shard for response delivery, since requests that peers forward to the group wait for their responses
 //! there.
+//!
+//! Such a shard also serves clients, and the reads of other replica sets. The long reads of both take turns in
+//! the same [`Lanes`], so that together they get no more than their share of its time.
 
 use std::sync::{Arc, OnceLock};
 
 use engine::log::GroupId;
+use tokio::sync::oneshot;
 
 use crate::admission::{Gate, Lanes};
 use crate::replica::Shards;
@@ -15,27 +19,46 @@ pub(super) struct GroupShards {
     pub(super) spawners: Spawners,
     shards: Arc<Shards>,
     gate: Arc<Gate>,
-    /// Each spawner's shard number, and the turns of its peers' long reads. They are assigned at its first connection. So a cluster with one group delivers to none of
+    /// Each spawner's shard number, assigned at its first connection. So a cluster with one group delivers to none of
     /// these shards.
-    numbers: Vec<OnceLock<(usize, Arc<Lanes>)>>,
+    numbers: Vec<OnceLock<usize>>,
+    /// Each spawner's turns, from their first use. Dropping the sender ends their task.
+    lanes: Vec<OnceLock<(Arc<Lanes>, oneshot::Sender<()>)>>,
 }
 
 impl GroupShards {
     pub(super) fn new(spawners: Spawners, shards: Arc<Shards>, gate: Arc<Gate>) -> Self {
-        GroupShards { numbers: vec![OnceLock::new(); spawners.len()], spawners, shards, gate }
+        let lanes = std::iter::repeat_with(OnceLock::new).take(spawners.len()).collect();
+        GroupShards { numbers: vec![OnceLock::new(); spawners.len()], lanes, spawners, shards, gate }
     }
 
     /// The spawner, the number and the turns of a group's shard; `None` if that is the home shard.
     pub(super) fn of(&self, group: GroupId) -> Option<(&Spawner, usize, Arc<Lanes>)> {
         let (spawner, position) = self.spawners.of(group).zip(self.spawners.position(group))?;
-        let (number, lanes) = self.numbers[position].get_or_init(|| {
+        let number = self.numbers[position].get_or_init(|| {
             // It has no watchers.
             let (number, deliveries) = self.shards.add(Arc::default());
             spawner.spawn(deliveries);
-            let lanes = Arc::new(Lanes::default());
-            spawner.spawn(lanes.run(Arc::clone(self.gate.pressure())));
-            (number, lanes)
+            number
         });
-        Some((spawner, *number, Arc::clone(lanes)))
+        Some((spawner, *number, self.lanes_of(group)?))
+    }
+
+    /// The turns of a group's shard; `None` if that is the home shard.
+    pub(super) fn lanes_of(&self, group: GroupId) -> Option<Arc<Lanes>> {
+        let (spawner, position) = self.spawners.of(group).zip(self.spawners.position(group))?;
+        let (lanes, _) = self.lanes[position].get_or_init(|| {
+            let (lanes, (in_use, dropped)) = (Arc::new(Lanes::default()), oneshot::channel());
+            let rounds = lanes.run(Arc::clone(self.gate.pressure()));
+            spawner.spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = dropped => {}
+                    () = rounds => {}
+                }
+            });
+            (lanes, in_use)
+        });
+        Some(Arc::clone(lanes))
     }
 }

@@ -133,11 +133,15 @@ impl std::fmt::Debug for Store {
 
 impl Store {
     /// A handle for another shard, and a task for that shard to run. The tasks of a shard may change their thread, but never run two at
-    /// once. The nth new shard reads other replica sets through connections on the nth spawner, so it should be that spawner's shard.
+    /// once. The nth new shard paces its long reads, and runs its connections to other replica sets, on the nth spawner.
+    /// So it should be that spawner's shard.
     pub fn new_shard(&self) -> (Store, impl Future<Output = ()> + Send + use<>) {
-        let Parts { shards, relays, watch_sources, remote, client_shards, .. } = &*self.parts;
-        let remote = Arc::new(remote.for_shard(client_shards.fetch_add(1, Ordering::Relaxed)));
-        let (shard, task) = add_shard(shards, relays, Arc::clone(watch_sources), remote);
+        let Parts { shards, relays, watch_sources, remote, client_shards, group_shards, .. } = &*self.parts;
+        let number = client_shards.fetch_add(1, Ordering::Relaxed);
+        let has_spawner = number as usize <= group_shards.spawners.len();
+        let (remote, lanes) =
+            (remote.for_clients(number), has_spawner.then(|| group_shards.lanes_of(number)).flatten());
+        let (shard, task) = add_shard(shards, relays, Arc::clone(watch_sources), remote, lanes);
         (Store { shard, ..self.clone() }, task)
     }
 
@@ -232,18 +236,20 @@ impl Store {
     }
 }
 
-/// Adds a shard. Returns it with the task that it must run.
+/// Adds a shard. Returns it with the task that it must run. Without `lanes` that run already, it gets its own.
 fn add_shard(
     shards: &Shards,
     relays: &Relays,
     sources: Arc<Sources>,
-    remote: Arc<Remote>,
+    remote: Remote,
+    lanes: Option<Arc<Lanes>>,
 ) -> (Arc<Shard>, impl Future<Output = ()> + Send + use<>) {
     let port = Arc::new(HubPort::default());
     let (seed, pressure) = (sources.config.seed, Arc::clone(sources.gate.pressure()));
-    let lanes = Arc::new(Lanes::default());
+    let (has_own_lanes, lanes, remote) = (lanes.is_none(), lanes.unwrap_or_default(), Arc::new(remote));
+    let rounds = future::OptionFuture::from(has_own_lanes.then(|| lanes.run(pressure)));
     let (hub, watching) = Hub::new(sources, Arc::clone(&port), &remote, Arc::clone(&lanes));
     let (number, deliveries) = shards.add(port);
-    let task = future::join4(deliveries, relays.add(number), watching, lanes.run(pressure)).map(drop);
+    let task = future::join4(deliveries, relays.add(number), watching, rounds).map(drop);
     (Arc::new(Shard { number, hub, lanes, remote, dice: Dice::new(seed ^ number as u64) }), task)
 }

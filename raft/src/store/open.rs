@@ -281,7 +281,7 @@ impl Base {
         });
         tokio::spawn(watch_sources.clone().wake_polls());
         let (shard, shard_task) =
-            add_shard(&self.shards, &self.relays, watch_sources.clone(), remote.clone());
+            add_shard(&self.shards, &self.relays, watch_sources.clone(), remote.for_clients(0), None);
         assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
         tokio::spawn(shard_task);
         let confirmer = Confirmer::new(
@@ -293,6 +293,7 @@ impl Base {
         let router = Arc::new(Router::new(RouterInputs {
             engine: self.engine.clone(),
             applied: self.applied.clone(),
+            availability: self.availability.clone(),
             leadership: self.leadership.clone(),
             lifecycle: self.lifecycle.clone(),
             groups: groups.clone(),

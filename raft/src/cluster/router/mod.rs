@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use crate::consensus::{Confirmer, Group, GroupSet};
 use crate::leader::{Queue, ToGroups};
 use crate::remote::{Remote, forwarded_result};
-use crate::replica::{AppliedState, HOME_SHARD, Leadership, Lifecycle, Registry};
+use crate::replica::{AppliedState, Availability, HOME_SHARD, Leadership, Lifecycle, Registry};
 use crate::transport::{Lane, Links, Relays, kinds};
 use crate::types::request::At;
 use crate::types::{Command, Error, HOME, Internal, Reply, Request, Response, Result, codec};
@@ -50,6 +50,7 @@ const WAITING_MAX: usize = 65_536;
 pub(crate) struct RouterInputs {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
+    pub(crate) availability: Arc<Availability>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) groups: Arc<GroupSet>,

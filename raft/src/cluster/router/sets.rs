@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::log::GroupId;
 use futures_util::future::try_join_all;
+use tokio::time::Instant;
 
 use super::Router;
 use crate::consensus::Group;
@@ -76,11 +77,22 @@ impl Router {
     }
 
     /// Checks the keys that can be read now. A lease must outlive the outage of a set, which also keeps it from being revoked.
+    /// It must outlive a stall of this member's disk too, so the check then uses the state from before the stall.
     async fn check_renewal(&self, caller: &Caller, lease: i64) -> Result<()> {
         if self.is_exempt(caller) {
             return Ok(());
         }
-        self.io.confirmer.confirm().await?;
+        let pause = self.io.remote.election / 4;
+        let stalls = async {
+            while self.io.availability.syncs.lock().times(Instant::now()).pending < 2 * pause {
+                tokio::time::sleep(pause).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            confirmed = self.io.confirmer.confirm() => confirmed.map(drop)?,
+            () = stalls => {}
+        }
         let keys = self.io.remote.reachable_attached(lease).await?;
         self.check_keys(caller, Access::Write, &keys)
     }

@@ -1,11 +1,12 @@
 //! Combines the requests of a shard's lagging cohorts into shared scans, and limits how many run at once.
 //!
-//! A SCAN is one request to one source. It starts at the position of the oldest waiting request, and has the
-//! keys of the waiting requests at or after that position. Each of these takes its own changes from the
-//! response, or keeps its place in the queue if the scan has ended before its position. So requests that a
-//! scan has served go on from the same position, and share all later scans.
+//! A SCAN is one request to one source. It starts at the position of a waiting request, and also has the keys
+//! of those that are a little further ahead. Each of these takes its own changes from the response, or keeps
+//! its place in the queue if the scan has ended before its position. So requests that a scan has served go on
+//! from the same position, and share all later scans.
 //!
-//! INVARIANT: every scan responds to the oldest request, so none starves.
+//! Every other scan is for the oldest request, so none starves. The rest are for the one that is nearest to the
+//! present, so one stream after another gains on the writes, however many lag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::wants::Wants;
 use super::wire::{CATCH_UP, End, Subject, WatchRequest, WatchResponse};
+use crate::replica::Batch;
 use crate::state::KeyChange;
 use crate::types::sets::SetId;
 use crate::types::{Error, Result};
@@ -34,7 +36,7 @@ pub(super) struct Scan {
     pub(super) bytes_max: usize,
 }
 
-/// The handle that queues requests. At most one for each lagging cohort and source is queued.
+/// The handle that queues requests. A round has one for each source.
 pub(super) struct Scans(mpsc::UnboundedSender<(SetId, Waiting)>);
 
 /// Runs the scans of a [`Scans`].
@@ -50,6 +52,10 @@ struct Waiting {
 struct Queue {
     waiting: BTreeMap<u64, Waiting>,
     running: usize,
+    /// The next scan is for the request that is furthest ahead.
+    is_for_nearest: bool,
+    /// Revisions that a scan is likely to cover at most.
+    reach: i64,
 }
 
 impl Scans {
@@ -104,12 +110,18 @@ impl Scanner {
 }
 
 impl Queue {
-    /// The next scan, and the requests that share it, the oldest first.
+    /// The next scan, and the requests that share it. The first one is at its start.
     fn start(&mut self) -> Option<(WatchRequest, Vec<(u64, Waiting)>)> {
         let free = RUNNING_MAX - self.running;
-        let after = self.waiting.values().next().filter(|_| free > 0)?.scan.after;
+        if free == 0 {
+            return None;
+        }
+        self.waiting.retain(|_, waiting| !waiting.respond.is_closed());
+        let mut positions = self.waiting.values().map(|waiting| waiting.scan.after);
+        let after = if self.is_for_nearest { positions.max() } else { positions.next() }?;
+        self.is_for_nearest = !self.is_for_nearest;
         // A request further ahead may get nothing from this scan, so it gets its own if it can.
-        let last = if self.waiting.len() <= free { after } else { i64::MAX };
+        let last = if self.waiting.len() <= free { after } else { after.saturating_add(self.reach) };
         let shares = |_: &u64, waiting: &mut Waiting| (after..=last).contains(&waiting.scan.after);
         let sharing = Vec::from_iter(self.waiting.extract_if(.., shares).take(SHARING_MAX));
         let subject = Subject::Changes { after, cohort: CATCH_UP, waits: false };
@@ -127,16 +139,19 @@ impl Queue {
         self.running -= 1;
         let (start, response) = (sharing[0].1.scan.after, response.map(Arc::new));
         let end = match &response {
-            Ok(response) => response.last(),
-            // A later revision may still be there.
-            Err(Error::Compacted) => start,
+            Ok(response) => {
+                self.reach = (self.reach / 2).max(2 * (response.last() - start));
+                response.last()
+            }
+            // A later revision may still be readable.
+            Err(Error::Compacted | Error::Storage(_)) => start,
             Err(_) => i64::MAX,
         };
         for (arrival, waiting) in sharing {
             if waiting.scan.after == start || waiting.scan.after < end {
                 // Its round may have ended.
                 let _ = waiting.respond.send(response.clone());
-            } else if !waiting.respond.is_closed() {
+            } else {
                 self.waiting.insert(arrival, waiting);
             }
         }
@@ -152,16 +167,20 @@ impl Scan {
             }
             _ => End::At(shared.last()),
         };
-        let (mut changes, mut bytes) = (Vec::<KeyChange>::new(), 0);
+        let (mut own, mut bytes) = (Vec::<&KeyChange>::new(), 0);
         let later = &shared.changes[shared.changes.partition_point(|change| change.revision <= self.after)..];
         for change in later.iter().filter(|change| self.wants.keys.contains(&change.key)) {
-            if bytes >= self.bytes_max && changes.last().is_some_and(|last| last.revision < change.revision) {
+            if bytes >= self.bytes_max && own.last().is_some_and(|last| last.revision < change.revision) {
                 end = End::At(change.revision - 1);
                 break;
             }
             bytes += change.size();
-            changes.push(change.clone());
+            own.push(change);
         }
+        // A small part must not keep the whole response in memory.
+        let is_small = 2 * bytes < shared.changes.iter().map(KeyChange::size).sum();
+        let changes =
+            if is_small { Batch::of_copies(&own).changes } else { own.into_iter().cloned().collect() };
         WatchResponse { compacted: shared.compacted, changes, end }
     }
 }
@@ -224,6 +243,30 @@ mod tests {
             after = response.last();
         }
         Ok(revisions)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_nearest_watcher_does_not_wait_for_the_others() {
+        let (scans, scanner) = Scans::new();
+        let send = |_, request: WatchRequest| async move {
+            let Subject::Changes { after, .. } = request.subject else { unreachable!("no pages") };
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            Ok(WatchResponse { compacted: 0, changes: Vec::new(), end: End::At(after + STEP) })
+        };
+        let read = async |mut after: i64, rounds| {
+            for _ in 0..rounds {
+                let scan = Scan { after, revision: after, wants: Arc::default(), bytes_max: 1 };
+                after = scans.read(1, scan).await.expect("a response").last();
+            }
+        };
+        let start = tokio::time::Instant::now();
+        tokio::select! {
+            biased;
+            _ = join_all((0..500).map(|number| read(number << 20, 1000))) => unreachable!("they take long"),
+            () = read(1 << 40, 20) => {}
+            () = scanner.run(send) => unreachable!("the handle lives"),
+        }
+        assert!(start.elapsed() < Duration::from_millis(100), "{:?}", start.elapsed());
     }
 
     #[tokio::test(start_paused = true)]

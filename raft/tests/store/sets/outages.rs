@@ -183,6 +183,18 @@ async fn a_renewal_checks_the_keys_that_are_reachable() {
         store.auth_change(change).await.unwrap();
     }
     cluster.store(6).linearizable_barrier().await.unwrap();
+
+    cluster.server(6).syncs.send_replace(false);
+    store.put(put("d", "0")).await.unwrap();
+    let stalled = cluster.store(6).asked_by(cluster.store(6).certified("app".to_owned()));
+    for (lease, want) in [(1, Ok(600)), (2, Err(Error::PermissionDenied))] {
+        let renewed = timeout(Duration::from_secs(1), stalled.lease_keep_alive(lease)).await;
+        assert_eq!(renewed.expect("it needs no disk").map(|ttl| ttl.answer), want);
+    }
+    drop(stalled);
+    cluster.server(6).syncs.send_replace(true);
+    cluster.store(6).linearizable_barrier().await.unwrap();
+
     let app = store.asked_by(store.certified("app".to_owned()));
     let renew =
         async |lease| timeout(PROMPT, app.lease_keep_alive(lease)).await.unwrap().map(|ttl| ttl.answer);

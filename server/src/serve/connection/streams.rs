@@ -172,21 +172,24 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, priorities: Prioriti
 /// A time in which every slice of a connection has left streams waiting.
 struct Backlog {
     since: Instant,
-    /// The sum of its slices.
+    /// The start of its recent part, and the sum of its slices in that part.
+    recent: Instant,
     served: Duration,
 }
 
 impl Backlog {
     fn new(since: Instant) -> Self {
-        Backlog { since, served: Duration::ZERO }
+        Backlog { since, recent: since, served: Duration::ZERO }
     }
 
-    /// Adds a slice that has just ended. Returns the backlog's age, or zero if the connection has had most of that time itself.
+    /// Adds a slice that has just ended. Returns the backlog's age, or zero if the connection has recently had most of the time itself.
     fn add_slice(&mut self, start: Instant) -> Duration {
         let now = Instant::now();
         self.served += now - start;
-        let age = now - self.since;
-        if age > 2 * self.served { age } else { Duration::ZERO }
+        if now - self.recent > 2 * SHORTAGE {
+            (self.recent, self.served) = (now - (now - self.recent) / 2, self.served / 2);
+        }
+        if now - self.recent > 2 * self.served { now - self.since } else { Duration::ZERO }
     }
 }
 
@@ -300,6 +303,19 @@ mod tests {
                 assert_eq!(age.map(|age| age > 20 * SLICE), want, "{why}: {age:?}");
                 assert!(age < Some(200 * SLICE), "{why}: {age:?} includes the previous backlog");
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_backlog_counts_as_soon_as_other_tasks_take_the_shard() {
+        let mut backlog = Backlog::new(Instant::now());
+        for (others, slices, want) in [(0, 10_000, false), (9, 20, true), (0, 300, false)] {
+            let mut age = Duration::ZERO;
+            for _ in 0..slices {
+                tokio::time::advance((1 + others) * SLICE).await;
+                age = backlog.add_slice(Instant::now() - SLICE);
+            }
+            assert_eq!(age > Duration::ZERO, want, "{others} slices of other tasks");
         }
     }
 
