@@ -21,17 +21,19 @@ use crate::common::program::port;
 use crate::common::{Connection, served, soon, until};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
+pub(crate) enum Fault {
     /// Executes the request, then resets its stream.
     Reset,
     /// Executes the request, and never responds.
     Hang,
     /// Rejects the request.
     NoLeader,
+    /// Does not know the comparison target 1000.
+    Older,
 }
 
 /// Starts a proxy for `server`. Returns its URL, and the fault that it applies to every request.
-async fn proxy(server: SocketAddr) -> (String, Arc<Mutex<Option<Fault>>>) {
+pub(crate) async fn proxy(server: SocketAddr) -> (String, Arc<Mutex<Option<Fault>>>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let (upstream, fault) = (Connection::new(server).await, Arc::new(Mutex::new(None)));
@@ -41,6 +43,17 @@ async fn proxy(server: SocketAddr) -> (String, Arc<Mutex<Option<Fault>>>) {
         async move {
             if fault == Some(Fault::NoLeader) {
                 return Ok(Status::unavailable("etcdserver: no leader").into_http());
+            }
+            if fault == Some(Fault::Older) {
+                let (parts, body) = request.into_parts();
+                let mut message = body.collect().await.expect("a body").to_bytes().to_vec();
+                // The field `target`, from 1000 to 1001.
+                while let Some(at) = memchr::memmem::find(&message, &[0x10, 0xe8, 0x07]) {
+                    message[at + 1] += 1;
+                }
+                let body = Body::new(http_body_util::Full::new(bytes::Bytes::from(message)));
+                let response = upstream.oneshot(http::Request::from_parts(parts, body)).await;
+                return Ok(response.expect("a response").map(Body::new));
             }
             let response = upstream.oneshot(request.map(Body::new)).await.expect("a response");
             let Some(fault) = fault else { return Ok(response.map(Body::new)) };

@@ -18,6 +18,7 @@ mod compressed;
 mod end_to_end;
 mod gateway;
 mod import_options;
+mod large_transactions;
 mod limits;
 mod member_folder;
 mod metrics;
