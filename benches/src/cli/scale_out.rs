@@ -62,7 +62,7 @@ pub(crate) struct ScaleOutArgs {
     /// Clusters for slow motion, as MEMBERS or MEMBERSxGROUPS. More than three members form sets of three.
     #[arg(long, value_delimiter = ',', default_value = "3,6,9")]
     pub(crate) shapes: Vec<Shape>,
-    /// Slow-motion factor [default: the lowest, from 4, that limits all members to two thirds of the machine].
+    /// Slow-motion factor of all clusters [default: the lowest, from 4, that limits the largest to two thirds of the machine].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=250))]
     pub(crate) factor: Option<u32>,
     /// Use the lowest factor that limits each member to this percentage of one core.

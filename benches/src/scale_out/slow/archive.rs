@@ -2,6 +2,7 @@
 //!
 //! INVARIANTS
 //! * The page and the plot show samples of one [`Setup`] only, and none from a busy machine.
+//! * They show no load that a cluster has run fewer than [`ROUNDS_MIN`] times.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use crate::client::Failure;
 use crate::compare::machine::Machine;
 
 const FILE: &str = "scale-out-rates.json";
+const ROUNDS_MIN: usize = 3;
 
 /// The conditions that samples must share to be compared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -25,6 +27,9 @@ pub(super) struct Setup {
     pub(super) tls: bool,
     pub(super) peer_round_trip_us: u32,
     pub(super) sync_us: u32,
+    /// 0 if each cluster had its own.
+    #[serde(default)]
+    pub(super) factor: u32,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -33,6 +38,15 @@ struct Series {
     samples: Vec<Sample>,
     /// Samples during which the machine had no CPU to spare.
     busy_samples: Vec<Sample>,
+}
+
+impl Series {
+    fn published(&self) -> Vec<Sample> {
+        let rounds = |of: &Sample| {
+            self.samples.iter().filter(|it| it.subject == of.subject && it.load == of.load).count()
+        };
+        self.samples.iter().filter(|sample| rounds(sample) >= ROUNDS_MIN).cloned().collect()
+    }
 }
 
 pub(crate) struct Archive {
@@ -79,9 +93,11 @@ impl Archive {
 
     /// The page and the plot of the latest setup.
     pub(super) fn render(&self) -> (String, Option<String>) {
-        let latest = self.series.last().filter(|series| !series.samples.is_empty());
-        let plot = latest.and_then(|series| plot::by_members(&series.samples));
-        (page::page(latest.map(|series| (&series.setup, &series.samples[..])), plot.is_some()), plot)
+        let latest = self.series.last().map(|series| (&series.setup, series.published()));
+        let latest =
+            latest.as_ref().map(|(setup, samples)| (*setup, &samples[..])).filter(|(_, all)| !all.is_empty());
+        let plot = latest.and_then(|(_, samples)| plot::by_members(samples));
+        (page::page(latest, plot.is_some()), plot)
     }
 
     /// Writes the samples, the page and the plot.

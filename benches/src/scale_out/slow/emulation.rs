@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::cgroup::{Cgroup, Cgroups};
 use super::meter::Reading;
+use super::plan;
 use super::preload::{Control, Preload};
 use super::reserved_core::ReservedCore;
 use super::samples::Cpu;
@@ -116,8 +117,7 @@ impl Host {
     }
 
     fn factor(&self, args: &ScaleOutArgs, subject: &Subject) -> u32 {
-        let given = args.factor.or(args.cap_percent.map(|percent| 100_u32.div_ceil(percent)));
-        let standard = given.unwrap_or(subject.shape.factor(self.cores));
+        let standard = plan::factor(args, self.cores);
         match subject.variant {
             Variant::Pinned => 1,
             Variant::DoubleFactor => 2 * standard,

@@ -169,6 +169,7 @@ fn setup(args: &ScaleOutArgs, keelson: &Path) -> Result<Setup, Failure> {
     };
     let machine = Machine::this();
     Ok(Setup {
+        factor: plan::factor(args, machine.cores),
         // A whole number is still equal after a reboot, and after a round trip through JSON.
         machine: Machine { memory_gib: machine.memory_gib.round(), ..machine },
         label,

@@ -44,7 +44,9 @@ pub(super) fn page(series: Option<(&Setup, &[Sample])>, has_plot: bool) -> Strin
     let mut out = "# Rates by cluster size\n\n\
         The figures of this benchmark are **emulated**: real members share one machine in [slow motion](#method), each as if it had one core of its own.\n"
         .to_owned();
-    if let Some((Setup { machine, label, flags, keys, tls, peer_round_trip_us, sync_us }, samples)) = series {
+    if let Some((Setup { machine, label, flags, keys, tls, peer_round_trip_us, sync_us, .. }, samples)) =
+        series
+    {
         out += &format!(
             "\nMeasured with `keelson-load scale-out` on {} cores of {}, {:.0} GiB, Linux {}. {label}. {keys} keys, {} TLS, \
              a peer round trip of {peer_round_trip_us} µs, and syncs of {sync_us} µs.\n",
@@ -58,7 +60,7 @@ pub(super) fn page(series: Option<(&Setup, &[Sample])>, has_plot: bool) -> Strin
             out += &format!("\nMembers ran with `{}`.\n", flags.join(" "));
         }
         if has_plot {
-            out += "\n![puts per second by members, with and without watchers](scale-out-rates.svg)\n";
+            out += "\n![requests per second by members](scale-out-rates.svg)\n";
         }
         out += &tables(samples);
     }
@@ -118,10 +120,14 @@ fn summary(samples: &[Sample]) -> String {
     let subjects = BTreeSet::from_iter(samples.iter().map(|sample| &sample.subject));
     let subjects = subjects.into_iter().filter(|it| it.shape != Shape::ONE && !VALIDATIONS.contains(it));
     let base = figures(&Shape::THREE.standard());
-    let rows = subjects.map(|subject| row(subject, figures(subject).into_iter().zip(base).map(relative)));
+    let rows = Vec::from_iter(subjects.map(|subject| (subject, figures(subject))));
+    let head = ["puts/s", "with three watchers", "by 99 callers", "gets/s", "most kubemix nodes held"];
+    let columns = Vec::from_iter((0..head.len()).filter(|at| rows.iter().any(|(_, row)| row[*at].is_some())));
+    let head = Vec::from_iter(["cluster"].into_iter().chain(columns.iter().map(|at| head[*at])));
     table(
-        &["cluster", "puts/s", "with three watchers", "by 99 callers", "gets/s", "most kubemix nodes held"],
-        rows,
+        &head,
+        rows.iter()
+            .map(|(subject, own)| row(subject, columns.iter().map(|at| relative((own[*at], base[*at]))))),
     )
 }
 

@@ -39,6 +39,12 @@ pub(super) fn trials(args: &ScaleOutArgs) -> Vec<Trial> {
         .collect()
 }
 
+/// The factor of all clusters of a run. It is the same for all, since the emulation's error depends on it.
+pub(super) fn factor(args: &ScaleOutArgs, cores: usize) -> u32 {
+    let given = args.factor.or(args.cap_percent.map(|percent| 100_u32.div_ceil(percent)));
+    given.or_else(|| trials(args).iter().map(|trial| trial.subject.shape.factor(cores)).max()).unwrap_or(1)
+}
+
 /// The loads that a case runs on every shape.
 fn loads(case: ScaleOutCase, nodes: &[u32]) -> Vec<Load> {
     match case {

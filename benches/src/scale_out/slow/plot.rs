@@ -1,4 +1,4 @@
-//! The rate of puts by the number of members, with and without watchers, as SVG.
+//! The rates of puts and gets by the number of members, as SVG.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,10 +13,8 @@ const TOP: f64 = 64.0;
 const WIDTH: f64 = 560.0;
 const BOTTOM: f64 = 290.0;
 /// The name, the loads, the colour, and the vertical offset of the labels.
-const CURVES: [(&str, &[Load], &str, f64); 2] = [
-    ("without watchers", &[Load::Puts], ETCD, -10.0),
-    ("with three watchers of all keys", &[Load::Watched, Load::Paced], BETTER, 19.0),
-];
+const CURVES: [(&str, &[Load], &str, f64); 2] =
+    [("puts", &[Load::Puts], ETCD, 19.0), ("linearizable gets", &[Load::Gets], BETTER, -10.0)];
 
 /// Medians and ranges of the clusters with one group in each set; `None` without any.
 pub(super) fn by_members(samples: &[Sample]) -> Option<String> {
@@ -36,7 +34,13 @@ pub(super) fn by_members(samples: &[Sample]) -> Option<String> {
     let y = |rate: f64| BOTTOM - (BOTTOM - TOP) * rate / (steps * step);
 
     let mut out = begin(LEFT + WIDTH + 24.0, BOTTOM + 46.0);
-    text(&mut out, LEFT, 18.0, "start", "Puts of 1 KiB per second, with one emulated core for each member");
+    text(
+        &mut out,
+        LEFT,
+        18.0,
+        "start",
+        "Requests for 1 KiB per second, with one emulated core for each member",
+    );
     text(&mut out, LEFT + WIDTH / 2.0, BOTTOM + 36.0, "middle", "members, in replica sets of three");
     for rate in (0..=steps as u32).map(|index| f64::from(index) * step) {
         line(&mut out, (LEFT, y(rate)), (LEFT + WIDTH, y(rate)), "#ddd");
@@ -45,7 +49,9 @@ pub(super) fn by_members(samples: &[Sample]) -> Option<String> {
     for shape in shapes {
         text(&mut out, x(shape), BOTTOM + 18.0, "middle", &shape.members.to_string());
     }
-    for (index, ((name, _, colour, offset), points)) in CURVES.into_iter().zip(curves).enumerate() {
+    for (index, ((name, _, colour, offset), points)) in
+        CURVES.into_iter().zip(curves).filter(|(_, points)| !points.is_empty()).enumerate()
+    {
         let left = LEFT + 160.0 * index as f64;
         dot(&mut out, left + 4.0, 34.0, colour);
         text(&mut out, left + 14.0, 38.0, "start", name);

@@ -68,7 +68,7 @@ fn a_rate_counts_only_if_the_watchers_receive_98_percent() {
         sample(Shape::NINE.standard(), Load::Watched, 3000.0, Some(2939.0)),
         sample(Shape::NINE.standard(), Load::Paced, 2000.0, Some(2000.0)),
     ]);
-    assert!(tables.contains("| 9 members | – | 2000 (2.00×) |"), "{tables}");
+    assert!(tables.contains("| 9 members | 2000 (2.00×) |"), "{tables}");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn kubemix_holds_a_size_without_errors_and_within_the_bounds() {
             sample.figures.kubemix = Some(Kubemix { errors, p99_ms: [ms; 3] });
             sample
         });
-    assert!(page::tables(&samples).contains("| – | 200 (1.00×) |\n"));
+    assert!(page::tables(&samples).contains("| 3 members | 200 (1.00×) |\n"));
 }
 
 #[test]
@@ -121,16 +121,30 @@ fn runs_accumulate_by_setup_and_busy_samples_stay_off_the_page() {
         ("--label b", 9000.0, 0.1, 2, "busy, with another build"),
         ("--label b", 7000.0, 0.5, 7, "another build"),
         ("--label b --no-tls", 9000.0, 0.5, 9, "other conditions"),
+        ("--label b --no-tls --factor 99", 8000.0, 0.5, 8, "another factor"),
         ("--label a", 4000.0, 0.5, 3, "earlier samples are kept"),
     ] {
         let mut archive = Archive::open(directory.path()).unwrap();
         let mut sample = sample(Shape::THREE.standard(), Load::Puts, rate, None);
         sample.cpu.spare = spare;
-        archive.add(&setup(&args(options), Path::new("keelson")).unwrap(), sample);
+        (0..3)
+            .for_each(|_| archive.add(&setup(&args(options), Path::new("keelson")).unwrap(), sample.clone()));
         archive.save().unwrap();
         let (page, plot) = archive.render();
         assert!(page.contains(&format!("| 3 members | {median}000 (1.00×) |")), "{why}: {page}");
         assert!(plot.unwrap().contains(&format!("\"middle\" fill=\"#222\">{median}k<")), "{why}");
+    }
+}
+
+#[test]
+fn a_figure_needs_three_rounds_and_all_clusters_have_one_factor() {
+    let (directory, args) = (tempfile::tempdir().unwrap(), args("puts --label a --shapes 3,9"));
+    assert_eq!(plan::factor(&args, 2), 7);
+    let mut archive = Archive::open(directory.path()).unwrap();
+    for want in [false, false, true] {
+        let sample = sample(Shape::THREE.standard(), Load::Gets, 1000.0, None);
+        archive.add(&setup(&args, Path::new("keelson")).unwrap(), sample);
+        assert_eq!(archive.render().0.contains("| cluster | gets/s |\n"), want);
     }
 }
 
