@@ -119,14 +119,13 @@ impl HomeEvaluator {
             return None;
         }
         let (running, locks) = (self.across.get(number).expect("it runs"), self.io.applied.locks());
-        let group =
-            running.missing_lock(self.across.txn_id(number), |group, txn| locks.is_held(group, txn))?;
-        // A group that responds to probes is only busy, or its writes hold the lock back.
-        let is_busy = !running.is_slice() && self.across.first_silent([group]).is_none();
-        Some(if is_busy {
-            Error::TooManyRequests
-        } else {
-            Error::SetUnavailable(self.layout.sets.of_group(group))
-        })
+        let missing =
+            running.missing_lock(self.across.txn_id(number), |group, txn| locks.is_held(group, txn));
+        let unavailable = |group| Error::SetUnavailable(self.layout.sets.of_group(group));
+        if running.is_slice() {
+            return missing.map(unavailable);
+        }
+        // A set that responds to probes is only busy, or its writes hold the lock back.
+        Some(self.across.first_silent(missing).map_or(Error::TooManyRequests, unavailable))
     }
 }
