@@ -156,6 +156,10 @@ impl<'a> Commit<'a> {
         Commit { isolation, revision, reads, writes, ranges }
     }
 
+    pub(crate) fn has_ranges(&self) -> bool {
+        !self.ranges.ranges().is_empty()
+    }
+
     /// Whether [`Check::EachKey`] takes too many comparisons, and [`Check::WholeRange`] fewer.
     pub(crate) fn needs_whole_range(&self) -> bool {
         self.keys().nth(OPS_MAX.saturating_sub(self.ranges.ranges().len())).is_some()

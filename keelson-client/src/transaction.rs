@@ -18,6 +18,8 @@ use crate::{Client, Error, IntoBytes, Isolation, KeyRange, RangeRead};
 
 /// Keys per range request.
 const PAGE_KEYS: usize = 1000;
+/// The start of the message with which a server rejects a request for its size.
+const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// Reads at one revision, and buffers writes until [`commit`](Transaction::commit). Dropping it discards them.
 ///
@@ -161,7 +163,13 @@ impl Transaction {
         {
             return Ok(revision);
         }
-        let response = self.client.send(Kind::Write, commit.request(Check::EachKey)).await?;
+        let response = match self.client.send(Kind::Write, commit.request(Check::EachKey)).await {
+            // Such a comparison reads every key of its range, and Keelson limits the keys that a write may read.
+            Err(Error::Refused(status)) if commit.has_ranges() && status.message().starts_with(TOO_LARGE) => {
+                return self.commit_whole_range(&commit).await?.ok_or(Error::Refused(status));
+            }
+            response => response?,
+        };
         if response.succeeded { Ok(revision_of(response.header)) } else { Err(Error::Conflict) }
     }
 

@@ -26,7 +26,7 @@ RELEASES = ROOT / "compat" / "releases"
 CRATES = {
     "engine": ("keelson-engine", "engine"), "client": ("keelson-client", "client"), "raft": ("raft",), "workqueue": ("workqueue",),
     "keelson_proto": ("keelson-proto",), "server": ("server",), "oracle": ("simtest/oracle",), "simtest": ("simtest",),
-    "models": ("simtest/models",), "operator": ("operator",),
+    "models": ("simtest/models",), "operator": ("operator",), "keelson_tls": ("keelson-tls",),
 }
 PARSER = Parser(Language(tree_sitter_rust.language()))
 ITEMS = ("struct_item", "enum_item", "trait_item", "function_item", "const_item", "static_item", "type_item")

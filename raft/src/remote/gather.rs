@@ -52,8 +52,12 @@ impl Remote {
         for (when, keys) in &needs.keys {
             past.extend(keys.iter().filter_map(|key| Some(placement.holder(key, (*when)?))));
         }
-        for (when, keys, _) in &needs.ranges {
-            past.extend(when.iter().flat_map(|when| placement.holders(keys, *when)).map(|(_, set)| set));
+        for (when, keys, need) in &needs.ranges {
+            match (*when, need) {
+                (Some(when), Need::Changed) => past.extend(placement.holders_since(keys, when)),
+                (Some(when), _) => past.extend(placement.holders(keys, when).into_iter().map(|(_, set)| set)),
+                (None, _) => {}
+            }
         }
         self.unless_lost(&Vec::from_iter(past), self.fetch(view, needs, self.engine.revision()))
             .await

@@ -210,11 +210,12 @@ impl Txn {
         }
     }
 
-    /// Whether there are but serializable ranges in it.
+    /// Whether a stale state may serve it: it has only serializable ranges, and no [`Compare::unchanged_since`].
     #[must_use]
     pub fn is_serializable(&self) -> bool {
         let is_serializable = |op: &TxnOp| matches!(op, TxnOp::Range(range) if range.serializable);
         self.success.iter().chain(&self.failure).all(is_serializable)
+            && self.compare.iter().all(|compare| compare.since().is_none())
     }
 }
 

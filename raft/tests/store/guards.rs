@@ -90,7 +90,10 @@ async fn a_queue_of_writers_rejects_without_effect() {
     for (cluster, prefix) in clusters().await {
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
         let request = txn(vec![], ["b", prefix].map(|key| TxnOp::Put(put(key, ""))).into(), vec![]);
-        let responses = join_all((0..200).map(|_| cluster.store(1).txn(request.clone()))).await;
+        let responses = join_all((0..200).map(|_| cluster.store(1).txn(request.clone())));
+        let responses = tokio::time::timeout(Duration::from_secs(7), responses)
+            .await
+            .expect("within the request timeout");
         let errors = Vec::from_iter(responses.into_iter().filter_map(Result::err));
         assert!(
             !errors.is_empty() && errors.iter().all(|error| *error == Error::TooManyRequests),

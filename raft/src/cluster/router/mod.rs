@@ -124,15 +124,17 @@ impl Router {
     }
 
     async fn route_with_backoff(&self, command: &Command, shard: usize) -> Result<At<Response>> {
-        let (mut pause, mut rejected_at) = (RETRY_PAUSE, None);
+        let (mut pause, start) = (RETRY_PAUSE, Instant::now());
+        let mut attempt = start;
         loop {
             match self.route(command, shard).await {
+                // The next attempt may wait as long as this one, and must end before the client gives up.
                 Err(Error::TooManyRequests)
-                    if rejected_at.get_or_insert_with(Instant::now).elapsed() + pause < self.io.timeout => {}
+                    if start.elapsed() + pause + attempt.elapsed() < self.io.timeout => {}
                 result => return result,
             }
             tokio::time::sleep(pause).await;
-            pause = BACKOFF_MAX.min(2 * pause);
+            (pause, attempt) = (BACKOFF_MAX.min(2 * pause), Instant::now());
         }
     }
 
