@@ -36,6 +36,12 @@ fn a_prefix_of_100_000_keys_is_read_and_checked() {
             }
             assert_eq!(conflicts(transaction).await, concurrent.is_some(), "{concurrent:?}");
         }
+        // Comparing these keys one by one, and then deleting them, would exceed the keys that a write may read.
+        let mut transaction = client.begin(Isolation::Serializable);
+        assert_eq!(transaction.range("c"..).limit(1).keys().await.expect("read").len(), 1);
+        transaction.delete_range(.."c");
+        transaction.put("d", "deleted");
+        assert!(!conflicts(transaction).await);
     });
 }
 
