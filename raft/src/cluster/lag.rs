@@ -41,13 +41,15 @@ impl<'a> LagMonitor<'a> {
         LagMonitor { groups, probe, interval: election.max(INTERVAL_MIN) }
     }
 
-    /// Waits until the member withdraws, or lags by two intervals.
+    /// Waits until the member withdraws, or lags by two intervals. A leader gets one more, to hand over: until then the majority does
+    /// not serve without it.
     pub(crate) async fn until_left_behind(&self) {
         let lags = async {
             loop {
                 sleep(self.interval).await;
+                let intervals = 2 + u32::from(self.groups.home.leads_in().is_some());
                 if let Some(mark) = self.mark().await
-                    && !self.reaches(mark, 2 * self.interval).await
+                    && !self.reaches(mark, intervals * self.interval).await
                     // The majority may have been lost meanwhile.
                     && self.mark().await.is_some()
                     && self.probe.applied.index() < mark

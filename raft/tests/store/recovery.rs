@@ -387,6 +387,22 @@ async fn a_member_is_left_behind_only_while_a_majority_serves_without_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stalled_leader_is_left_behind_only_after_it_could_hand_over() {
+    let cluster = cluster_of(1).await;
+    let leader = cluster.leader().await;
+    let store = cluster.store(leader);
+    let mut left_behind = std::pin::pin!(store.until_left_behind());
+    // The stall begins just before a check.
+    timeout(Duration::from_millis(900), &mut left_behind).await.expect_err("it is healthy");
+    cluster.server(leader).syncs.send_replace(false);
+    let put = store.put(put("k", "v"));
+    let hiccup = timeout(Duration::from_millis(2900), &mut left_behind);
+    let (_, hiccup) = tokio::join!(timeout(Duration::from_secs(1), put), hiccup);
+    hiccup.expect_err("a hiccup");
+    timeout(Duration::from_secs(2), left_behind).await.expect("a lasting stall");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sole_member_with_a_full_disk_is_not_left_behind() {
     let mut cluster = Cluster::start(1).await;
     write(&cluster, 1, 1).await;
