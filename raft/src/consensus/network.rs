@@ -11,7 +11,7 @@
 //! HEARTBEATS. openraft sends the next one only after the response to the last. While that is late, the heartbeat is repeated, so that the
 //! follower starts no election.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -29,6 +29,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Vote};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::clock::Clock;
@@ -54,6 +55,8 @@ pub(super) struct Network {
     pub(super) applied: Arc<AppliedState>,
     pub(super) awaited: Arc<Awaited>,
     pub(super) clock: Arc<Clock>,
+    /// The learners that get no heartbeats, because this leader has lost its quorum.
+    pub(super) paused_learners: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 /// A member's response that it follows the vote of a heartbeat.
@@ -89,6 +92,7 @@ impl Network {
             applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
             clock: Arc::clone(&self.clock),
+            paused_learners: Arc::clone(&self.paused_learners),
             is_for_heartbeats: false,
             appends,
             control: self.links.to(target, Lane::Control),
@@ -104,6 +108,7 @@ pub(super) struct Peer {
     applied: Arc<AppliedState>,
     awaited: Arc<Awaited>,
     clock: Arc<Clock>,
+    paused_learners: Arc<Mutex<BTreeSet<u64>>>,
     is_for_heartbeats: bool,
     /// The link for entries, and for heartbeats if this peer was created for them.
     appends: Link,
@@ -318,6 +323,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             sent: VecDeque::new(),
             sent_bytes: 0,
         };
+        if self.is_for_heartbeats && self.paused_learners.lock().contains(&self.target) {
+            return Box::pin(async { Err(unanswered(CallError::Unsent)) });
+        }
         if self.is_for_heartbeats {
             let response = session.heartbeat(option.hard_ttl());
             return Box::pin(async move { Ok(futures_util::stream::iter(response.await).boxed()) });

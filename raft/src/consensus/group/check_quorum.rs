@@ -5,6 +5,9 @@
 //! pauses as soon as the leader lease ends, after half an election timeout, so one late response would cause
 //! an election.
 //!
+//! With fewer than four voters no election is blocked. But a learner that hears only that leader would never notice
+//! that it has none, and keep its clients' watches open. So the heartbeats to learners are paused there too.
+//!
 //! The leader pauses before it steps down, so that it can resume if a late response restores its quorum. Only
 //! liveness depends on the pause: a heartbeat that is not sent is like one that is lost.
 
@@ -44,7 +47,13 @@ struct Follower {
 impl CheckQuorum {
     /// Starts or ends the pause, or steps down. To be called once per heartbeat `interval` while this member leads in `term`.
     pub(super) async fn tick(&mut self, group: &Group, term: u64, interval: Duration) {
-        let is_paused = group.possible_voters().len() >= VOTERS_MIN && !self.has_quorum(group, interval);
+        let voters = group.possible_voters();
+        let mut learners = &group.configuration().learners - &voters;
+        let blocks_elections = voters.len() >= VOTERS_MIN;
+        let lacks_quorum = (blocks_elections || !learners.is_empty()) && !self.has_quorum(group, interval);
+        learners.retain(|_| lacks_quorum);
+        *group.quorum.network.paused_learners.lock() = learners;
+        let is_paused = blocks_elections && lacks_quorum;
         group.paused_term.store(if is_paused { term } else { 0 }, Ordering::Relaxed);
         self.paused = if is_paused { self.paused + interval } else { Duration::ZERO };
         if self.paused > group.election * PAUSE_TIMEOUTS {

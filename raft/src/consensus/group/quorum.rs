@@ -28,7 +28,7 @@ const SPARE_AFTER: Duration = Duration::from_millis(1);
 
 /// State shared by a group's heartbeat rounds.
 pub(super) struct Quorum {
-    network: Network,
+    pub(super) network: Network,
     /// Pause before a heartbeat to a voter is retried.
     heartbeat: Duration,
     /// The members that completed the last round.

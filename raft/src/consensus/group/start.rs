@@ -66,6 +66,7 @@ impl Starter {
             reversions: Arc::clone(&reversions),
             applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
+            paused_learners: Arc::default(),
         };
         let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
         let quorum = Arc::new(Quorum::new(network.clone(), heartbeat));

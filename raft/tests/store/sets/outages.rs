@@ -246,3 +246,17 @@ async fn a_write_does_not_wait_for_the_stalled_former_leader_of_another_set() {
     cluster.server(leader).syncs.send_replace(true);
     assert_eq!(gateway.get("z", 0).await.unwrap().version, 2, "it is written once");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_hears_only_a_leader_without_a_quorum_has_no_leader() {
+    let cluster = six().await;
+    let old = cluster.store(1).leader().expect("a home leader");
+    for is_cut in [true, false] {
+        for (one, other) in (1..=3).filter(|id| *id != old).flat_map(|id| [(id, old), (id, 6)]) {
+            cluster.network.hold(one, other, is_cut);
+            cluster.network.hold(other, one, is_cut);
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.store(6).leader().is_none(), is_cut);
+    }
+}
