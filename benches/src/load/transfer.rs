@@ -19,7 +19,7 @@ use crate::clock;
 /// The keys at which the accounts are divided into three equal parts.
 pub(crate) const BOUNDARIES: &str = "/transfers/1/,/transfers/2/";
 const PREFIX: &str = "/transfers/";
-/// Nobody writes it during the transfers, like the key of a lock that is held.
+/// A key that the transfers read but never write, like that of a held lock.
 const GUARD: &str = "/transfers/0/guard";
 const OPENING_BALANCE: i64 = 1000;
 
