@@ -11,8 +11,8 @@ use crate::consensus::Memberships;
 use crate::local::identity::Identity;
 use crate::local::{Met, StoreConfig, Versions};
 use crate::replica::{AppliedState, Lifecycle};
-use crate::transport::{Known, Links, Refused, Us};
-use crate::types::{Error, Spawners};
+use crate::transport::{Known, Links, Us};
+use crate::types::Spawners;
 
 /// The transport's source of peer addresses and identities.
 pub(crate) struct Peers {
@@ -58,9 +58,7 @@ impl Peers {
                 met: Arc::new(move |id| met.applied.store_of(id).or_else(|| met.met.known(id))),
                 urls: Arc::new(move || ours.urls(ours.member)),
                 reached_at: Arc::new(move |id, urls| _ = announced.announced_urls.lock().insert(id, urls)),
-                shut_out: Arc::new(move |reason| {
-                    lifecycle.fail(if *reason == Refused::Removed { Error::Removed } else { Error::Wiped })
-                }),
+                shut_out: Arc::new(move |reason| lifecycle.fail(reason.fatal_error())),
             },
             dialer: config.dialer.clone(),
             urls: Arc::new(move |id| theirs.urls(id)),

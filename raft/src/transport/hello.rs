@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use super::traffic::Traffic;
 use crate::local::identity::has_same_flags;
 use crate::local::{Announcement, Versions, set_disagreement};
-use crate::types::{HOME, TRANSFERS};
+use crate::types::{Error, HOME, TRANSFERS};
 
 /// The magic number at the start of every handshake request.
 const MAGIC: u32 = 0x4b50_4545;
@@ -68,6 +68,13 @@ pub(crate) enum Refused {
     #[error("{0}")]
     #[serde(skip)]
     Version(String),
+}
+
+impl Refused {
+    /// Returns the error that stops this member, for a rejection that is passed to [`Us::shut_out`].
+    pub(crate) fn fatal_error(&self) -> Error {
+        if *self == Refused::Removed { Error::Removed } else { Error::Wiped }
+    }
 }
 
 /// This member's identity, and its callbacks for looking up peers.

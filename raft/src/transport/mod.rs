@@ -38,7 +38,7 @@ mod port;
 mod relay;
 mod traffic;
 
-pub(crate) use hello::{Known, Refused, Us};
+pub(crate) use hello::{Known, Us};
 pub(crate) use link::{Answer, CallError, Link};
 pub(crate) use links::Links;
 pub(crate) use port::{Admitted, admit, admit_transfer};

@@ -85,14 +85,19 @@ impl Running {
     }
 
     /// Ends it by `signal`; panics if that does not end it well.
-    pub fn end(mut self, signal: &str) {
+    pub fn end(self, signal: &str) {
         self.signal(signal);
+        assert_eq!(self.exit_code(), Some(0), "{signal} ends it well");
+    }
+
+    /// Waits for the process to exit. `None` if a signal killed it.
+    pub fn exit_code(mut self) -> Option<i32> {
         let deadline = Instant::now() + DEADLINE;
         while self.0.try_wait().expect("its state").is_none() {
-            assert!(Instant::now() < deadline, "{signal} does not end it");
+            assert!(Instant::now() < deadline, "the process does not exit");
             std::thread::sleep(Duration::from_millis(10));
         }
-        assert_eq!(self.0.wait().expect("it ends").code(), Some(0), "{signal} ends it well");
+        self.0.wait().expect("it ends").code()
     }
 }
 

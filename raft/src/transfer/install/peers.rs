@@ -15,7 +15,7 @@ use crate::local::identity::Identity;
 use crate::replica::Lifecycle;
 use crate::transport::{Known, Links, Us, admit_transfer, kinds};
 use crate::types::request::Member;
-use crate::types::{Connection, Dialer, Error, Spawners, codec};
+use crate::types::{Connection, Dialer, Spawners, codec};
 
 /// The members of the cluster, as far as this member knows them.
 #[derive(Debug, Default)]
@@ -109,8 +109,7 @@ impl RebuildPort {
             reached_at: Arc::new(move |id, peer_urls| {
                 announced.lock().learn([Member { id, peer_urls, ..Member::default() }], []);
             }),
-            // This member's ID is new, or it has kept its store ID, so the rejection must be for a removal.
-            shut_out: Arc::new(move |_| ending.fail(Error::Removed)),
+            shut_out: Arc::new(move |reason| ending.fail(reason.fatal_error())),
         };
         let links = Links {
             us,

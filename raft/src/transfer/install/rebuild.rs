@@ -123,8 +123,8 @@ impl Rebuild {
     /// Returns once the directory has a verified new store. Waits for peers, and for space.
     ///
     /// # Errors
-    /// [`Error::Removed`]; [`Error::Version`] if this member does not allow the cluster version; [`Error::Storage`] from the disk, or if a
-    /// single member has lost data.
+    /// [`Error::Removed`]; [`Error::Wiped`]; [`Error::Version`] if this member does not allow the cluster version; [`Error::Storage`] from
+    /// the disk, or if a single member has lost data.
     pub async fn run(mut self) -> Result<()> {
         let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
         let mut log = WaitLog::default();

@@ -121,10 +121,10 @@ where
         Some(Err(error)) => {
             // Ignore the storage's result: it is either a success, or possibly the same error again.
             let _ = storage.end().await;
-            return if matches!(error, ServeError::Store(raft::Error::Damaged)) {
-                Ok(End::Behind)
-            } else {
-                Err(error)
+            return match error {
+                ServeError::Store(raft::Error::Damaged) => Ok(End::Behind),
+                ServeError::Store(reason @ raft::Error::Removed) => end_for(reason),
+                error => Err(error),
             };
         }
         None => return storage.end().await.map(|()| End::Over),

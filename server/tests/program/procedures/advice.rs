@@ -39,26 +39,39 @@ async fn a_rebuild_without_a_quorum_rejects_clients_and_advises_a_force() {
     assert_eq!(hosts.get(0, "key").await.as_deref(), Some("value"));
 }
 
-#[tokio::test]
-async fn a_rebuild_with_a_quorum_advises_a_removal() {
+/// Returns five members, after removing member `removed` while the rebuild of member 3 waits for the stopped member 4.
+async fn remove_during_a_rebuild(removed: usize) -> Hosts {
     let mut hosts = Hosts::found(5);
     hosts.put(4, "key", "value").await;
-    let lost =
-        MaintenanceClient::new(hosts.connect(4).await).status(StatusRequest {}).await.unwrap().into_inner();
+    let status = MaintenanceClient::new(hosts.connect(removed).await).status(StatusRequest {}).await.unwrap();
     hosts.stop(4);
     hosts.get(3, "key").await;
     hosts.kill(3);
     remove(&hosts, 3, ".seg");
     hosts.spawn(3, 5, "");
     assert!(hosts.logs(3, "etcdctl member remove").contains("needs a response from members"));
-    let request = MemberRemoveRequest { id: lost.header.unwrap().member_id };
+    let request = MemberRemoveRequest { id: status.into_inner().header.unwrap().member_id };
     let remove = async || {
         let mut cluster = ClusterClient::new(hosts.connect(0).await);
         (cluster.member_remove(request).await.is_ok() || hosts.members(0).await == 4).then_some(())
     };
     eventually("the removal", remove).await;
+    hosts
+}
+
+#[tokio::test]
+async fn a_rebuild_with_a_quorum_advises_a_removal() {
+    let hosts = remove_during_a_rebuild(4).await;
     hosts.logs(3, READY);
     assert_eq!(hosts.get(3, "key").await.as_deref(), Some("value"));
+}
+
+/// The chart recognizes a removed member by this exit code.
+#[tokio::test]
+async fn a_member_that_is_removed_during_its_rebuild_exits_with_0() {
+    let mut hosts = remove_during_a_rebuild(3).await;
+    hosts.logs(3, "cannot rejoin on its data directory");
+    assert_eq!(hosts.exit_code(3), Some(0));
 }
 
 #[tokio::test]

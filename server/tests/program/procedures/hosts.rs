@@ -98,6 +98,11 @@ impl Hosts {
         lines.rest().join("\n")
     }
 
+    /// Waits for a member to exit by itself.
+    pub(super) fn exit_code(&mut self, n: usize) -> Option<i32> {
+        self.running[n].take().unwrap().0.exit_code()
+    }
+
     pub(super) fn kill(&mut self, n: usize) {
         self.running[n] = None;
     }
