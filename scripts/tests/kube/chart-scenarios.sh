@@ -68,6 +68,8 @@ scenario_upgrade() {
 
   say "the peer CA changes in the way that the error names"
   { new_ca next-ca; issue next-ca next "DNS:*.$DOMAIN,DNS:*.$DOMAIN.cluster.local"; } >/dev/null 2>&1
+  k create secret generic keelson-other-ca --from-file=tls.crt=peer.crt,tls.key=peer.key,ca.crt=next-ca.crt >/dev/null
+  rejected "trust different CAs" upgrade tls.peerSecretName=keelson-other-ca
   k create secret generic keelson-next --from-file=tls.crt=next.crt,tls.key=next.key,ca.crt=next-ca.crt >/dev/null
   for secret in keelson-next keelson-peer; do
     rejected "trust different CAs" upgrade tls.peerSecretName=keelson-next
