@@ -274,23 +274,23 @@ serves_certificate() {
   [ "$(openssl s_client -connect "$NET.1:2379" </dev/null | openssl x509)" = "$(cat "$PKI/etcd/server.crt")" ]
 }
 
-# overwrite_node3: copies the data directory, and later copies it back over the running member, as kubeadm 1.37.3 can.
+# overwrite_node3: copies the data directory, and later copies it back over the running member, as kubeadm 1.37.3 can. The member must
+# exit, and rebuild its store at the next start.
 overwrite_node3() {
-  local data=$DIR/node3/var/lib/etcd before
+  local data=$DIR/node3/var/lib/etcd
   rm -rf "$DIR/copy"
   wait_until cp -rT "$data" "$DIR/copy"
   await_writes
   cp -rT "$DIR/copy" "$data"
   wait_until logged etcd-3 "overwritten with an older copy"
   stop TERM etcd-3
-  before=$(find "$data" -type f -exec cksum {} + | sort)
   run 3 etcd
-  wait_until logged etcd-3 "keep this directory, and replace the member"
-  stop KILL etcd-3
-  [ "$(find "$data" -type f -exec cksum {} + | sort)" = "$before" ] || fail "the rejected start changed the directory"
+  wait_until logged etcd-3 "failed to open the store; rebuilding it"
+  wait_until logged etcd-3 "snapshot installed"
 }
 
 replace_node3() {
+  stop TERM etcd-3
   wait_until ctl 1 member remove "$(ctl 1 member list | awk -F', ' '$3 == "node3" {print $1}')"
   k -n kube-system delete pod etcd-node3 --force >/dev/null 2>&1
   rm -r "$DIR/node3"
@@ -397,8 +397,10 @@ rm -r "$DIR"/node1/var/lib/etcd/kubeadm-backup-etcd-*
 check_writes
 
 for layout in with without; do
-  say "an older copy overwrites node 3, $layout keelson-store; it is rejected, and the node joins again"
+  say "an older copy overwrites node 3, $layout keelson-store; it rebuilds its store"
   overwrite_node3
+  check_writes
+  say "node 3 is replaced"
   replace_node3
   check_writes
 done
