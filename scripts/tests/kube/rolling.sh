@@ -102,7 +102,8 @@ say "m$dead is dead, and so is its disk"
 sleep 5
 id=$(etcdctl member list | awk -F', ' -v url="$(peer_url $dead)" '$4 == url {print $1}')
 AT=$(client_url $((dead % 3 + 1))),$(client_url $(((dead + 1) % 3 + 1)))
-wait_for "m$dead removed" 60 "Member $id removed" eval 'etcdctl member remove '"$id"' | grep -o "^Member [0-9a-f]* removed"'
+# etcdctl pads the ID to 16 characters here, but not in the member list.
+wait_for "m$dead removed" 60 "Member $id removed" eval 'etcdctl member remove '"$id"' | tr -s " " | grep -o "^Member [0-9a-f]* removed"'
 wait_for "m$dead added" 60 "Member" eval 'etcdctl member add m'"$dead"' --peer-urls='"$(peer_url $dead)"' | grep -o "^Member" | head -1'
 unset AT
 restart_member "$dead" --initial-cluster-state existing
