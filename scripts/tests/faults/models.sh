@@ -9,5 +9,4 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
-cargo build --quiet --release -p models
-exec target/release/models "$@"
+exec cargo run --quiet --release -p models -- "$@"

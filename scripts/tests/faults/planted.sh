@@ -44,7 +44,7 @@ fi
 packages=(-p simtest)
 # Selects the same features as the release build of scripts/tests/run, so that its dependencies are reused.
 [ "$PROFILE" != release ] || packages=(--workspace --bin simtest)
-(cd "$copy" && cargo build --quiet --profile "$PROFILE" "${packages[@]}")
+(cd "$copy" && cargo build --quiet --profile "$PROFILE" --target-dir target "${packages[@]}")
 
 # The first seed that fails from $from on in a world of so many members and groups, with what is wrong; nothing if none does.
 failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION REPAIR
