@@ -45,6 +45,9 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member that bootstraps a new cluster waits for its peers' member lists; as in etcd. The peers need not be running yet, and
 /// the peer handshake repeats the checks.
 const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a joining member retries. A peer that lags or has just restarted reports the members from before the addition.
+const JOIN_RETRY_TIME: Duration = Duration::from_secs(3);
+const JOIN_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Advice for when a proxy in front of a peer blocks the upgrade.
 const PASS_UPGRADE: &str = "forward TCP, or pass the upgrade to keelson-raft on; for nginx add `proxy_http_version 1.1; \
      proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;`";
@@ -237,11 +240,24 @@ struct Told {
 }
 
 /// Checks with the other members whether a member without data may start as configured. Returns its IDs and initial cluster configuration,
-/// which a joining member takes from its peers.
+/// which a joining member takes from its peers. A joining member retries for [`JOIN_RETRY_TIME`].
 ///
 /// # Errors
 /// The reason for the rejection, with etcd's message where etcd has one.
 pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, String> {
+    let deadline = Instant::now() + JOIN_RETRY_TIME;
+    loop {
+        match agree_once(origin.clone(), tls).await {
+            Err(reason) if !origin.founds && Instant::now() < deadline => {
+                tracing::debug!(reason, "failed to join the cluster; retrying");
+                tokio::time::sleep(JOIN_RETRY_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn agree_once(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, String> {
     let others = origin.members.iter().filter(|member| member.id != origin.member_id);
     let urls = others.flat_map(|member| &member.peer_urls);
     let founds = origin.founds;

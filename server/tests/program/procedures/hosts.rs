@@ -75,8 +75,8 @@ impl Hosts {
         self.running[n] = Some(Running::ready(&mut self.command(n, listed, more)));
     }
 
-    /// Adds member `n` to the cluster of those before it, and waits until it votes.
-    pub(super) async fn add(&mut self, n: usize) {
+    /// Adds member `n` to the member list, without starting it.
+    pub(super) async fn announce(&self, n: usize) {
         let request = pb::MemberAddRequest { peer_ur_ls: vec![self.peer_url(n)], is_learner: false };
         let add = async || {
             let mut cluster = ClusterClient::new(self.connect(0).await);
@@ -84,6 +84,11 @@ impl Hosts {
             is_added.then_some(())
         };
         eventually("the addition", add).await;
+    }
+
+    /// Adds member `n` to the cluster of those before it, and waits until it votes.
+    pub(super) async fn add(&mut self, n: usize) {
+        self.announce(n).await;
         self.start(n, n + 1, "--initial-cluster-state=existing");
         eventually("a vote", async || {
             (crate::common::page(self.address(n), "GET", "/readyz").await.status == 200).then_some(())

@@ -32,3 +32,14 @@ fn systemd_hears_of_readiness_only_with_a_quorum() {
     hosts.spawn(1, 3, "");
     assert!((0..12).any(|_| next() == "READY=1"));
 }
+
+#[tokio::test]
+async fn a_new_member_retries_while_its_peer_does_not_list_it() {
+    let mut hosts = Hosts::found(1);
+    hosts.put(0, "key", "value").await;
+    hosts.spawn(1, 2, "--initial-cluster-state=existing --log-level=debug");
+    assert!(hosts.logs(1, "failed to join the cluster; retrying").contains("member count is unequal"));
+    hosts.announce(1).await;
+    hosts.logs(1, READY);
+    assert_eq!(hosts.get(1, "key").await.as_deref(), Some("value"));
+}
