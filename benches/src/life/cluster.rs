@@ -289,6 +289,7 @@ impl Cluster {
 
     fn check_exits(&mut self) -> Result {
         for number in self.numbers() {
+            let identity = self.data_directory(number).join("IDENTITY");
             let member = self.member(number);
             let Some(process) = member.process.as_mut().filter(|_| member.state != State::Leaving) else {
                 continue;
@@ -296,8 +297,10 @@ impl Cluster {
             let Some(status) = process.exit_status() else { continue };
             let output = process.read_output();
             let last = output.lines().last().unwrap_or_default();
-            // As in etcd, a new member exits if it reaches no peer, and its supervisor restarts it.
-            if !(member.saw_outage && last.contains("could not retrieve cluster information")) {
+            // As in etcd, a new member exits if it reaches no peer or cannot create its first files, and its supervisor restarts it.
+            let is_expected = last.contains("could not retrieve cluster information")
+                || (last.contains("No space left on device") && !identity.exists());
+            if !(member.saw_outage && is_expected) {
                 return Err(Finding::new("exited", format!("m{number}, {status}: {last}")));
             }
             member.process = None;
