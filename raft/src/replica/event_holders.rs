@@ -11,6 +11,7 @@ use engine::KeyRange;
 use engine::log::GroupId;
 
 use crate::state::{Moved, Placement};
+use crate::types::HOME;
 use crate::types::sets::{FIRST_SET, SetId};
 
 /// Maximum number of moves that are remembered below the compaction revision.
@@ -67,6 +68,12 @@ impl EventHolders {
     /// Whether this member has the log of `group`. Valid only for a group that is not dropped.
     pub(crate) fn has_group(&self, group: GroupId) -> bool {
         self.placement.is_own(group)
+    }
+
+    /// Whether the keys are assigned to groups other than home. The first leader of a cluster that is founded with several sets assigns them
+    /// all at once. That changes their holders without a move or a new epoch.
+    pub(crate) fn is_assigned(&self) -> bool {
+        self.placement.ranges.owner(b"") != HOME
     }
 
     /// The newest epoch.

@@ -135,16 +135,18 @@ impl Inner {
         self.cohorts.changed.notify_one();
     }
 
-    /// Ends the long polls that began before the last move of keys between replica sets: they may be waiting at the wrong set. Call it
+    /// Ends the long polls that began before the last move or assignment of keys: they may be waiting at the wrong set. Call it
     /// after each applied write.
     pub(in crate::watch) fn check_moves(&mut self, sources: &Sources) {
         if self.cohorts.all.is_empty() {
             return;
         }
-        let epoch = sources.applied.event_holders().epoch();
+        let holders = sources.applied.event_holders();
         let live = self.cohorts.all.iter().take_while(|(id, _)| id.stream.is_none());
-        for running in live.filter_map(|(_, cohort)| cohort.running.as_ref()) {
-            if running.epoch != epoch {
+        for (_, cohort) in live {
+            if let Some(running) = &cohort.running
+                && (running.epoch != holders.epoch() || cohort.is_assigned != holders.is_assigned())
+            {
                 running.hurry.notify_one();
             }
         }
@@ -167,6 +169,7 @@ impl Inner {
                 watchers.clone().map(|watcher| watcher.next - 1).fold(sources.engine.revision(), i64::min);
         }
         cohort.epoch = holders.epoch_at(cohort.position);
+        cohort.is_assigned = holders.is_assigned();
         if cohort.departed * 2 > cohort.watchers.len() {
             let mut wants = Wants::default();
             watchers.for_each(|watcher| wants.add(watcher));
@@ -209,7 +212,10 @@ impl Inner {
     fn regroup(&mut self, sources: &Sources, id: &CohortId, holders: &EventHolders) {
         let cohort = &self.cohorts.all[id];
         let (position, is_live) = (cohort.position, id.stream.is_none());
-        if is_live && holders.epoch_at(position) == cohort.epoch {
+        if is_live
+            && holders.epoch_at(position) == cohort.epoch
+            && holders.is_assigned() == cohort.is_assigned
+        {
             return;
         }
         for watcher in cohort.watchers.clone() {
@@ -335,7 +341,11 @@ impl Inner {
 
 impl Cohort {
     /// The revision of the next move that takes watched keys from one of the cohort's source sets to a set outside them.
+    /// Returns the cohort's position if its sources may be outdated already.
     fn next_move(&self, id: &CohortId, holders: &EventHolders) -> Option<i64> {
+        if self.is_assigned != holders.is_assigned() {
+            return Some(self.position);
+        }
         let Some(mut moves) = holders.moves_since(self.epoch) else { return Some(self.position) };
         let leaves = moves.find(|moved| {
             id.sets.contains(&moved.from)

@@ -62,6 +62,8 @@ pub(super) struct Cohort {
     pub(super) position: i64,
     /// The placement epoch by which the watchers were grouped. All moves up to this epoch are at or below `position`.
     pub(super) epoch: u32,
+    /// [`EventHolders::is_assigned`] when the watchers were grouped.
+    pub(super) is_assigned: bool,
     /// The revision to reach without long polling: no round waits for a change while `position` is below it.
     pub(super) target: i64,
     /// Watchers that are due a periodic progress notification, each with the revision that `position` must reach first.

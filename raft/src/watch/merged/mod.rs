@@ -16,7 +16,7 @@
 //!
 //! INVARIANTS
 //! * A cohort's position is at or below this member's revision, and the position of each of its sources.
-//! * It does not pass a move of its keys to a set that it has not asked. Its watchers are regrouped there.
+//! * It does not pass a move or the first assignment of its keys to a set that it has not asked. Its watchers are regrouped there.
 //! * A stream's progress notification is at or below the position of each of its watchers, and at or above every event before it.
 
 mod advance;

@@ -171,7 +171,12 @@ impl WatchStream {
             watch_id = state.next_id;
             state.next_id += 1;
         }
-        let next = if create.start_revision == 0 { revision + 1 } else { create.start_revision };
+        let next = match create.start_revision {
+            0 => revision + 1,
+            // An empty store has no events, and before its first election no log to read them from.
+            1 if revision == 1 => 2,
+            start => start,
+        };
         let watcher = Watcher {
             range: range.clone(),
             next,

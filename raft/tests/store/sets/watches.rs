@@ -433,3 +433,30 @@ async fn streams_from_before_the_division_go_on_and_outlast_it() {
         assert_eq!(receive(stream, 1).await, ["z@9 2>3"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_from_before_the_first_election_gets_the_events_of_all_sets() {
+    let (mut cluster, mut streams) = (unstarted(), Vec::new());
+    for id in [1, 4] {
+        cluster.open(id).await;
+        for (start, start_revision) in [("a", 0), ("a", 1), ("x", 0)] {
+            let mut stream = cluster.store(id).watch_stream();
+            stream.create(WatchCreate { start_revision, ..keys(start, "") });
+            assert!(next(&mut stream).await.created);
+            streams.push((id, start, stream));
+        }
+    }
+    for id in [2, 3, 5, 6] {
+        cluster.open(id).await;
+    }
+    for id in 1..=6 {
+        cluster.joined(id).await;
+    }
+    put_all(cluster.server(1), &["z"], "1").await;
+    put_all(cluster.server(1), &["a", "z"], "2").await;
+    for (id, start, mut stream) in streams {
+        let want =
+            Vec::from_iter(["z@2 ->1", "a@3 ->2", "z@3 1>2"].into_iter().filter(|event| *event > start));
+        assert_eq!(receive(&mut stream, want.len()).await, want, "member {id}, keys from {start}");
+    }
+}
