@@ -78,6 +78,8 @@ arguments "$(seeds 20)"
 
 define groups/absent-member "$loaded" 'Disk usage stays flat while a member of three raft groups is down, and it returns'
 define groups/integration 'build cargo' "The server's integration tests on three raft groups" scripts/tests/integration.sh groups
+large_transaction=(cargo test --workspace --test api a_prefix_of_100_000_keys_is_read_and_checked -- --ignored)
+define groups/large-transaction 'build cargo' 'A serializable transaction reads 100,000 keys, on one raft group and on three' "${large_transaction[@]}"
 define groups/ranges "$loaded" 'Ranges split, merge and even out under load, and then stay put'
 
 for kind in ext4 xfs btrfs; do
@@ -119,6 +121,8 @@ define sets/endpoint "$member simtest" 'The checked workload on nine members in 
 arguments --seed "$FIRST_SEED"
 quick --operations 2000 --seed "$FIRST_SEED"
 define sets/integration 'build cargo' "The server's API tests on two replica sets" scripts/tests/integration.sh sets
+define sets/large-transaction 'build cargo' 'A serializable transaction reads 100,000 keys of two replica sets' \
+  env TEST_TOPOLOGY=sets "${large_transaction[@]}"
 define sets/recordings 'build cargo' 'All recordings of keys, leases and watches on two replica sets, while ranges move' \
   cargo test --workspace --test differential replica_sets_respond_as_etcd_did_in_all_recordings -- --ignored
 define status-page/check "$loaded chromium playwright" 'top, du and the status page find planted offenders; charts, markup in keys and login'
