@@ -21,7 +21,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
-use crate::common::{Connection, page, served, served_with, settings, soon};
+use crate::common::{Connection, page, served, served_with, settings, soon, topology};
 
 #[test]
 fn names_of_new_users_and_roles_are_limited() {
@@ -89,6 +89,7 @@ fn fragments_stay_within_the_limit_as_encoded() {
         let mut settings = settings(dir.path());
         (settings.max_request_bytes, settings.max_txn_ops, settings.part_keys) =
             (REQUEST_BYTES, 1000, part_keys);
+        topology::allow_large_requests(&mut settings);
         served_with(settings, dir, async |running| {
             let connection = Connection::new(running.client).await;
             let (mut kv, mut leases) =

@@ -11,7 +11,7 @@ use server::pb::etcdserverpb::CompactionRequest;
 use tonic::transport::Channel;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::{served_with, settings};
+use crate::common::{served_with, settings, topology};
 
 /// Runs `test` against each kind of store.
 pub(crate) fn everywhere(test: impl AsyncFn(Client)) {
@@ -31,6 +31,7 @@ pub(crate) fn at_every_url(test: impl AsyncFn(String)) {
             1 => Division::default(),
             _ => Division { groups, boundaries: ["b", "c", "d"].map(str::to_owned).into() },
         };
+        topology::allow_large_requests(&mut settings);
         served_with(settings, dir, async |running| test(format!("http://{}", running.client)).await);
     }
 }

@@ -274,9 +274,9 @@ pub async fn page_with(
     }
 }
 
-/// Waits for `answer`, but not for ever.
+/// Waits for `answer`, and panics after [`topology::deadline`].
 pub async fn soon<T>(answer: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), answer).await.expect("an answer within 20 s")
+    tokio::time::timeout(topology::deadline(), answer).await.expect("a response before the deadline")
 }
 
 /// Polls until `holds` does, within the deadline of [`soon`].

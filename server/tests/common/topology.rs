@@ -7,6 +7,7 @@
 //! | `sets` | the member of `served` is one of six in two sets, unless its directory already has a store |
 
 use std::path::Path;
+use std::time::Duration;
 
 use raft::request::Member;
 use raft::{Division, Origin};
@@ -49,6 +50,19 @@ pub fn flags() -> Vec<String> {
         return Vec::new();
     }
     vec![format!("--raft-groups={GROUPS}"), format!("--raft-boundaries={}", BOUNDARIES.join(","))]
+}
+
+/// How long a test waits for a result. With sets, six unoptimized members share the cores.
+pub fn deadline() -> Duration {
+    Duration::from_secs(if topology() == Topology::Sets { 60 } else { 20 })
+}
+
+/// With sets, raises the request timeout from 7 s to 35 s, for requests with thousands of keys. An optimized build does not need this.
+pub fn allow_large_requests(settings: &mut Settings) {
+    if topology() == Topology::Sets {
+        // The request timeout is 5 s plus two election timeouts.
+        settings.election_ms = 15_000;
+    }
 }
 
 /// The five members that form two sets with the test's member. That one is in the second set, so it never leads the home group.
