@@ -21,7 +21,7 @@ async fn summarize(client: &Client, writes: usize) -> Transaction {
 }
 
 #[test]
-#[ignore = "takes over a minute without optimization"]
+#[ignore = "takes half a minute without optimization"]
 fn a_prefix_of_100_000_keys_is_read_and_checked() {
     const KEYS: usize = 100_000;
     everywhere(async |client| {
