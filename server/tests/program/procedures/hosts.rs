@@ -26,6 +26,18 @@ pub(super) struct Hosts {
     root: tempfile::TempDir,
 }
 
+impl Drop for Hosts {
+    /// Prints the members' unread logs if the test has failed.
+    fn drop(&mut self) {
+        for (n, member) in self.running.iter_mut().enumerate() {
+            if let Some((running, lines)) = member.take_if(|_| std::thread::panicking()) {
+                drop(running);
+                println!("log of m{n}:\n{}", lines.rest().join("\n"));
+            }
+        }
+    }
+}
+
 impl Hosts {
     /// Without a member.
     pub(super) fn new() -> Hosts {
