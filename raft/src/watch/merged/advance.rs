@@ -142,10 +142,11 @@ impl Inner {
             return;
         }
         let holders = sources.applied.event_holders();
+        let is_assigned = holders.is_assigned();
         let live = self.cohorts.all.iter().take_while(|(id, _)| id.stream.is_none());
         for (_, cohort) in live {
             if let Some(running) = &cohort.running
-                && (running.epoch != holders.epoch() || cohort.is_assigned != holders.is_assigned())
+                && (running.epoch != holders.epoch() || cohort.is_assigned != is_assigned)
             {
                 running.hurry.notify_one();
             }
