@@ -77,8 +77,12 @@ impl Peers {
         let _ = self.applied.subscribe_members().wait_for(is_excluded).await;
     }
 
-    /// A member's peer URLs, even if it was removed: those in the log first, then those that it announced.
+    /// A member's peer URLs, even if it was removed: those in the log first, then those that it announced. Empty for a peer of the
+    /// old cluster, whose response could stop this member as removed.
     fn urls(&self, id: u64) -> Vec<String> {
+        if self.is_in_old_cluster(id) {
+            return Vec::new();
+        }
         let mut urls = match self.applied.members().into_iter().find(|member| member.id == id) {
             Some(member) => member.peer_urls,
             None => self.applied.removed_members().remove(&id).unwrap_or_default(),
@@ -94,6 +98,9 @@ impl Peers {
         if self.has_left(id) {
             return Known::Removed;
         }
+        if self.is_in_old_cluster(id) {
+            return Known::Unsure("this member has left the cluster with --force-new-cluster".to_owned());
+        }
         if !self.applied.members().iter().any(|member| member.id == id) && !self.is_in_raft(id) {
             // It may have joined while this member was down, and may lead by now.
             return Known::Member(store);
@@ -102,6 +109,14 @@ impl Peers {
             Ok(known) => Known::Member(known),
             Err(error) => Known::Unsure(error.to_string()),
         }
+    }
+
+    /// Whether a peer belongs to the cluster that this member left by forcing a new one. The two logs have forked, so the peer's raft
+    /// messages must not arrive, even before its removal is committed. Until a member is added, unknown peers count too: they joined
+    /// the old cluster while this member was down.
+    fn is_in_old_cluster(&self, id: u64) -> bool {
+        let Some(old) = self.applied.members_before_force.get() else { return false };
+        id != self.member && (old.contains(&id) || self.applied.member_ids().is_subset(old))
     }
 
     /// Whether a member was removed, and is no longer in the raft configuration.

@@ -81,6 +81,9 @@ pub(crate) async fn start_groups(
     }
     // A cluster that has never applied an entry has no state to continue from.
     if is_forced && starter.applied.index() > 0 {
+        let mut members = starter.applied.member_ids();
+        members.extend(starter.applied.removed_members().into_keys());
+        starter.applied.members_before_force.get_or_init(|| members);
         let logs: Vec<_> =
             prepared.iter().zip(&ends).map(|(group, end)| (group.store.view(), end.1)).collect();
         discarded::report(&starter.applied.snapshot(), &home.store.view(), &logs).await;

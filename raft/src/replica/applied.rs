@@ -48,6 +48,8 @@ pub(crate) struct AppliedState {
     initial_members: Vec<Member>,
     /// After a start that forces a new cluster: the last revision that was known to be committed.
     pub(crate) forced_after: std::sync::OnceLock<i64>,
+    /// After such a start: the old cluster's members, including this one and those already removed.
+    pub(crate) members_before_force: std::sync::OnceLock<BTreeSet<u64>>,
 }
 
 /// The state machine's handle for changing and publishing the applied state.
@@ -387,6 +389,7 @@ impl StateWriter {
             log_floor: watch::Sender::new(state.log_floor),
             members_changed: watch::Sender::new(()),
             forced_after: std::sync::OnceLock::new(),
+            members_before_force: std::sync::OnceLock::new(),
             is_learner: AtomicBool::new(false),
             state: Mutex::new(state),
             member,

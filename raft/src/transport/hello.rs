@@ -46,7 +46,7 @@ pub(crate) enum Known {
     Removed,
     /// The peer is a member, with this store ID.
     Member(u64),
-    /// The peer cannot be admitted, because its store ID could not be persisted. Holds the error text.
+    /// The peer cannot be admitted now, for example because its store ID could not be persisted. Holds the error text.
     Unsure(String),
 }
 

@@ -442,3 +442,51 @@ async fn the_one_that_is_left_goes_on_alone() {
     cluster.open(lost).await;
     ends(&cluster, lost).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_forced_member_with_a_slow_disk_ignores_its_running_old_cluster() {
+    #[derive(PartialEq)]
+    enum OldCluster {
+        Unchanged,
+        RemovedIt,
+        HasUnknownLeader,
+    }
+    use OldCluster::{HasUnknownLeader, RemovedIt, Unchanged};
+    for (groups, old) in [(1, Unchanged), (3, Unchanged), (1, RemovedIt), (1, HasUnknownLeader)] {
+        let division = Division { groups, ..Division::default() };
+        let mut cluster = Cluster::divided(3, &division);
+        cluster.rules = AT_ONCE;
+        for id in 1..=3 {
+            cluster.open(id).await;
+        }
+        for id in 1..=3 {
+            cluster.joined(id).await;
+        }
+        let forced = cluster.leader().await;
+        let revision = cluster.server(forced).put("common", "1").await;
+        cluster.kill(forced).await;
+        let leader = cluster.leader().await;
+        cluster.server(leader).put("old", "1").await;
+        if old == RemovedIt {
+            change(&cluster, MemberChange::Remove(forced)).await.expect("removed");
+        } else if old == HasUnknownLeader {
+            let new = cluster.add(false).await.expect("added");
+            cluster.join(new).await;
+            cluster.joined(new).await;
+            cluster.store(leader).move_leader(new).await.expect("moved");
+        }
+
+        cluster.forces_new_cluster = true;
+        cluster.open(forced).await;
+        // The old leader reconnects before the removals are committed.
+        cluster.server(forced).sync_time.send_replace(Duration::from_secs(1));
+        cluster.joined(forced).await;
+        cluster.decided_by(&[forced]).await;
+        assert_eq!(cluster.store(forced).members().len(), 1);
+        assert_eq!(cluster.server(forced).get("old", 0).await, None);
+        assert_eq!(cluster.server(forced).put("new", "1").await, revision + 1);
+        if old != RemovedIt {
+            ends(&cluster, leader).await;
+        }
+    }
+}
