@@ -126,6 +126,7 @@ async fn compare(
     keelson: SocketAddr,
 ) -> (Vec<(Step, Outcome)>, Option<Difference>) {
     let mut etcd = Peer::connect(etcd).await;
+    soon(etcd.until_storage_is_upgraded()).await;
     let mut keelson = Peer::connect(keelson).await;
     let mut story: Box<dyn Teller> =
         if seed.is_multiple_of(3) { Box::new(Office::new(seed)) } else { Box::new(Story::new(seed)) };

@@ -47,6 +47,17 @@ impl Peer {
         }
     }
 
+    /// Waits until the storage version matches the server's version. A new etcd raises it in the background, while it already serves.
+    pub(crate) async fn until_storage_is_upgraded(&mut self) {
+        loop {
+            let status = self.maintenance.status(pb::StatusRequest {}).await.expect("a status").into_inner();
+            if status.storage_version.split('.').take(2).eq(status.version.split('.').take(2)) {
+                return;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(25)).await;
+        }
+    }
+
     /// Does one step.
     pub(crate) async fn take(&mut self, step: &Step) -> Outcome {
         match step {
