@@ -16,6 +16,7 @@ use crate::common::members::Members;
 use crate::common::page;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::surroundings::Proxy;
+use crate::common::topology::{Topology, topology};
 
 mod safety;
 
@@ -160,8 +161,10 @@ async fn the_mirror_outlasts_the_restart_of_each_member() {
 
 #[tokio::test]
 async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
-    const PUTS: u32 = 4000;
     const ROUND_TRIP: Duration = Duration::from_millis(20);
+    // With groups, a guard on another group's key makes a cross-group transaction. Those commit one at a time, so a smaller burst
+    // makes a longer backlog.
+    let puts = if topology() == Topology::Groups { 1000 } else { 4000 };
     let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
     let (client, standby) = (connect(source.client(0)).await, connect(target.client(0)).await);
     for client in [&client, &standby] {
@@ -171,7 +174,7 @@ async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
     link.set_latency(ROUND_TRIP / 2);
     let mirror = Mirror::start(&[source.client(0)], &[link.address()]);
     hold_lock(&client, 7, 8).await;
-    stream::iter(0..PUTS)
+    stream::iter(0..puts)
         .for_each_concurrent(256, async |n| _ = put(&client, &format!("k{}", n % 999), 0).await)
         .await;
     mirror.reaches(client.revision().await.expect("a revision")).await;
