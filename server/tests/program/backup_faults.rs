@@ -139,6 +139,34 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
 }
 
 #[tokio::test]
+async fn backups_keep_two_continuations_of_one_directory_apart() {
+    let place = Place::new();
+    let (member, address) = start(&place, &[]);
+    put(&connect(address).await, "/secrets/k", "COMMON".repeat(200)).await;
+    member.end("TERM");
+    let copy = place.files("data");
+    let mut segments = Vec::new();
+    // Equal lengths, so that the segments' lengths do not tell them apart.
+    for marker in ["FIRST", "OTHER"] {
+        std::fs::remove_dir_all(place.path("data")).unwrap();
+        std::fs::create_dir(place.path("data")).unwrap();
+        for (name, bytes) in &copy {
+            std::fs::write(place.path("data").join(name), bytes).unwrap();
+        }
+        let (_member, address) = start(&place, &[]);
+        put(&connect(address).await, "/secrets/k", marker.repeat(200)).await;
+        expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("to 3,"));
+        expect(place.run(&format!("restore --from bk --data-dir {marker}")), Ok("up to revision 3"));
+        let has = |bytes: &[u8], text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
+        assert!(place.files(marker).values().any(|bytes| has(bytes, marker)), "{marker} is not restored");
+        let (name, bytes) = place.files("bk").into_iter().find(|(_, bytes)| has(bytes, marker)).unwrap();
+        assert!(!has(&bytes, "COMMON"), "{name} continues a segment of the copy");
+        segments.push(name);
+    }
+    assert_ne!(segments[0], segments[1]);
+}
+
+#[tokio::test]
 async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
     const EMPTIED: &str = "does not continue the data";
     let (place, client_port, peer_port) = (Place::new(), port(), port());

@@ -189,11 +189,23 @@ pub(super) async fn open_store(
         answers: Budget::new(settings.answer_bytes),
         seed,
     };
+    begin_segment(&opened.engine);
     let store = Store::open_with_spawners(opened, config, spawners, wake, keep).await?;
     if is_rebuilt {
         store.record_snapshot_install();
     }
     Ok(store)
+}
+
+/// Makes the member write to a new log segment. Backups identify a segment by its random incarnation and its length. The directory may be
+/// an older copy, so backups may already hold another continuation of its last segment.
+///
+/// On a nearly full disk the member continues that segment, because it needs the preallocated space.
+fn begin_segment(engine: &Engine) {
+    let needed = u64::from(engine.options().log.segment_bytes);
+    if engine.disk().free_bytes().is_ok_and(|free| free >= needed) {
+        engine.log().end_segment();
+    }
 }
 
 fn engine_options(settings: &Settings, seed: u64) -> Options {
