@@ -15,6 +15,8 @@ sets) targets=(api) ;;
 *) usage ;;
 esac
 export TEST_TOPOLOGY=$1
+# A test on sets runs six unoptimized members. With too little CPU, a large request outlasts their election timeout.
+[ "$1" != sets ] || export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((($(nproc) + 2) / 3))}
 
 skipped=()
 # except TOPOLOGIES REASON TEST...
