@@ -8,6 +8,7 @@
 # one fails, in worlds of one member and one raft group unless the patch says `members: N` and `groups: N` or `sets: N`, and
 # without a noisy client unless it says `noisy: yes`; likewise `compression: yes` and `repair: yes`. Prints that seed and what was wrong, and fails if a bug was not caught, or if a world
 # fails without one. The copy and what is built of it stay under target/planted. env: PROFILE (sim, which keeps assertions; release takes what is built).
+# PLANTED_SIMTEST is the binary of an earlier run, and skips the build.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
@@ -28,23 +29,28 @@ if [ $# = 0 ]; then
   for patch in "$patches"/*.patch; do set -- "$@" "$(basename "$patch" .patch)"; done
 fi
 
-copy=$PWD/target/planted
-[ -d "$copy" ] || git clone --quiet --shared . "$copy"
-git -C "$copy" fetch --quiet origin HEAD
-git -C "$copy" reset --quiet --hard FETCH_HEAD
-cat "$patches/switch.rs" >>"$copy/keelson-engine/src/lib.rs"
-for patch in "$patches"/*.patch; do
-  git -C "$copy" apply "$patch"
-done
-if [ ! -d "$copy/target" ] && [ -d "target/$PROFILE" ]; then
-  # The crates of others are the same here, and need not be built again.
-  mkdir "$copy/target"
-  cp -a "target/$PROFILE" "$copy/target/"
-fi
-packages=(-p simtest)
-# Selects the same features as the release build of scripts/tests/run, so that its dependencies are reused.
-[ "$PROFILE" != release ] || packages=(--workspace --bin simtest)
-(cd "$copy" && cargo build --quiet --profile "$PROFILE" --target-dir target "${packages[@]}")
+build() {
+  local copy=$PWD/target/planted patch packages
+  [ -d "$copy" ] || git clone --quiet --shared . "$copy"
+  git -C "$copy" fetch --quiet origin HEAD
+  git -C "$copy" reset --quiet --hard FETCH_HEAD
+  cat "$patches/switch.rs" >>"$copy/keelson-engine/src/lib.rs"
+  for patch in "$patches"/*.patch; do
+    git -C "$copy" apply "$patch"
+  done
+  if [ ! -d "$copy/target" ] && [ -d "target/$PROFILE" ]; then
+    # The crates of others are the same here, and need not be built again.
+    mkdir "$copy/target"
+    cp -a "target/$PROFILE" "$copy/target/"
+  fi
+  packages=(-p simtest)
+  # Selects the same features as the release build of scripts/tests/run, so that its dependencies are reused.
+  [ "$PROFILE" != release ] || packages=(--workspace --bin simtest)
+  (cd "$copy" && cargo build --quiet --profile "$PROFILE" --target-dir target "${packages[@]}")
+  PLANTED_SIMTEST=$copy/target/$PROFILE/simtest
+}
+[ -n "${PLANTED_SIMTEST:-}" ] || build
+need "unset PLANTED_SIMTEST to build it" "$PLANTED_SIMTEST"
 
 # The first seed that fails from $from on in a world of so many members and groups, with what is wrong; nothing if none does.
 failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION REPAIR
@@ -53,7 +59,7 @@ failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION REPAIR
   [ "$5" = 1 ] || shape+=(--sets "$5")
   [ "$6" != yes ] || shape+=(--compression)
   [ "$7" != yes ] || shape+=(--repair)
-  summary=$("$copy/target/$PROFILE/simtest" seeds "$from..$((from + $1))" "${shape[@]}" --jobs "$jobs" --until-failure 2>/dev/null) || true
+  summary=$("$PLANTED_SIMTEST" seeds "$from..$((from + $1))" "${shape[@]}" --jobs "$jobs" --until-failure 2>/dev/null) || true
   sed -n '/"failed": {$/,/}/s/^ *"\([0-9]*\)": "\(.*\)".*/\1 \2/p' <<<"$summary" | head -1
 }
 
