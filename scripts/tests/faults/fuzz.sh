@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fuzzes the parsers with cargo-fuzz (`cargo install cargo-fuzz`; needs a nightly toolchain and a C++ compiler).
+# Fuzzes the parsers with cargo-fuzz (`cargo install --locked cargo-fuzz`; needs a nightly toolchain and a C++ compiler).
 #
 #   scripts/tests/faults/fuzz.sh [SECONDS for each target, default 600; 0 only builds] [TARGET..., default all]
 #
