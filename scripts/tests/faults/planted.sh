@@ -6,8 +6,8 @@
 #
 # Seeds are tried from --from on (default: the time in seconds, so they are not those that the code was mended by) until
 # one fails, in worlds of one member and one raft group unless the patch says `members: N` and `groups: N` or `sets: N`, and
-# without a noisy client unless it says `noisy: yes`; likewise `compression: yes` and `repair: yes`. Prints that seed and what was wrong, and fails if a bug was not caught, or if a world
-# fails without one. The copy and what is built of it stay under target/planted. env: PROFILE (sim, which keeps assertions; release takes what is built).
+# without a noisy client unless it says `noisy: yes`; likewise `compression: yes` and `repair: yes`. Prints that seed and what was wrong, and fails if a bug was not caught, or if that seed
+# also fails without it. The copy and what is built of it stay under target/planted. env: PROFILE (sim, which keeps assertions; release takes what is built).
 # PLANTED_SIMTEST is the binary of an earlier run, and skips the build.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -63,14 +63,7 @@ failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION REPAIR
   sed -n '/"failed": {$/,/}/s/^ *"\([0-9]*\)": "\(.*\)".*/\1 \2/p' <<<"$summary" | head -1
 }
 
-for world in "1 1 no 1 no no" "3 1 no 1 no no" "3 3 no 1 no no" "1 1 yes 1 no no" "6 1 no 2 no no" "3 1 no 1 yes no" "3 1 no 1 no yes"; do
-  read -r members groups noisy sets compression repair <<<"$world"
-  found=$(failing 5 "$members" "$groups" "$noisy" "$sets" "$compression" "$repair")
-  if [ -n "$found" ]; then
-    echo "without a bug, with members: $members, groups: $groups, noisy: $noisy, sets: $sets, compression: $compression, repair: $repair: seed $found" >&2
-    exit 1
-  fi
-done
+declare -A controls=()
 missed=0
 for name in "$@"; do
   # A patch that needs a cluster says of how many.
@@ -78,12 +71,22 @@ for name in "$@"; do
   noisy=$(sed -n 's/^noisy: //p' "$patches/$name.patch") sets=$(sed -n 's/^sets: //p' "$patches/$name.patch")
   compression=$(sed -n 's/^compression: //p' "$patches/$name.patch") repair=$(sed -n 's/^repair: //p' "$patches/$name.patch")
   [ -z "$sets" ] || members=$((3 * sets))
-  found=$(PLANTED=$name failing "$most" "${members:-1}" "${groups:-1}" "${noisy:-no}" "${sets:-1}" "${compression:-no}" "${repair:-no}")
-  if [ -n "$found" ]; then
-    printf '%-22s seed %s\n' "$name" "${found:0:160}"
-  else
+  world=("${members:-1}" "${groups:-1}" "${noisy:-no}" "${sets:-1}" "${compression:-no}" "${repair:-no}")
+  found=$(PLANTED=$name failing "$most" "${world[@]}")
+  if [ -z "$found" ]; then
     printf '%-22s NOT CAUGHT in %s seeds from %s\n' "$name" "$most" "$from"
     missed=1
+    continue
+  fi
+  # A failure shows the bug only if the same world passes without it.
+  seed=${found%% *}
+  key="$seed ${world[*]}"
+  [ -n "${controls[$key]+known}" ] || controls[$key]=$(from=$seed failing 1 "${world[@]}")
+  if [ -n "${controls[$key]}" ]; then
+    printf '%-22s FAILS WITHOUT THE BUG: seed %s\n' "$name" "${controls[$key]:0:160}"
+    missed=1
+  else
+    printf '%-22s seed %s\n' "$name" "${found:0:160}"
   fi
 done
 exit $missed
