@@ -85,7 +85,8 @@ request POST namespaces/team-0/configmaps json '{"metadata":{"name":"last","labe
 wait_for "ADDED events" 30 $((OBJECTS + 13)) events ADDED
 wait_for "MODIFIED events" 30 $patches events MODIFIED
 wait_for "DELETED events" 30 $((OBJECTS + 12)) events DELETED
-kill "$WATCH" 2>/dev/null || finding "the watch has ended: $(tail -1 "$DIR/watch" | cut -c1-300)"
+kill "$WATCH" 2>/dev/null ||
+  finding "the watch has ended; the API server closed $(metric apiserver_terminated_watchers_total) slow watchers: $(tail -1 "$DIR/watch" | cut -c1-300)"
 failed=$(grep -vc '^20[01]$' "$DIR/codes" || true) errors=$(($(metric apiserver_request_total 'code="5') - FAILED))
 [ $((failed + errors)) = 0 ] || finding "$failed of the script's requests failed, and the API server counts $errors server errors"
 find_lists

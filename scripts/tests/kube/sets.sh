@@ -135,7 +135,8 @@ wait "$SCALING"
 kube k scale deployment scaled --replicas=$((PODS + 1)) >/dev/null
 wait_for "pods in the store" "$TIMEOUT" $((PODS + 1)) stored_pods
 wait_for "pods that the watch knows" 30 $((PODS + 1)) watched_pods
-kill -0 "$WATCH" 2>/dev/null || finding "the watch has ended: $(tail -1 "$DIR/watch" | cut -c1-300)"
+kill -0 "$WATCH" 2>/dev/null ||
+  finding "the watch has ended; the API server closed $(metric apiserver_terminated_watchers_total) slow watchers: $(tail -1 "$DIR/watch" | cut -c1-300)"
 for component in kube-apiserver kube-controller-manager; do
   kill -0 "$(cat "$RUN/$component.pid")" 2>/dev/null || finding "$component has ended: $(tail -1 "$RUN/$component.log" | cut -c1-300)"
 done
