@@ -58,6 +58,27 @@ find_lists() {
   printf 'lines of a revision gone: %s; answers 410: %s\nwatch caches listed again: %s; lines of re-lists: %s\n' \
     "$gone" "$answers" "$caches" "$lines" >"$DIR/lists"
 }
+# start_watch URL [CURL OPTION...]: appends a watch's events to $DIR/watch, and sets WATCH to its process. The API server closes a watcher that
+# falls behind in a burst, as on a busy host. The watch then resumes after its last event, as client-go does.
+start_watch() {
+  local version=''
+  : >"$DIR/watch-ends"
+  # shellcheck disable=SC2094 # tail reads the file only after curl has exited
+  while :; do
+    curl -fsN --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" "${@:2}" "$1&timeoutSeconds=86400&resourceVersion=$version" || break
+    version=$(tail -1 "$DIR/watch" | jq -er .object.metadata.resourceVersion) || break
+    echo "$version" >>"$DIR/watch-ends"
+  done >>"$DIR/watch" &
+  WATCH=$!
+}
+# check_watch RESOURCE: reports a finding if that watch has ended for any other reason.
+check_watch() {
+  local ends closed
+  ends=$(wc -l <"$DIR/watch-ends") closed=$(metric apiserver_terminated_watchers_total "resource=\"$1\"")
+  say "the watch resumed $ends times; the API server closed $closed slow watchers of $1"
+  [ "$ends" -le "$closed" ] || finding "the watch was closed although it kept up"
+  kill -0 "$WATCH" 2>/dev/null || finding "the watch has ended: $(tail -1 "$DIR/watch" | cut -c1-300)"
+}
 # Which instances hold the leader leases of the components, and how often that has changed.
 holders() { kube k -n kube-system get lease kube-controller-manager kube-scheduler -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.holderIdentity} {.spec.leaseTransitions}{"\n"}{end}'; }
 # start_kubernetes ENDPOINTS NODES

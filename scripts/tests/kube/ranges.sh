@@ -48,9 +48,7 @@ kube up "$(client_urls)" || abort "kube-apiserver did not start"
 count_caches
 # Requests that came before the API server was ready failed too.
 FAILED=$(metric apiserver_request_total 'code="5')
-curl -sN --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" -H "$METADATA" \
-  "$API/configmaps?watch=1&labelSelector=app%3Dranges&timeoutSeconds=86400" >"$DIR/watch" &
-WATCH=$!
+start_watch "$API/configmaps?watch=1&labelSelector=app%3Dranges" -H "$METADATA"
 
 printf '{"metadata":{"generateName":"large-","labels":{"app":"ranges"}},"data":{"x":"%s"}}' "$(head -c 75000 /dev/urandom | base64 -w0)" \
   >"$DIR/large.json"
@@ -85,8 +83,8 @@ request POST namespaces/team-0/configmaps json '{"metadata":{"name":"last","labe
 wait_for "ADDED events" 30 $((OBJECTS + 13)) events ADDED
 wait_for "MODIFIED events" 30 $patches events MODIFIED
 wait_for "DELETED events" 30 $((OBJECTS + 12)) events DELETED
-kill "$WATCH" 2>/dev/null ||
-  finding "the watch has ended; the API server closed $(metric apiserver_terminated_watchers_total) slow watchers: $(tail -1 "$DIR/watch" | cut -c1-300)"
+check_watch configmaps
+stop_processes TERM "$WATCH"
 failed=$(grep -vc '^20[01]$' "$DIR/codes" || true) errors=$(($(metric apiserver_request_total 'code="5') - FAILED))
 [ $((failed + errors)) = 0 ] || finding "$failed of the script's requests failed, and the API server counts $errors server errors"
 find_lists

@@ -76,9 +76,7 @@ for _ in $(seq $OBJECTS); do
   curl -fsSm 60 -o /dev/null --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" -H "Content-Type: application/json" \
     --data-binary "@$DIR/large.json" "https://127.0.0.1:$APIPORT/api/v1/namespaces/large/configmaps" || abort "a ConfigMap was not created"
 done
-curl -sN --cacert "$RUN/pki/ca.crt" -H "Authorization: Bearer admintoken" \
-  "https://127.0.0.1:$APIPORT/api/v1/namespaces/default/pods?watch=1&timeoutSeconds=86400" >"$DIR/watch" &
-WATCH=$!
+start_watch "https://127.0.0.1:$APIPORT/api/v1/namespaces/default/pods?watch=1"
 CHILDREN+=("$WATCH")
 kube k create deployment scaled --image=none:1 --replicas="$PODS" >/dev/null
 wait_for "pods" "$TIMEOUT" "$PODS" stored_pods
@@ -135,8 +133,7 @@ wait "$SCALING"
 kube k scale deployment scaled --replicas=$((PODS + 1)) >/dev/null
 wait_for "pods in the store" "$TIMEOUT" $((PODS + 1)) stored_pods
 wait_for "pods that the watch knows" 30 $((PODS + 1)) watched_pods
-kill -0 "$WATCH" 2>/dev/null ||
-  finding "the watch has ended; the API server closed $(metric apiserver_terminated_watchers_total) slow watchers: $(tail -1 "$DIR/watch" | cut -c1-300)"
+check_watch pods
 for component in kube-apiserver kube-controller-manager; do
   kill -0 "$(cat "$RUN/$component.pid")" 2>/dev/null || finding "$component has ended: $(tail -1 "$RUN/$component.log" | cut -c1-300)"
 done
