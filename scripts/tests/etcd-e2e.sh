@@ -55,7 +55,7 @@ export SUITE OUTPUT SCRATCH LIMIT
 cd "$SCRATCH/tests/e2e"
 tests=$("$SUITE" -test.list "${2:-.}" -bin-dir "$SCRATCH/bin" | grep ^Test) || reject "no test matches ${2:-.}"
 # These are sensitive to load, so they run last, one at a time, with four times the limit.
-alone='^Test(WatchDelay.*|CtlV3AuthFromKeyPerm|InPlaceRecovery)$'
+alone='^Test(WatchDelay.*|CtlV3AuthFromKeyPerm|CtlV3AuthCertCNWithWithConcurrentOperation|InPlaceRecovery)$'
 {
   sed -E "/$alone/d" <<<"$tests" | xargs -r -P "$JOBS" -n 1 bash -c 'run_test "$@"' _
   sed -E "/$alone/!d" <<<"$tests" | LIMIT=$((4 * LIMIT)) xargs -r -n 1 bash -c 'run_test "$@"' _
