@@ -46,11 +46,17 @@ impl OldStore {
         options: &Options,
         coverage: &mut Coverage,
     ) -> Result<(), String> {
-        let Some(Remains { state: Some(state), log: new }) = open_copy(disk, options) else {
+        let Some(Remains { state, log: new }) = open_copy(disk, options) else {
             return Err("the store that a member installed cannot be opened".to_owned());
         };
         let (old, mut keeps_entries) = (&self.0, false);
-        for (group, image) in image_indexes(&state) {
+        // A store that was rebuilt from the whole log has no snapshot.
+        coverage.count_if("installs_without_snapshot", state.is_none());
+        let images = match state {
+            Some(state) => image_indexes(&state),
+            None => new.groups().into_iter().chain([0]).map(|group| (group, 0)).collect(),
+        };
+        for (group, image) in images {
             let (before, after) = (vote_term(old, group), vote_term(&new, group));
             if after < before {
                 return Err(format!(
@@ -107,4 +113,24 @@ fn read_file(disk: &dyn Disk, name: &str) -> Option<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(file.len().ok()?).ok()?];
     file.read_at(0, &mut bytes).ok()?;
     Some(bytes)
+}
+
+#[test]
+fn a_store_without_a_snapshot_must_keep_the_log() {
+    use engine::log::{Kind, Record};
+
+    let mut options = Options::default();
+    (options.log.segment_bytes, options.log.reserve_bytes) = (64 << 10, 64 << 10);
+    let store = |entries| {
+        let disk = MemoryDisk::new();
+        let engine = Engine::open(Arc::new(disk.clone()), options.clone()).unwrap().engine;
+        let entry = |index| Record { group: 0, kind: Kind::Entry, term: 1, index, body: "entry".into() };
+        engine.log().append((1..=entries).map(entry)).unwrap();
+        while engine.log().commit_step().unwrap().is_some() {}
+        disk
+    };
+    let old = OldStore(open_copy(&store(3), &options).unwrap().log);
+    let check = |entries| old.check(&store(entries), &options, &mut Coverage::default());
+    assert_eq!(check(3), Ok(()));
+    assert_eq!(check(2).unwrap_err(), "an install shortened the log of group 0 from (1, 3) to (1, 2)");
 }
