@@ -7,11 +7,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use tokio::sync::watch;
 use tonic::Code;
 
 use crate::client::Client;
 use crate::history::{Clock, Operation, Outcome};
-use crate::op::{Answer, Refusal, Request, Txn};
+use crate::op::{Answer, Range, Refusal, Request, Txn};
 use crate::workload::knowledge::Knowledge;
 use crate::workload::kubernetes::Habits;
 use crate::workload::{Options, Profile, mixed};
@@ -28,6 +29,8 @@ const GUARDED: u64 = 7;
 const UNCHANGED: u64 = 9;
 /// Pause between two probes for that support.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two reads of [`keep_reading`].
+const READ_PAUSE: Duration = Duration::from_millis(400);
 
 /// The numbers from which a client makes its operations.
 pub(crate) enum Work {
@@ -120,6 +123,23 @@ pub(super) async fn probe_unchanged(mut members: Vec<Client>, known: Arc<Mutex<K
         }
         tokio::time::sleep(PROBE_PAUSE).await;
     }
+}
+
+/// Sends linearizable reads to one member until `working` is closed. The other clients block on their first write at an isolated leader, and
+/// then leave it, so they seldom read there after a new leader has committed.
+pub(super) async fn keep_reading(
+    mut member: Client,
+    client: u32,
+    clock: Clock,
+    timeout: Duration,
+    mut working: watch::Receiver<()>,
+) -> Vec<Operation> {
+    let read = Request::Range(Range { key: mixed::plain_key(0), ..Range::default() });
+    let mut operations = Vec::new();
+    while tokio::time::timeout(READ_PAUSE, working.changed()).await.is_err() {
+        operations.push(ask(&mut member, client, &clock, timeout, read.clone()).await);
+    }
+    operations
 }
 
 async fn pause(random: &mut StdRng, most: Duration) {

@@ -156,6 +156,7 @@ pub struct Session {
     seed: u64,
     options: Options,
     noise: Option<noise::Setup>,
+    has_readers: bool,
     clock: Clock,
     known: Arc<Mutex<Knowledge>>,
     /// What the driver itself asked since the last window.
@@ -180,6 +181,7 @@ impl Session {
             seed,
             options,
             noise: None,
+            has_readers: false,
             clock: Clock::new(),
             known: Arc::default(),
             asked: Vec::new(),
@@ -193,6 +195,11 @@ impl Session {
     /// The same with the clients of a noisy world.
     pub(crate) fn with_noise(self, noise: Option<noise::Setup>) -> Session {
         Session { noise, ..self }
+    }
+
+    /// The same with a reader that stays at each member. Noisy clients would have the same client numbers.
+    pub(crate) fn with_readers(self, has_readers: bool) -> Session {
+        Session { has_readers, ..self }
     }
 
     /// The same with bursts that the world starts.
@@ -292,6 +299,7 @@ impl Session {
             keepers
                 .spawn(self.keeper(clients + self.options.watchers + 2 + number, seed, worked.clone()).run());
         }
+        let readers = self.start_readers(&worked);
         let mut watchers = JoinSet::new();
         for number in 0..self.options.watchers {
             let client = clients + number;
@@ -313,6 +321,7 @@ impl Session {
         while let Some(done) = keepers.join_next().await {
             history.operations.extend(done.expect("a keeper does not panic"));
         }
+        history.operations.extend(readers.join_all().await.into_iter().flatten());
         if let Some(noise) = noise {
             history.operations.extend(noise.await.expect("a noisy client does not panic"));
         }
@@ -412,6 +421,17 @@ impl Session {
             options: self.options.clone(),
             working,
         }
+    }
+
+    fn start_readers(&self, working: &watch::Receiver<()>) -> JoinSet<Vec<Operation>> {
+        if !self.has_readers {
+            return JoinSet::new();
+        }
+        let Options { clients, watchers, keepers, request_timeout, .. } = self.options;
+        let reader = |(member, client)| {
+            clients::keep_reading(member, client, self.clock.clone(), request_timeout, working.clone())
+        };
+        self.members().into_iter().zip(clients + watchers + 2 + keepers..).map(reader).collect()
     }
 
     fn noisy_clients(&self, seed: u64) -> Option<noise::NoisyClients> {

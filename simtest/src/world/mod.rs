@@ -799,6 +799,7 @@ async fn ask(
     });
     let session = Session::new(channels.clone(), plan.profile, plan.seed, options)
         .with_noise(setup)
+        .with_readers(plan.has_readers())
         .with_bursts(bursts);
     let mut history = session.run(operations).await;
     until_replaced(&replacing).await;

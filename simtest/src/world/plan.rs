@@ -364,6 +364,13 @@ impl Plan {
         let lies = members == 1 && dice.one_in(8);
         let lies_from_ms = lies.then(|| DURATION_MS - dice.pick(&[1, 30, 1_000, 10_000]));
         let mut plan = Plan { joiners, faults, calm_ms: CALM_MS, lies_from_ms, ..Plan::calm(seed, members) };
+        if plan.has_readers() && joiners == 2 {
+            // Isolates the founder once both have joined, in the term in which it led alone. An earlier fault could end that term.
+            let (at_ms, ms) = (9_000, 8_000);
+            plan.faults.retain(|timed| timed.at_ms > at_ms + ms);
+            let fault = Fault::Apart { deaf: true, mute: true, ms };
+            plan.faults.insert(0, Timed { at_ms, member: 0, fault });
+        }
         if Plan::is_recovery(seed, members) {
             // Its clients log in once, and never compact.
             plan.faults.retain(|timed| !matches!(timed.fault, Fault::WallClock { .. }));
@@ -408,6 +415,11 @@ impl Plan {
     pub(super) fn keeps_whole_log(&self) -> Option<usize> {
         let has_one = self.groups > 1 && self.sets == 1 && self.members > 2 && self.seed % 4 == 1;
         has_one.then(|| (self.seed / 2 % self.members as u64) as usize)
+    }
+
+    /// Whether a reader stays at each member. Most worlds have none, because its leadership confirmations keep a member from idling.
+    pub(super) fn has_readers(&self) -> bool {
+        self.members > 1 && self.sets == 1 && !self.noisy && self.seed % 4 == 3
     }
 
     /// The same world with noisy clients. A recovery world gets the usual clients back, and keeps its faults.
