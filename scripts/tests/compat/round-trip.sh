@@ -2,6 +2,7 @@
 # Migrates a cluster of etcd 3.4, 3.5 or 3.7 to Keelson, and mirrors that to etcd or to Keelson. Meanwhile clients write, leases expire,
 # history is compacted, and members on both sides are stopped, killed or frozen. Every key, revision and lease must agree afterwards.
 # The seed chooses the versions, the requests and the faults; six seeds in a row cover all pairs of source and target.
+# It needs two idle cores. With fewer, the mirror to etcd is about as fast as the writers, and may not catch up before the deadline.
 #
 #   scripts/tests/compat/round-trip.sh [FIRST_SEED [COUNT]]        default: six seeds from a random one
 #
