@@ -61,6 +61,12 @@ impl Placement {
         Placement { runtimes, is_spread, began: Instant::now(), due_ms, last }
     }
 
+    /// Creates a placement that keeps the shards on their own threads, and never samples the load.
+    pub(super) fn always_spread(runtimes: Vec<Handle>) -> Self {
+        let (is_spread, due_ms) = (AtomicBool::new(true), AtomicU64::new(u64::MAX));
+        Placement { is_spread, due_ms, ..Placement::new(runtimes) }
+    }
+
     /// Whether shards should run on their own threads now. Costs one clock read.
     pub(super) fn is_spread(&self) -> bool {
         let at = self.began.elapsed();
@@ -84,7 +90,7 @@ impl Placement {
 
     fn set(&self, is_spread: bool, at: Duration) {
         let due = at + rule(is_spread).1;
-        self.due_ms.store(u64::try_from(due.as_millis() + 1).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.due_ms.fetch_max(u64::try_from(due.as_millis() + 1).unwrap_or(u64::MAX), Ordering::Relaxed);
         self.is_spread.store(is_spread, Ordering::Relaxed);
     }
 }

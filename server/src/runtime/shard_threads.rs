@@ -16,6 +16,11 @@ use super::placement::Placement;
 use super::thread;
 use crate::errors::ServeError;
 
+/// For benchmarks: a variable with a number of shards, which then stay on their own threads whatever the
+/// cores and the load. It lets a small machine measure how a large one would divide the work.
+const FORCED_SHARDS: &str = "BENCH_KEELSON_SHARDS";
+const FORCED_SHARDS_MAX: usize = 1024;
+
 /// The threads of all shards but the home shard. Dropping it drops their tasks, and joins the threads.
 #[derive(Debug)]
 pub(crate) struct ShardThreads {
@@ -46,12 +51,14 @@ impl ShardThreads {
     /// Starts one thread per shard, except for the home shard, which runs in `home`. There is one shard per core, up to `shards_max`.
     ///
     /// # Errors
-    /// [`ServeError::Thread`].
+    /// [`ServeError::Thread`]; [`ServeError::Config`] if [`FORCED_SHARDS`] is invalid.
     pub(crate) fn start(home: &Handle, shards_max: usize) -> Result<ShardThreads, ServeError> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let forced = forced_shards()?;
+        let cores = forced.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
         let runtimes = (1..cores.min(shards_max)).map(|_| runtime()).collect::<Result<Vec<_>, _>>()?;
         let handles = runtimes.iter().map(Runtime::handle).chain([home]).cloned();
-        let placement = Arc::new(Placement::new(handles.collect()));
+        let placement = if forced.is_some() { Placement::always_spread } else { Placement::new };
+        let placement = Arc::new(placement(handles.collect()));
         let mut threads = ShardThreads { shards: Vec::new() };
         for (n, runtime) in (1..).zip(runtimes) {
             let executor =
@@ -73,6 +80,16 @@ impl ShardThreads {
     pub(crate) fn for_groups(&self) -> Vec<Spawner> {
         let executors = self.shards.iter().map(|shard| shard.groups.clone());
         executors.map(|executor| Spawner::new(move |task| executor.spawn(task))).collect()
+    }
+}
+
+fn forced_shards() -> Result<Option<usize>, ServeError> {
+    let Some(text) = std::env::var_os(FORCED_SHARDS).filter(|text| !text.is_empty()) else { return Ok(None) };
+    match text.to_str().and_then(|text| text.parse().ok()) {
+        Some(shards @ 1..=FORCED_SHARDS_MAX) => Ok(Some(shards)),
+        _ => Err(ServeError::Config(format!(
+            "{FORCED_SHARDS} must be a number from 1 to {FORCED_SHARDS_MAX}, not {text:?}"
+        ))),
     }
 }
 
