@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
     team: storage
 spec:
   maxUnavailable: 1
@@ -31,9 +31,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
     team: storage
   annotations:
     example.com/internal: "true"
@@ -55,9 +55,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
     team: storage
 spec:
   clusterIP: None
@@ -80,9 +80,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
     team: storage
 spec:
   replicas: 5
@@ -100,8 +100,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.1.3
-        helm.sh/chart: keelson-0.1.3
+        app.kubernetes.io/version: 0.1.4
+        helm.sh/chart: keelson-0.1.4
         role: store
         team: storage
     spec:
@@ -131,11 +131,11 @@ spec:
       initContainers:
       - args:
         - --version
-        image: keelson:0.1.3
+        image: keelson:0.1.4
         name: version
       containers:
       - name: keelson
-        image: "keelson:0.1.3@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+        image: "keelson:0.1.4@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -213,9 +213,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
     team: storage
 spec:
   schedule: "*/4 * * * *"
@@ -230,8 +230,8 @@ spec:
             app.kubernetes.io/instance: keelson
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.1.3
-            helm.sh/chart: keelson-0.1.3
+            app.kubernetes.io/version: 0.1.4
+            helm.sh/chart: keelson-0.1.4
             role: backup
             team: storage
           annotations:
@@ -246,7 +246,7 @@ spec:
           serviceAccountName: "keelson-backup"
           containers:
           - name: backup
-            image: "keelson:0.1.3@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+            image: "keelson:0.1.4@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
             imagePullPolicy: IfNotPresent
             securityContext:
               allowPrivilegeEscalation: false

@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   podSelector:
     matchLabels:
@@ -46,9 +46,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   maxUnavailable: 1
   selector:
@@ -66,9 +66,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
     grafana_dashboard: "1"
 data:
   keelson.json: |
@@ -158,9 +158,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -179,9 +179,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   type: ClusterIP
   selector:
@@ -200,9 +200,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -223,9 +223,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   replicas: 3
   serviceName: keelson-peers
@@ -242,8 +242,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.1.3
-        helm.sh/chart: keelson-0.1.3
+        app.kubernetes.io/version: 0.1.4
+        helm.sh/chart: keelson-0.1.4
       annotations:
         example.com/team: storage
     spec:
@@ -284,7 +284,7 @@ spec:
             app.kubernetes.io/instance: keelson
       containers:
       - name: keelson
-        image: "registry.example.com/keelson:0.1.3"
+        image: "registry.example.com/keelson:0.1.4"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -355,9 +355,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   schedule: "*/4 * * * *"
   concurrencyPolicy: Forbid
@@ -371,8 +371,8 @@ spec:
             app.kubernetes.io/instance: keelson
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.1.3
-            helm.sh/chart: keelson-0.1.3
+            app.kubernetes.io/version: 0.1.4
+            helm.sh/chart: keelson-0.1.4
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
@@ -395,7 +395,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
           - name: backup
-            image: "registry.example.com/keelson:0.1.3"
+            image: "registry.example.com/keelson:0.1.4"
             imagePullPolicy: IfNotPresent
             securityContext:
               allowPrivilegeEscalation: false
@@ -440,9 +440,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   selector:
     matchLabels:
@@ -460,9 +460,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   groups:
   # A cluster is the targets of one job in one namespace. keelson_set_id tells its members from etcd's, whatever the job's name.
@@ -631,9 +631,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   selector:
     matchLabels:
@@ -654,9 +654,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   matchConstraints:
     namespaceSelector:
@@ -695,9 +695,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   policyName: keelson.ops
   validationActions: [Deny]

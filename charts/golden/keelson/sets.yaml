@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   maxUnavailable: 1
   selector:
@@ -31,9 +31,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   maxUnavailable: 1
   selector:
@@ -52,9 +52,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -72,9 +72,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   type: ClusterIP
   selector:
@@ -93,9 +93,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -117,9 +117,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   replicas: 3
   serviceName: keelson-peers
@@ -136,8 +136,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.1.3
-        helm.sh/chart: keelson-0.1.3
+        app.kubernetes.io/version: 0.1.4
+        helm.sh/chart: keelson-0.1.4
     spec:
       automountServiceAccountToken: false
       # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
@@ -180,7 +180,7 @@ spec:
           - {key: keelson-replica-set, operator: DoesNotExist}
       containers:
       - name: keelson
-        image: "keelson:0.1.3"
+        image: "keelson:0.1.4"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -234,9 +234,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   replicas: 3
   serviceName: keelson-peers
@@ -254,8 +254,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.1.3
-        helm.sh/chart: keelson-0.1.3
+        app.kubernetes.io/version: 0.1.4
+        helm.sh/chart: keelson-0.1.4
         keelson-replica-set: "1"
     spec:
       automountServiceAccountToken: false
@@ -297,7 +297,7 @@ spec:
             keelson-replica-set: "1"
       containers:
       - name: keelson
-        image: "keelson:0.1.3"
+        image: "keelson:0.1.4"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -351,9 +351,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   schedule: "*/4 * * * *"
   concurrencyPolicy: Forbid
@@ -367,8 +367,8 @@ spec:
             app.kubernetes.io/instance: keelson
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.1.3
-            helm.sh/chart: keelson-0.1.3
+            app.kubernetes.io/version: 0.1.4
+            helm.sh/chart: keelson-0.1.4
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
@@ -383,7 +383,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
           - name: backup
-            image: "keelson:0.1.3"
+            image: "keelson:0.1.4"
             imagePullPolicy: IfNotPresent
             securityContext:
               allowPrivilegeEscalation: false
@@ -416,9 +416,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   matchConstraints:
     namespaceSelector:
@@ -458,9 +458,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   matchConstraints:
     namespaceSelector:
@@ -499,9 +499,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   policyName: keelson.ops
   validationActions: [Deny]
@@ -514,9 +514,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.3"
+    app.kubernetes.io/version: "0.1.4"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.3
+    helm.sh/chart: keelson-0.1.4
 spec:
   policyName: keelson-set1.ops
   validationActions: [Deny]
