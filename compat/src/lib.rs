@@ -49,6 +49,11 @@ mod release_76b3ec2 {
     include!("../releases/76b3ec2/api.rs");
 }
 
+#[cfg(test)]
+mod release_d0553f03 {
+    include!("../releases/d0553f03/api.rs");
+}
+
 #[warn(unused, clippy::all)]
 pub mod archive;
 #[warn(unused, clippy::all)]

@@ -317,7 +317,8 @@ class Api:
                 patterns.append(f"{name} {{ .. }}")
                 yield name, f"{head} {{ if let {pattern} = it {{{checks} }} }}"
             if "non_exhaustive" not in attributes(node):
-                yield f"{path} variants", f"{head} {{ match it {{ {' | '.join(patterns)} => {{}} }} }}"
+                exhaustive = f"match it {{ {' | '.join(patterns)} => {{}} }}" if patterns else "match *it {}"
+                yield f"{path} variants", f"{head} {{ {exhaustive} }}"
         derived = [name for names in re.findall(r"derive\(([^)]*)\)", attributes(node)) for name in names.replace(",", " ").split()]
         if derived:
             # Derived traits hold if the parameters have them.
@@ -348,7 +349,10 @@ class Api:
             yield f"{path} can be implemented", f"#[derive(Debug)] struct Own; impl{generics} {this} for Own {{ {' '.join(required)} }}"
         for it in methods:
             name = text(field(it, "name"))
-            yield f"{path}::{name}", self.function(module, it, f"{path}::{name}", node, f"(dyn {this} + 'static)")
+            # A trait object cannot be passed by value.
+            is_by_value = any(text(field(parameter, "type")) == "Self" for parameter in children(field(it, "parameters"), "parameter"))
+            implementor = f"impl {this}" if is_by_value else f"(dyn {this} + 'static)"
+            yield f"{path}::{name}", self.function(module, it, f"{path}::{name}", node, implementor)
 
     def impl(self, module: RustPath, node: Node) -> Iterator[Check]:
         kind = field(node, "type")

@@ -4,7 +4,7 @@
     scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT]
 
 RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keelson-load` and `simtest` in the same directory.
-Needs etcdctl on the PATH and six free ports on loopback.
+Needs etcdctl 3.6 or later on the PATH and six free ports on loopback.
 Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
 from them; surface.txt lists its subcommands, flags, routes, metrics and chart values.
 With `unreleased` as RELEASE, it writes only two sets and their backup, to compat/formats/N/ for the newest version N of BINARY.

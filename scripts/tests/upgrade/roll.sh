@@ -3,14 +3,14 @@
 # Then rolls forward and removes the hold. If that raises the cluster version, the old binary must neither start on a directory nor join;
 # otherwise a rollback must still work. It does so for each number of raft groups, and then for six members in two replica sets.
 #
-#   [RELEASE=76b3ec2 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
+#   [RELEASE=d0553f03 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
 #
 # Without OLD the release is built from git, and without NEW this checkout is. Uses 70 ports from PORT on, on 127.0.0.1.
 # RAFT_GROUPS="" runs only the sets. TWO_SETS=0 skips them, and is needed if OLD is release 1068678.
 # Needs curl and jq. After a failure the data directories and logs are kept.
 set -euo pipefail
 export LC_ALL=C
-RELEASE=${RELEASE:-76b3ec2}
+RELEASE=${RELEASE:-d0553f03}
 PORT=${PORT:-15000} RAFT_GROUPS=${RAFT_GROUPS-1 3}
 LAYOUTS=$RAFT_GROUPS
 if [ "${TWO_SETS:-1}" = 1 ] && [ "$RELEASE" != 1068678 ]; then LAYOUTS+=" sets"; fi
