@@ -3,6 +3,7 @@
 mod beside;
 mod compare;
 mod compression;
+mod cores;
 mod kube;
 mod leases;
 mod life;
@@ -19,6 +20,7 @@ use clap::{Parser, Subcommand};
 pub(crate) use beside::BesideArgs;
 pub(crate) use compare::CompareArgs;
 pub(crate) use compression::{CompressionArgs, RatiosArgs};
+pub(crate) use cores::CoresArgs;
 pub(crate) use kube::KubeArgs;
 pub(crate) use leases::LeasesArgs;
 pub(crate) use life::LifeArgs;
@@ -56,6 +58,8 @@ Examples:
     keelson-load compression --members 3
   What does each member do and hold, in clusters of one, two and three replica sets?
     keelson-load scale-out
+  Which thread would limit a member with eight cores, before and after a change?
+    keelson-load cores --keelson before=old/keelson --keelson after=new/keelson --threads
   Does an acknowledged write survive kill -9? Fresh data directory, 20 rounds:
     keelson-load kill-rounds --rounds 20 --server-cmd 'keelson --data-dir /tmp/rounds'
   Is every promise kept on a running store that nobody else writes to?
@@ -122,6 +126,8 @@ pub(crate) enum Command {
     Ratios(RatiosArgs),
     /// Measure clusters of several sizes: the cost per member, the capacity, and rates with an emulated core for each member.
     ScaleOut(ScaleOutArgs),
+    /// Measure the total and the serial CPU time per operation, to estimate the rate on many cores.
+    Cores(CoresArgs),
     /// Measure the time from server start to the first linearizable read, then kill the server.
     StartTime(StartTimeArgs),
     /// Repeatedly load a server, kill -9 it, restart it and verify its consistency and durability.
@@ -202,6 +208,9 @@ mod tests {
             ("kubemix --nodes 0", "no cluster"),
             ("compression --members 0", "no cluster"),
             ("compare --rounds 0", "nothing to compare"),
+            ("cores --groups 4", "more groups than prefixes"),
+            ("cores --keelson =x", "no name"),
+            ("cores --keys 863", "a caller without a key"),
             ("watch --watchers 0", "nobody watches"),
             ("watch --value-size 15", "no room for the stamp"),
             ("watch --progress 0", "never asks"),

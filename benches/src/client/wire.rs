@@ -22,6 +22,7 @@ pub(crate) mod path {
     pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
     pub(crate) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
     pub(crate) const CHECKPOINT: &str = "/keelsonpb.Backups/Checkpoint";
+    pub(crate) const GROUP_LIST: &str = "/keelsonpb.Groups/GroupList";
     pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 }
@@ -274,8 +275,27 @@ pub(crate) struct StatusResponse {
     pub(crate) db_size: i64,
     #[prost(uint64, tag = "4")]
     pub(crate) leader: u64,
+    #[prost(uint64, tag = "6")]
+    pub(crate) raft_term: u64,
     #[prost(int64, tag = "9")]
     pub(crate) db_size_in_use: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GroupListRequest {}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GroupStatus {
+    #[prost(uint64, tag = "2")]
+    pub(crate) leader: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) term: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GroupListResponse {
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) groups: Vec<GroupStatus>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -6,6 +6,7 @@
 mod beside;
 mod compare;
 mod compression;
+mod cores;
 mod kube;
 mod leases;
 mod life;
@@ -55,6 +56,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Compression(args) => compression::compression(&args).await,
         Command::Ratios(args) => compression::ratios(&args),
         Command::ScaleOut(args) => scale_out::scale_out(&args).await,
+        Command::Cores(args) => cores::cores(&args).await,
         Command::StartTime(args) => servers::start_time(&args).await,
         Command::KillRounds(args) => servers::kill_rounds(args).await,
         Command::Verify(args) => servers::verify(args).await,

@@ -122,10 +122,19 @@ impl Members {
     /// # Errors
     /// [`Failure`] with the end of a member's log if it does not.
     pub(super) async fn start(options: &Options, side: Side) -> Result<Members, Failure> {
+        Members::start_with(options, side, |port| options.command(side, port)).await
+    }
+
+    /// As [`Members::start`], with the shell command that `command` returns for each client port.
+    pub(super) async fn start_with(
+        options: &Options,
+        side: Side,
+        command: impl Fn(u16) -> String + Sync,
+    ) -> Result<Members, Failure> {
         std::fs::create_dir_all(options.data(side))?;
         let conditions = options.conditions;
         let start = |port| {
-            let spawn = || Server::start(&options.command(side, port), &options.log(side));
+            let spawn = || Server::start(&command(port), &options.log(side));
             Ok((port, syncs::delayed(conditions.sync_delay(), spawn)?))
         };
         let mut servers = options.ports(side).map(start).collect::<Result<Vec<_>, Failure>>()?;

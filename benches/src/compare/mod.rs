@@ -10,12 +10,13 @@
 //!
 //! Reading order: [`figures`] (what is read from a report), [`cases`], [`machine`], [`conditions`], [`members`], [`upkeep`], [`trial`] (one
 //! case on one server), [`storm`], [`distance`], [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`],
-//! and the comparisons of their own: [`cold`], [`compression`], [`nodes`], [`transfers`].
+//! and the comparisons of their own: [`cold`], [`compression`], [`cores`], [`nodes`], [`transfers`].
 
 pub(crate) mod cases;
 pub(crate) mod cold;
 pub(crate) mod compression;
 pub(crate) mod conditions;
+pub(crate) mod cores;
 mod distance;
 pub(crate) mod figures;
 pub(crate) mod machine;

@@ -3,6 +3,7 @@
 //! Reading order: [`payload`] (keys and values), [`work`] (what one call is), [`known`], [`pages`], [`mixture`], [`transfer`],
 //! [`pace`] (open loop), [`driver`], [`process`] (CPU, memory and disk of a process), [`report`].
 
+pub(crate) mod affinity;
 pub(crate) mod cgroup;
 pub(crate) mod driver;
 pub(crate) mod known;

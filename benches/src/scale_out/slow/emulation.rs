@@ -13,7 +13,6 @@ use super::cgroup::{Cgroup, Cgroups};
 use super::meter::Reading;
 use super::plan;
 use super::preload::{Control, Preload};
-use super::reserved_core::ReservedCore;
 use super::samples::Cpu;
 use super::shape::{Subject, Variant};
 use crate::cli::ScaleOutArgs;
@@ -21,6 +20,7 @@ use crate::client::Failure;
 use crate::clock::{self, SlowMotion};
 use crate::compare::conditions::{certificates, proxy};
 use crate::compare::machine::Machine;
+use crate::load::affinity::ReservedCores;
 use crate::load::payload::Keys;
 use crate::scale_out::cluster::{Cluster, Launch, client_port};
 use crate::scale_out::cost::QUOTA_MIB;
@@ -50,7 +50,7 @@ pub(super) struct Emulation {
     cgroups: Vec<Cgroup>,
     control: Control,
     cores: usize,
-    reserved_core: Option<ReservedCore>,
+    reserved_core: Option<ReservedCores>,
     ready_at: Instant,
     /// The factor by which the proxies multiply the round trip.
     proxy_factor: Arc<AtomicU32>,
@@ -83,7 +83,7 @@ impl Host {
             (0..members).map(|member| self.cgroups.for_member(member)).collect::<Result<Vec<_>, _>>()?;
         let (mut command, mut reserved_core) = (control.wrapper.to_vec(), None);
         if subject.variant == Variant::Pinned {
-            command.extend(reserved_core.insert(ReservedCore::reserve()?).wrapper());
+            command.extend(reserved_core.insert(ReservedCores::reserve(1)?).wrapper());
         }
         command.push(keelson.display().to_string());
         let mut flags = subject.shape.flags(boundaries);

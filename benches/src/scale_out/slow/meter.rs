@@ -4,12 +4,13 @@ use std::fs;
 use std::time::Instant;
 
 use procfs_core::FromRead as _;
-use procfs_core::process::{Schedstat, Status};
+use procfs_core::process::Schedstat;
 
 use super::samples::Cpu;
 use crate::client::Failure;
 use crate::clock;
 use crate::compare::machine::TICKS_PER_SECOND;
+use crate::load::affinity::allowed_cpus;
 use crate::load::process::{self, Processes};
 
 /// The counters at one moment, in real seconds.
@@ -53,14 +54,6 @@ impl Reading {
             spare: thread_spare.min(idle_cores / (cores - pinned_cores).max(1) as f64),
         }
     }
-}
-
-/// The CPUs on which this process may run; at least one.
-pub(super) fn allowed_cpus() -> Result<Vec<u32>, Failure> {
-    let ranges = Status::from_file("/proc/self/status").ok().and_then(|status| status.cpus_allowed_list);
-    let ranges =
-        ranges.ok_or(Failure::Usage("cannot read the allowed CPUs from /proc/self/status".to_owned()))?;
-    Ok(ranges.into_iter().flat_map(|(first, last)| first..=last).collect())
 }
 
 /// The sum of the idle and iowait columns of `cpus` in `/proc/stat`.

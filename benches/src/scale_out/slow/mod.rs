@@ -2,7 +2,7 @@
 //!
 //! `method.md`, which is part of the generated page, describes the method and its limits.
 //!
-//! Reading order: [`shape`], [`samples`], [`plan`]; [`preload`], [`cgroup`], [`meter`], [`reserved_core`] and [`emulation`]; the loads
+//! Reading order: [`shape`], [`samples`], [`plan`]; [`preload`], [`cgroup`], [`meter`] and [`emulation`]; the loads
 //! [`closed_loop`] and [`kubemix`]; then [`archive`], [`page`] and [`plot`].
 
 pub(crate) mod archive;
@@ -15,7 +15,6 @@ mod page;
 mod plan;
 mod plot;
 mod preload;
-mod reserved_core;
 mod samples;
 pub(crate) mod shape;
 #[cfg(test)]

@@ -1,0 +1,191 @@
+//! The running members of one contender: their start, their leaders and their metrics.
+//!
+//! It keeps no connection open, since that would change which shards a load's connections get.
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use prost::Message as _;
+
+use super::Contender;
+use super::sample::Setup;
+use super::threads::Threads;
+use crate::cli::CoresArgs;
+use crate::client::wire::{
+    GroupListRequest, GroupListResponse, GroupStatus, StatusRequest, StatusResponse, frame, path,
+};
+use crate::client::{Connection, Endpoint, Failure};
+use crate::compare::conditions::Conditions;
+use crate::compare::members::{Members, endpoint, loopback};
+use crate::compare::runner::{self, Options};
+use crate::compare::samples::Side;
+use crate::compare::upkeep::{metric_sum, scrape};
+use crate::load::affinity::ReservedCores;
+
+const FORCED_SHARDS: &str = "BENCH_KEELSON_SHARDS";
+const PORTS: u16 = 24;
+const POLL: Duration = Duration::from_millis(50);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Dropping it kills the members and removes their data. Their log stays.
+pub(super) struct Cluster {
+    pub(super) side: Side,
+    options: Options,
+    members: Members,
+    _cores: Option<ReservedCores>,
+}
+
+/// The leader of a raft group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Leader {
+    /// Its position among the members.
+    pub(super) member: usize,
+    term: u64,
+}
+
+impl Cluster {
+    /// Starts it empty, and waits until each group has a different leader and the cluster version is final.
+    pub(super) async fn start(
+        args: &CoresArgs,
+        contender: &Contender,
+        setup: Setup,
+        boundaries: &str,
+    ) -> Result<Cluster, Failure> {
+        let (members, groups, cores) = match setup {
+            Setup::Cluster { groups } => (3, groups, None),
+            Setup::Single => (1, 1, None),
+            Setup::Pinned { cores } => (1, 1, Some(ReservedCores::reserve(cores)?)),
+        };
+        let (side, options) = (contender.side, options(args, contender, members));
+        // Otherwise the load would go to the process that listens there.
+        for port in args.port..args.port + PORTS {
+            TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
+                Failure::Usage(format!("port {port}: {error}; choose others with --port"))
+            })?;
+        }
+        let wrapper = match &cores {
+            Some(cores) => format!("env -u {FORCED_SHARDS} {}", cores.wrapper().join(" ")),
+            None => format!("env {FORCED_SHARDS}={}", args.shards),
+        };
+        let flags = |port| match side {
+            Side::Etcd => {
+                let (clients, profiles) = (loopback(&[port], true), endpoint(profile_port(&options, port)));
+                format!("--enable-pprof --listen-client-urls={clients},{profiles}")
+            }
+            Side::Keelson if groups > 1 => format!("--raft-groups={groups} --raft-boundaries={boundaries}"),
+            Side::Keelson => String::new(),
+        };
+        runner::remove(&options.data(side))?;
+        let command = |port| format!("{wrapper} {} {}", options.command(side, port), flags(port));
+        let members = Members::start_with(&options, side, command).await?;
+        let is_forced = side == Side::Keelson && cores.is_none();
+        let cluster = Cluster { side, options, members, _cores: cores };
+        if is_forced && Threads::read(cluster.pids()[0])?.shards() != usize::from(args.shards) {
+            return Err(Failure::Usage(format!("`{}` ignores {FORCED_SHARDS}", contender.name)));
+        }
+        if side == Side::Keelson {
+            let is_final = async || {
+                Ok(cluster.metric("keelson_cluster_version")?
+                    == cluster.metric("keelson_max_cluster_version")?)
+            };
+            wait_for("the cluster version", is_final).await?;
+        }
+        let are_placed = async || {
+            let leaders = cluster.leaders().await?;
+            Ok(BTreeSet::from_iter(leaders.iter().map(|leader| leader.member)).len() == usize::from(groups))
+        };
+        wait_for("a different leader for each group", are_placed).await?;
+        Ok(cluster)
+    }
+
+    /// An endpoint whose connections go to the members in turn.
+    pub(super) fn endpoint(&self) -> Endpoint {
+        loopback(&Vec::from_iter(self.members.ports()), true)
+    }
+
+    pub(super) fn pids(&self) -> Vec<u32> {
+        self.members.processes().0
+    }
+
+    /// Where each member of etcd serves profiles.
+    pub(super) fn profile_ports(&self) -> Vec<u16> {
+        self.members.ports().map(|port| profile_port(&self.options, port)).collect()
+    }
+
+    /// A metric of each member, summed over its labels.
+    pub(super) fn metric(&self, name: &str) -> Result<Vec<f64>, Failure> {
+        let value = |port| metric_sum(&scrape(self.options.metrics_port(port))?, name);
+        let values: Option<_> = self.members.ports().map(value).collect();
+        values.ok_or_else(|| Failure::Transport(format!("cannot read {name} of a member")))
+    }
+
+    /// The leaders by group; empty while a group has none, or the members disagree.
+    pub(super) async fn leaders(&self) -> Result<Vec<Leader>, Failure> {
+        let (mut ids, mut views) = (Vec::new(), Vec::new());
+        for port in self.members.ports() {
+            let mut connection = Connection::open(&self.members.endpoint(port)).await?;
+            let status =
+                StatusResponse::decode(connection.unary(path::STATUS, frame(&StatusRequest {})).await?)?;
+            ids.push(status.header.map(|header| header.member_id));
+            views.push(match self.side {
+                Side::Etcd => vec![GroupStatus { leader: status.leader, term: status.raft_term }],
+                Side::Keelson => {
+                    let response = connection.unary(path::GROUP_LIST, frame(&GroupListRequest {})).await?;
+                    GroupListResponse::decode(response)?.groups
+                }
+            });
+        }
+        views.dedup();
+        let [groups] = &views[..] else { return Ok(Vec::new()) };
+        let leader = |group: &GroupStatus| {
+            Some(Leader { member: ids.iter().position(|id| *id == Some(group.leader))?, term: group.term })
+        };
+        Ok(groups.iter().map(leader).collect::<Option<_>>().unwrap_or_default())
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if let Err(failure) = self.members.kill().and_then(|()| runner::remove(&self.options.data(self.side)))
+        {
+            eprintln!("keelson-load: cannot remove the cluster: {failure}");
+        }
+    }
+}
+
+/// Polls until `is_done`, for at most [`TIMEOUT`].
+pub(super) async fn wait_for(
+    what: &str,
+    is_done: impl AsyncFn() -> Result<bool, Failure>,
+) -> Result<(), Failure> {
+    let polling = async {
+        while !is_done().await? {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    };
+    let late = |_| Failure::Transport(format!("timed out after {TIMEOUT:?} waiting for {what}"));
+    tokio::time::timeout(TIMEOUT, polling).await.map_err(late)?
+}
+
+/// The port that a member's proxy would have.
+fn profile_port(options: &Options, port: u16) -> u16 {
+    options.metrics_port(port) + 1
+}
+
+fn options(args: &CoresArgs, contender: &Contender, members: u8) -> Options {
+    Options {
+        etcd: contender.program.clone(),
+        keelson: contender.program.clone(),
+        rounds: args.rounds,
+        seconds: args.seconds as f64,
+        sizes: Vec::new(),
+        directory: args.directory.clone(),
+        port: args.port,
+        members,
+        without_etcd: false,
+        quota_bytes: None,
+        conditions: Conditions { tls: true, ..Conditions::default() },
+    }
+}
