@@ -1,4 +1,4 @@
-//! A world in a process of its own, which is how many are run: nothing carries over from one to the next.
+//! Runs a world in a child process, so that no state carries over from one world to the next.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use serde::Deserialize;
 use simtest::world::Coverage;
 
-/// What a world's report says to whoever runs many.
+/// The fields of a child's report that the parent needs.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Told {
     pub(crate) simulated_ms: u64,
@@ -24,14 +24,14 @@ struct Broken {
 }
 
 impl Told {
-    /// What is wrong, in a line; the first word or two tell the kind.
+    /// A one-line description of the failure or the first violation, if any.
     pub(crate) fn wrong(&self) -> Option<String> {
         let broken =
             self.violations.first().map(|broken| format!("{}: {}", broken.guarantee, broken.message));
         self.failure.clone().or(broken)
     }
 
-    /// What kind of failure it is: the guarantee, or how the failure's text begins.
+    /// Classifies the failure by the start of its message, or by the violated guarantee.
     pub(crate) fn kind(&self) -> Option<String> {
         let broken = self.violations.first().map(|broken| broken.guarantee.clone());
         let failure = self.failure.as_ref();
@@ -41,10 +41,11 @@ impl Told {
     }
 }
 
-/// Runs this program with `arguments`, which make it print a report.
+/// Runs this binary with `arguments`, and parses the report that it prints.
 ///
 /// # Errors
-/// What it printed instead.
+/// If the child cannot start, or prints no report. The latter error has its exit status and the start of its
+/// stderr.
 pub(crate) fn run<A: AsRef<OsStr>>(arguments: &[A]) -> Result<Told, String> {
     let program = std::env::current_exe().map_err(|error| format!("this program is not found: {error}"))?;
     let ran = Command::new(program)

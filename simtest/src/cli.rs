@@ -18,7 +18,8 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// Parses a command line, with the program's name first. `simtest --endpoint URL FLAGS` means `simtest endpoint URL FLAGS`.
+    /// Parses a command line, with the program's name first. `simtest --endpoint URL FLAGS` means
+    /// `simtest endpoint URL FLAGS`.
     ///
     /// # Errors
     /// clap's, which also carries the text of `--help` and `--version`.
@@ -73,7 +74,7 @@ impl Invocation {
     /// Parses a command line like [`Arguments::from_command_line`].
     ///
     /// # Errors
-    /// The same.
+    /// clap's error for an invalid command line, `--help` or `--version`.
     pub fn from_command_line(
         words: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {

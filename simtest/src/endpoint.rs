@@ -1,7 +1,8 @@
-//! Workload, model and checkers against a running server of etcd's API.
+//! Runs a workload against a live etcd-compatible server, and checks the responses against the model.
 //!
-//! The run is cut into windows that are judged one after the other, so memory does not grow with its length. It
-//! goes on after a violation, from what the server said there is, until there are many or the judge has lost track.
+//! The run is checked in windows, so memory does not grow with its length. After a violation the model adopts
+//! the server's state, and the run continues until there are too many violations or the model cannot follow
+//! any more.
 
 use std::process::ExitCode;
 
@@ -13,42 +14,42 @@ use crate::cli::EndpointArguments;
 use crate::tally::Tally;
 use crate::workload::{self, Operations, Session};
 
-/// Operations of a window.
+/// Number of operations in each window.
 const WINDOW: u64 = 20_000;
 
 /// Connections to a single server, over which the clients are spread. Several members get one each.
 const CONNECTIONS: u32 = 4;
 
-/// So many violations are enough.
+/// The run stops once it has found this many violations.
 const VIOLATIONS_MAX: usize = 20;
 
-/// What a run did and found, as it is printed.
+/// The result of a run, which is printed as JSON.
 #[derive(Debug, Default, Serialize)]
 pub struct Summary {
     endpoint: String,
     profile: String,
     seed: u64,
     clients: u32,
-    /// Operations that the workload asked for.
+    /// Number of operations that the workload generated.
     pub operations: u64,
-    /// What clients saw, in numbers.
+    /// Counts of the clients' requests, outcomes and watch events.
     #[serde(flatten)]
     pub tally: Tally,
     windows: u64,
     seconds: f64,
-    /// The most memory that the server was seen to have of its own, MiB; 0 if nobody looked.
+    /// The server's highest sampled anonymous RSS in MiB; 0 without `--pid`.
     pub memory_mib: u64,
-    /// How much each guarantee was held against.
+    /// The number of checks performed for each guarantee.
     pub judged: Judged,
-    /// What did not hold.
+    /// The violations that the checkers found.
     pub violations: Vec<Violation>,
-    /// Why the run could not begin, or go on.
+    /// Why the run could not start or continue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
 }
 
-/// Runs the workload of `arguments` against its endpoint and prints a summary as JSON. Fails with 1 if a guarantee
-/// was violated and with 2 if it could not be run.
+/// Runs the workload of `arguments` against its endpoint and prints a summary as JSON. Exits with 1 if a
+/// guarantee was violated and with 2 if it could not be run.
 #[must_use]
 pub fn run(arguments: &EndpointArguments) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -72,7 +73,7 @@ pub fn run(arguments: &EndpointArguments) -> ExitCode {
     }
 }
 
-/// Runs the workload of `arguments` against its endpoint; gives what it did and found.
+/// Runs and checks the workload of `arguments`, and returns the summary.
 pub async fn judge(arguments: &EndpointArguments) -> Summary {
     let url = arguments.url.clone();
     let urls: Vec<&str> = url.split(',').collect();
@@ -154,7 +155,7 @@ pub async fn judge(arguments: &EndpointArguments) -> Summary {
     summary
 }
 
-/// Memory that a process has of its own, MiB: without the files that it has mapped.
+/// The anonymous resident memory of a process in MiB, which excludes mapped files.
 fn memory_mib(pid: u32) -> std::io::Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));

@@ -1,13 +1,13 @@
-//! Workload, model and checkers of etcd's API.
+//! Randomized tests of etcd's API, against a live server or in a deterministic simulation.
 //!
 //! READING ORDER
-//! 1. [`op`]: requests and answers as plain data. [`history`]: what clients saw.
+//! 1. [`op`]: requests and responses as plain data. [`history`]: what clients saw.
 //! 2. [`model`]: etcd's semantics in plain maps.
-//! 3. [`client`]: the wire. [`workload`]: what is asked, from a seed.
-//! 4. [`checkers`]: what must hold of a history, one file a guarantee.
-//! 5. [`endpoint`]: all of it against a running server. [`settings`]: what a server of ours is started with.
-//!    [`tally`]: a history in numbers.
-//! 6. [`world`]: all of it in a simulated world, from a seed.
+//! 3. [`client`]: the gRPC client. [`workload`]: generates requests from a seed.
+//! 4. [`checkers`]: check a history, one file for each guarantee.
+//! 5. [`endpoint`]: runs all this against a live server. [`settings`]: configures a server under test.
+//!    [`tally`]: statistics of a history.
+//! 6. [`world`]: runs all this in a simulated cluster, called a world.
 
 pub mod checkers;
 pub mod cli;

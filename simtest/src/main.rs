@@ -1,4 +1,4 @@
-//! The `simtest` program.
+//! The `simtest` binary: parses the command line and runs the subcommand.
 
 mod child;
 mod interpose;

@@ -1,4 +1,4 @@
-//! `simtest seeds`: many worlds, on all cores.
+//! `simtest seeds`: runs one world for each seed, in parallel child processes.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -13,24 +13,24 @@ use simtest::world::{Coverage, Plan};
 use crate::child::{self, Told};
 use crate::simulate::refuse;
 
-/// Worlds between two lines of progress.
+/// A progress line is printed after this many worlds.
 const PROGRESS: u64 = 50;
 
-/// What many worlds did and found, as it is printed.
+/// The combined result of all worlds, which is printed as JSON.
 #[derive(Debug, Default, Serialize)]
 struct Summary {
     seeds: u64,
     simulated_s: u64,
     coverage: Coverage,
     judged: BTreeMap<String, u64>,
-    /// What happened too seldom for the run to prove much.
+    /// The coverage counters that stayed below their required minimum.
     below_floor: Vec<String>,
-    /// What is wrong, by seed.
+    /// The failure message of each failed seed.
     failed: BTreeMap<u64, String>,
 }
 
-/// Runs a world for each seed and prints a summary as JSON. Fails with 1 if one failed or too little happened, and with 2
-/// if they could not be run.
+/// Runs a world for each seed and prints a summary as JSON. Exits with 1 if a world failed or coverage was
+/// too low, and with 2 if the summary cannot be written.
 pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicU64::new(arguments.seeds.start);
@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
                         words.extend(["--sets", &sets]);
                     }
                     let ran = child::run(&words);
-                    // Whoever listens does so to the end.
+                    // The receiver outlives all workers.
                     let _ = tell.send((seed, ran));
                 }
             });

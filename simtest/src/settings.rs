@@ -1,4 +1,5 @@
-//! What a server under test is started with: what the shipped program makes of its flags, so that it can't differ.
+//! Builds the settings of a server under test with the server's own flag parser, so that they match
+//! production.
 
 use std::ffi::OsString;
 
@@ -8,7 +9,7 @@ use server::serve::Settings;
 /// The settings of a server that is given `flags`, written as on its command line.
 ///
 /// # Errors
-/// Why the program would not start with them.
+/// If the flags are invalid, or do not start a server.
 pub fn of_flags(flags: &[&str]) -> Result<Settings, String> {
     match config::load(flags.iter().map(OsString::from), std::iter::empty()) {
         Ok(Invocation::Serve(config)) => Settings::from_config(&config).map_err(|error| error.to_string()),

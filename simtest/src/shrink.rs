@@ -1,4 +1,4 @@
-//! `simtest shrink`: a smaller plan that fails in the same way.
+//! `simtest shrink`: searches for a smaller plan that fails in the same way.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use simtest::world::Plan;
 use crate::child;
 use crate::simulate::{load, refuse, store};
 
-/// Leaves out what is not needed for the failure of the plan in a file, and writes what is left there.
+/// Removes from a plan file whatever its failure does not need, and overwrites the file.
 pub(crate) fn run(arguments: &ShrinkArguments) -> ExitCode {
     match shrink(&arguments.plan) {
         Ok(told) => {
@@ -40,7 +40,7 @@ fn shrink(path: &Path) -> Result<String, String> {
     loop {
         let before = plan.size();
         for change in 0..plan.reductions() {
-            // A plan that got smaller has fewer ways to get smaller.
+            // Earlier reductions in this pass may have made this one inapplicable.
             let Some(smaller) = plan.reduced(change) else { continue };
             if smaller.size() < plan.size() && fails(&smaller)? {
                 plan = smaller;
@@ -52,12 +52,12 @@ fn shrink(path: &Path) -> Result<String, String> {
             break;
         }
     }
-    // It may never have been written.
+    // The file does not exist if no reduction was tried.
     let _ = std::fs::remove_file(&trial);
     Ok(format!("{} after {tries} tries: {kind}", plan.summary()))
 }
 
-/// How the plan in a file fails, if it does.
+/// Replays the plan in `path`, and returns the kind of its failure, if any.
 fn failure(path: &Path) -> Result<Option<String>, String> {
     child::run(&["replay".as_ref(), path.as_os_str()]).map(|told| told.kind())
 }

@@ -12,11 +12,11 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// Processor time that a world may take, seconds: many times what one needs that ends.
+/// The CPU time limit of a world. It is many times what a terminating world needs.
 const CPU_SECONDS_MAX: u64 = 600;
 
-/// Runs the world of a seed and prints its report as JSON. Fails with 1 if something did not hold and with 2 if it could
-/// not be run.
+/// Runs the world of one seed and prints its report as JSON. Exits with 1 if a check failed, and with 2 if
+/// the world could not run.
 pub(crate) fn run(arguments: &RunArguments, repair: bool) -> ExitCode {
     let draw = if arguments.calm { Plan::calm } else { Plan::new };
     let plan =
@@ -43,7 +43,7 @@ pub(crate) fn replay(arguments: &ReplayArguments) -> ExitCode {
     }
 }
 
-/// Reads a plan.
+/// Reads and validates a plan file.
 pub(crate) fn load(path: &Path) -> Result<Scenario, String> {
     let text = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let scenario: Scenario =
@@ -52,7 +52,6 @@ pub(crate) fn load(path: &Path) -> Result<Scenario, String> {
     Ok(scenario)
 }
 
-/// Writes a plan.
 pub(crate) fn store(plan: &Scenario, path: &Path) -> Result<(), String> {
     let text = serde_json::to_vec(plan).map_err(|error| error.to_string())?;
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
@@ -69,7 +68,7 @@ fn simulate(plan: Scenario, trace: Option<&Path>, log: Option<&str>) -> ExitCode
     {
         return refuse(&format!("--log: {error}"));
     }
-    // Time stands still while anything runs, so a world in which somebody never rests has no end of its own.
+    // Simulated time advances only when all tasks are idle, so only a CPU limit can end a busy loop.
     let limit = Rlimit { current: Some(CPU_SECONDS_MAX), maximum: Some(CPU_SECONDS_MAX) };
     if let Err(error) = setrlimit(Resource::Cpu, limit) {
         return refuse(&format!("the time of a world can't be limited: {error}"));
@@ -86,15 +85,15 @@ fn simulate(plan: Scenario, trace: Option<&Path>, log: Option<&str>) -> ExitCode
     }
 }
 
-/// Lets all that members log be told on stderr, with the world's time in milliseconds. It is no part of the trace: what is told
-/// changes nothing.
+/// Prints the members' logs to stderr, with simulated time in milliseconds. Logging does not affect the
+/// trace.
 fn tell_log(filter: &str) -> Result<(), String> {
     let filter = EnvFilter::try_new(filter).map_err(|error| error.to_string())?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false);
     log.with_timer(WorldTime).try_init().map_err(|error| error.to_string())
 }
 
-/// See [`tell_log`].
+/// Timestamps log lines with simulated time.
 struct WorldTime;
 
 impl FormatTime for WorldTime {
@@ -103,7 +102,7 @@ impl FormatTime for WorldTime {
     }
 }
 
-/// Runs `plan` in a thread of its own: what libraries draw once for a thread is then drawn in the world.
+/// Runs `plan` on a new thread, so that libraries seed their thread-local generators from the simulation.
 #[allow(clippy::disallowed_methods, reason = "the one thread that the world runs in")]
 fn in_a_world(plan: Scenario, path: Option<&Path>) -> Result<Report, String> {
     let text = match path {

@@ -1,4 +1,4 @@
-//! A history in numbers, as they are printed.
+//! Statistics of a history, for reports.
 
 use std::collections::BTreeMap;
 
@@ -7,31 +7,31 @@ use serde::Serialize;
 use crate::history::{History, Outcome};
 use crate::op::Request;
 
-/// What clients asked and saw.
+/// Counts of the clients' requests, outcomes and watch events.
 #[derive(Debug, Default, Serialize)]
 pub struct Tally {
-    /// Operations that were answered.
+    /// Number of operations that succeeded.
     pub answered: u64,
-    /// Operations that were refused by a rule.
+    /// Number of operations that the store rejected.
     pub refused: u64,
-    /// Operations whose outcome nobody knows.
+    /// Number of operations with an unknown outcome.
     pub unknown: u64,
-    /// Operations by kind.
+    /// Number of operations of each request type.
     pub kinds: BTreeMap<&'static str, u64>,
-    /// Refusals and failures by text.
+    /// Number of errors with each message.
     pub refusals: BTreeMap<String, u64>,
-    /// Revisions made.
+    /// How far the store's revision advanced.
     pub revisions: i64,
     watch_streams: u64,
-    /// Watches that went on where another was left.
+    /// Number of watches that were resumed on a new stream.
     pub watch_resumed: u64,
     watch_messages: u64,
-    /// Events that watching clients were told.
+    /// Number of events that watch clients received, excluding the witness.
     pub watch_events: u64,
 }
 
 impl Tally {
-    /// Adds what is in `history`.
+    /// Adds the counts of `history`.
     pub fn add(&mut self, history: &History) {
         for operation in &history.operations {
             *self.kinds.entry(kind(&operation.request)).or_default() += 1;

@@ -1,4 +1,4 @@
-//! The workload over gRPC against the server in this process: every answer, watch and lease is judged.
+//! Runs the workload over gRPC against an in-process server, and checks every response, watch and lease.
 
 use clap::ValueEnum as _;
 use server::serve::Server;
@@ -32,7 +32,7 @@ fn the_server_answers_as_the_model_in_every_profile() {
             profile,
             clients: 8,
             max_request_bytes: 20_000,
-            // The clients are in it too.
+            // The measured memory includes the clients, which share this process.
             pid: Some(std::process::id()),
             memory_mib_max: Some(4_000),
         };
@@ -45,7 +45,7 @@ fn the_server_answers_as_the_model_in_every_profile() {
         assert!(summary.violations.is_empty(), "{profile:?}: {:#?}", summary.violations);
         assert_eq!((&summary.failure, summary.tally.unknown), (&None, 0), "{profile:?}");
         assert!(summary.memory_mib > 0, "{profile:?}: nobody looked at the memory");
-        // What was judged is what was to be judged.
+        // Make sure that the run did enough for the checks to mean something.
         assert_eq!(summary.operations, OPERATIONS, "{profile:?}");
         let (kinds, revisions) = match profile {
             Profile::Mixed => (15, OPERATIONS / 5),
@@ -58,7 +58,7 @@ fn the_server_answers_as_the_model_in_every_profile() {
             summary.tally.revisions
         );
         if profile == Profile::Mixed {
-            // The run is too short for leases to come to their end by themselves.
+            // The run is too short for leases to expire.
             let timeless = GUARANTEES.iter().filter(|guarantee| !guarantee.starts_with("lease_"));
             let idle: Vec<_> = timeless.filter(|name| !summary.judged.contains_key(**name)).collect();
             assert!(idle.is_empty(), "nothing was judged by {idle:?}");

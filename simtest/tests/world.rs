@@ -1,4 +1,4 @@
-//! Simulated worlds, each in a process of its own, as they are run by hand.
+//! Runs simulated worlds through the `simtest` binary, one process for each.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -8,7 +8,7 @@ use simtest::checkers::{GUARANTEES, OF_AVAILABILITY, OF_ONE_MEMBER, Options};
 use simtest::world::plan::{Fault, MoveRole, Outage, Timed};
 use simtest::world::{Coverage, Plan, Scenario};
 
-/// What the program prints.
+/// Runs the binary, asserts that it succeeds, and parses its JSON output.
 fn simtest(arguments: &[&str]) -> Value {
     let ran = Command::new(env!("CARGO_BIN_EXE_simtest")).args(arguments).output().expect("it runs");
     let (printed, errors) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
@@ -16,26 +16,27 @@ fn simtest(arguments: &[&str]) -> Value {
     serde_json::from_str(&printed).expect("a report")
 }
 
-/// The report of a plan.
+/// Replays `plan` and returns its report.
 fn replay(plan: &impl serde::Serialize) -> Value {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     serde_json::to_writer(std::io::BufWriter::new(&file), plan).expect("the plan is written");
     simtest(&["replay", file.path().to_str().expect("a name")])
 }
 
-/// The same world, whose clients end 2 s after the cluster must have recovered.
+/// Shortens `plan` so that its clients stop 2 s after the cluster must have recovered.
 fn shortened(plan: Plan) -> Plan {
     let duration_ms = plan.calm_ms + Options::default().recovery.as_millis() as u64 + 2_000;
     let lies_from_ms = plan.lies_from_ms.map(|from_ms| from_ms + duration_ms - plan.duration_ms);
     Plan { duration_ms, lies_from_ms, ..plan }
 }
 
-/// Runs `plans`. Together they must reach `floors` and exercise every checker: faults that hit nothing would prove nothing.
+/// Runs `plans`. Together they must reach `floors` and exercise every checker: faults that hit nothing would
+/// prove nothing.
 fn check_worlds(plans: impl IntoIterator<Item = Plan>, floors: &[(&str, u64)]) {
     check_reports(plans.into_iter().map(|plan| (replay(&plan), plan)), floors);
 }
 
-/// The same for worlds that have run.
+/// Like `check_worlds`, for worlds that have already run.
 fn check_reports(reports: impl Iterator<Item = (Value, Plan)>, floors: &[(&str, u64)]) {
     let (mut coverage, mut idle) = (Coverage::default(), BTreeSet::from(GUARANTEES));
     for (report, plan) in reports {
@@ -50,7 +51,8 @@ fn check_reports(reports: impl Iterator<Item = (Value, Plan)>, floors: &[(&str, 
     }
 }
 
-/// Runs a noisy world that is cut down to two bursts, a power cut in the first one, and the storm. Returns its coverage.
+/// Runs a noisy world that is cut down to two bursts, a power cut in the first one, and the storm. Returns
+/// its coverage.
 fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> Value {
     let fault = Fault::PowerCut { after: 1, in_table: false, down_ms: 200 };
     let plan = Plan {
@@ -88,12 +90,13 @@ fn without_clients(shape: Plan) -> Plan {
     }
 }
 
-/// Runs a world that has next to nothing but its availability phase, with a fixed one-way delay and disk step. Returns its coverage.
+/// Runs a world that has next to nothing but its availability phase, with a fixed one-way delay and disk
+/// step. Returns its coverage.
 fn availability_world(members: usize, delay_ms: u64, sync_ms: u64, phase: Value) -> Value {
     availability_world_of(Plan::calm(1, members), delay_ms, sync_ms, phase)
 }
 
-/// The same with the members, groups and sets of `shape`.
+/// Like `availability_world`, with the members, groups and sets of `shape`.
 fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Value) -> Value {
     let plan = without_clients(shape);
     phase["network"] = json!({ "min_ms": delay_ms, "max_ms": delay_ms, "lost_one_in": 0 });
@@ -178,7 +181,7 @@ fn a_home_leader_that_is_cut_off_from_a_set_hands_over() {
 
 #[test]
 fn other_sets_leave_a_former_leader_whose_disk_is_stalled() {
-    // In the second world it has a commit without a revision, which it keeps reporting.
+    // In the second world the former leader has a commit without a revision, which it keeps reporting.
     for (groups, sync_ms) in [(3, 2), (5, 6)] {
         let phase = json!({ "burst": "writes", "fault": "stalled_disk", "hits_last_set": true });
         let coverage =
@@ -243,7 +246,7 @@ fn what_failed_once_does_not_fail_again() {
 
 #[test]
 fn worlds_with_faults_hold_every_guarantee() {
-    // One runs in full, with its availability phase.
+    // Seed 4 runs in full, including its availability phase.
     let summary = simtest(&["seeds", "4..5"]);
     assert_eq!(summary["seeds"], 1);
     let others = [2, 5].map(|seed| shortened(Plan::new(seed, 1))).map(|plan| (replay(&plan), plan));
@@ -339,14 +342,16 @@ fn members_repair_drawn_corruption() {
 
 #[test]
 fn several_groups_are_one_store() {
-    // This one has failed once. Its faults need not depose the leader, so the members that it does not stop early are stopped too.
+    // This seed has failed before. Its faults may not depose the leader, so also stop the members that it
+    // does not stop early.
     let mut plan = shortened(Plan::new(5031, 3).with_groups(3));
     let stop = |(at_ms, member)| Timed { at_ms, member, fault: Fault::Stop { down_ms: 100 } };
     plan.faults.extend([(1_000, 0), (2_000, 1)].map(stop));
     check_worlds([plan], &[("leader_changes", 1), ("ranges_moved", 10)]);
 }
 
-/// Runs a short world of two sets with one fault, and then the availability phase. Each of `covers` must occur.
+/// Runs a short world of two sets with one fault, and then the availability phase. Each of `covers` must
+/// occur.
 fn short_world_with_sets(seed: u64, fault: Fault, mut phase: Value, covers: [&str; 2]) {
     let mut scenario = json!(Plan {
         faults: vec![Timed { at_ms: 1_000, member: 0, fault }],

@@ -1,12 +1,16 @@
-//! Cross-group transactions: writes, moves, permission changes and revokes. They live in the home leader's memory.
+//! Cross-group transactions: writes, moves, permission changes and revokes. They live in the home leader's
+//! memory.
 //!
-//! A transaction starts once no earlier one concerns its keys or its lease. It requests a lock from each owner until a cut has
-//! passed that lock. Then one batch decides it and has all its effects. A write may also open its lease for the owners of its keys.
+//! A transaction starts once no earlier one concerns its keys or its lease. It requests a lock from each
+//! owner until a cut has passed that lock. Then one batch decides it and has all its effects. A write may
+//! also open its lease for the owners of its keys.
 //!
-//! A revoke locks the keys that are attached, and the lease in each group that it is open for. Until those locks stand, the groups
-//! may attach more keys. If they did, a second phase locks all attached keys under a new number, while the first locks stay.
+//! A revoke locks the keys that are attached, and the lease in each group that it is open for. Until those
+//! locks stand, the groups may attach more keys. If they did, a second phase locks all attached keys under a
+//! new number, while the first locks stay.
 //!
-//! PROMISES: a revoke waits for no other and needs at most two phases, and a retired group is asked for no lock.
+//! PROMISES: a revoke waits for no other and needs at most two phases, and a retired group is asked for no
+//! lock.
 
 use crate::entry::{Group, HOME, Item, LEASES, Lease, Lock, Order};
 use crate::home::{HomeEvaluator, Turn};
@@ -18,16 +22,16 @@ use crate::tally::Event;
 
 pub(crate) struct Transaction {
     request: Request,
-    /// Of the current phase.
+    /// The keys that the current phase locks.
     keys: Set,
     /// The current phase has not started.
     is_waiting: bool,
-    /// One for each phase that has started.
+    /// The transaction number of each phase that has started.
     numbers: Vec<u32>,
-    /// Of the current phase; empty while it waits.
+    /// The locks of the current phase; empty while it waits.
     pub(crate) locks: Vec<Lock>,
     is_requested: bool,
-    /// For [`Bug::OpenGroupsAtArrival`].
+    /// The leases' open groups when the request arrived. Used only by [`Bug::OpenGroupsAtArrival`].
     leases_at_arrival: [Option<Set>; LEASES],
 }
 
@@ -125,7 +129,7 @@ impl Turn<'_> {
             self.probe.require(txn.numbers.len() == 1, format_args!("leases: a revoke needs a third phase"));
             self.probe.count(Event::SecondPhase);
             (txn.keys, txn.is_waiting, txn.locks) = (keys, true, Vec::new());
-            // Ahead of all that wait, since they may attach keys to its lease.
+            // Queue it first, since waiting transactions may attach more keys to its lease.
             let at = if self.probe.has(Bug::SecondPhaseQueues) { self.home.across.len() } else { 0 };
             self.home.across.insert(at, txn);
         }
@@ -198,7 +202,8 @@ impl Turn<'_> {
                 };
                 let Some(lease) = write.lease().or_else(kept).filter(exists) else { return };
                 for group in (ahead.owners_of(write.keys) - ahead.open(lease) - Set::of(HOME)).iter() {
-                    // No promise depends on an opening, and the server leaves out those that would not pay.
+                    // Opening a lease is an optimization that the server sometimes skips, so no promise may
+                    // depend on it.
                     if self.probe.chance(85) {
                         self.probe.count(Event::LeaseOpened);
                         self.push(Item::Open(lease, group));

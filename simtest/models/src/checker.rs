@@ -1,7 +1,9 @@
-//! The checker sees every log as it commits. It applies the home log at once, and compares each item with the plain store.
+//! The checker sees every log as it commits. It applies the home log at once, and compares each item with the
+//! plain store.
 //!
 //! PROMISES
-//! * A committed entry never changes. A cut names only committed entries, and starts where the last one ended.
+//! * A committed entry never changes. A cut names only committed entries, and starts where the last one
+//!   ended.
 //! * Revisions have no gaps, and each request has the effect that it has on the plain store at its revision.
 //! * No key is attached to a lease that does not exist.
 //! * A retired group has no keys, cuts or open leases.
@@ -17,9 +19,9 @@ use crate::state::State;
 use crate::tally::Event;
 
 pub(crate) struct Checker {
-    /// By group and index.
+    /// The committed entries, by group and log index.
     pub(crate) committed: [Vec<Rc<Entry>>; GROUPS],
-    /// After each entry of the home log.
+    /// The replicated state and the reference store after each entry of the home log.
     history: Vec<(State, Plain)>,
     /// For each group, the newest revision whose transaction is in its log.
     pub(crate) newest: [Revision; GROUPS],
@@ -44,7 +46,7 @@ impl Checker {
         &self.history[index].0
     }
 
-    /// A leader has committed all of `log`.
+    /// Records and checks the entries of `log`, all of which a leader has committed.
     pub(crate) fn commit(&mut self, group: Group, log: &[Rc<Entry>], probe: &mut Probe) {
         let known = self.committed[group].len().min(log.len());
         let is_same = Rc::ptr_eq(&log[known - 1], &self.committed[group][known - 1]) || known == 1;
@@ -58,13 +60,13 @@ impl Checker {
         }
     }
 
-    /// A member has applied an entry.
+    /// Checks a member's state after it has applied an entry.
     pub(crate) fn compare(&self, state: &State, probe: &mut Probe) {
         let is_same = self.history.get(state.index()).is_some_and(|(wanted, _)| wanted == state);
         probe.require(is_same, format_args!("members: a member diverges at home entry {}", state.index()));
     }
 
-    /// A member in `state` responded to a read, or to a write that has no effect.
+    /// Checks a read, or a write without effect, that a member served from `state`.
     pub(crate) fn read(&self, request: &Request, state: &State, probe: &mut Probe) {
         let (revision, Request { id, seen, .. }) = (state.revision, request);
         probe.require(
@@ -108,7 +110,7 @@ impl Checker {
     }
 }
 
-/// Takes an item into the plain store. `state` is the one after the item.
+/// Applies an item to the reference store and checks the promises. `state` is the state after the item.
 fn check(item: &Item, state: &State, plain: &mut Plain) -> Result<(), &'static str> {
     let require = |holds: bool, violation| if holds { Ok(()) } else { Err(violation) };
     match *item {

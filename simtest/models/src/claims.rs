@@ -1,7 +1,8 @@
 //! A seeded model of shared claims (`docs/internals/groups.md`), apart from the model of ordering.
 //!
-//! Cross-group transactions read and write keys of two groups, while each group's own writes wait for locks. Lock requests arrive in
-//! any order, and a revocation locks further keys in a second phase. Nothing times out.
+//! Cross-group transactions read and write keys of two groups, while each group's own writes wait for locks.
+//! Lock requests arrive in any order, and a revocation locks further keys in a second phase. Nothing times
+//! out.
 //!
 //! PROMISES
 //! * No key changes between a transaction's read and its decision.
@@ -23,9 +24,9 @@ enum Omit {
     WaitingClaims,
     /// A group's blocked write holds back locks on its keys.
     HoldBack,
-    /// It holds back only transactions that are newer than all that the group had seen.
+    /// A blocked write holds back only transactions that are newer than all that the group had seen.
     OlderLocksPass,
-    /// It holds back none while it waits for a revocation.
+    /// A write that waits for a revocation holds back no locks.
     RevocationsPass,
 }
 
@@ -43,7 +44,7 @@ struct Transaction {
     is_revocation: bool,
     /// The keys that a revocation locks in its second phase, until that is queued.
     second_phase: Option<Set>,
-    /// Of the current phase, once it has started.
+    /// The transaction number of the current phase, once it has started.
     number: Option<usize>,
     /// The groups that its lock request has not reached.
     unsent: Set,
@@ -64,7 +65,7 @@ struct Lock {
 struct Write {
     arrival: usize,
     keys: Set,
-    /// It holds back the locks with higher numbers.
+    /// The write holds back locks whose number is above this.
     barrier: Option<usize>,
     has_met_revocation: bool,
 }
@@ -82,7 +83,7 @@ struct Group {
 struct World {
     omit: Option<Omit>,
     versions: [u32; KEYS],
-    /// In the order in which they may start.
+    /// The running and waiting transactions, in the order in which they may start.
     txns: Vec<Transaction>,
     groups: [Group; GROUPS],
     last_number: usize,

@@ -1,6 +1,7 @@
 //! Clients, and what the members do with their requests: routing, and linearizable reads.
 //!
-//! A read needs only the home group's quorum. A write that a group's leader finds to have no effect is executed as a read.
+//! A read needs only the home group's quorum. A write that a group's leader finds to have no effect is
+//! executed as a read.
 
 use crate::entry::{GROUPS, HOME, Index, KEYS, MemberId};
 use crate::planted::Bug;
@@ -9,7 +10,7 @@ use crate::set::Set;
 use crate::tally::Event;
 use crate::world::{Stage, World};
 
-/// Requests that clients have under way at most.
+/// Maximum number of client requests in flight.
 const REQUESTS_MAX: usize = 12;
 
 impl World {
@@ -36,7 +37,7 @@ impl World {
         self.requests.push((Request { id: self.last_request, seen: self.visible, command }, stage));
     }
 
-    /// Takes any request one stage further, at any member.
+    /// Advances a random request by one stage, at a random member.
     pub(crate) fn advance(&mut self) {
         if self.requests.is_empty() {
             return;

@@ -1,7 +1,7 @@
 //! What the logs hold, and which batches are valid.
 //!
-//! Raft may reject one proposal and still commit later ones that were evaluated on top of it. So a batch that does not directly
-//! follow the last valid one is void.
+//! Raft may reject one proposal and still commit later ones that were evaluated on top of it. So a batch that
+//! does not directly follow the last valid one is void.
 
 use crate::planted::Bug;
 use crate::probe::Probe;
@@ -17,15 +17,16 @@ pub(crate) type Term = u32;
 pub(crate) type Revision = u32;
 
 pub(crate) const KEYS: usize = 6;
-/// Group ids in one run. None is used twice.
+/// Number of group ids in a run. Ids are not reused.
 pub(crate) const GROUPS: usize = 6;
-/// Groups of a new cluster, with the home group.
+/// Number of groups in a new cluster, including the home group.
 pub(crate) const FIRST_GROUPS: usize = 3;
-/// Lease ids. Each is granted again and again.
+/// Number of lease ids. Each is granted repeatedly.
 pub(crate) const LEASES: usize = 3;
 pub(crate) const HOME: Group = 0;
 
-/// A fence, and a number after it: of a batch, where 0 is the fence itself, or of a cross-group transaction.
+/// Identifies a batch or a cross-group transaction by its leader's fence (term and generation) and a sequence
+/// number. Batch 0 is the fence itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Order {
     pub(crate) term: Term,
@@ -39,14 +40,14 @@ impl Order {
     }
 }
 
-/// A position in a log, and what the log amounts to up to there.
+/// A position in a log, with a summary of the entries up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) index: Index,
     pub(crate) term: Term,
-    /// Transactions in valid batches.
+    /// Number of transactions in valid batches so far.
     pub(crate) txns: u32,
-    /// Of the last valid batch.
+    /// The order of the last valid batch.
     pub(crate) order: Order,
 }
 
@@ -63,7 +64,8 @@ pub(crate) struct Lock {
 /// A part of a batch. Groups other than home have only `Txn` and `Lock`.
 #[derive(Clone, Debug)]
 pub(crate) enum Item {
-    /// Takes one revision. The home leader knows which, and puts it in its response.
+    /// A write that takes one revision. Only the home leader knows `revision` in advance, and puts it in its
+    /// response.
     Txn {
         request: Request,
         ops: Vec<Op>,
@@ -94,7 +96,7 @@ pub(crate) enum Item {
     Compact(Revision),
 }
 
-/// A proposal.
+/// The items that a leader proposes as one raft entry.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) order: Order,

@@ -1,10 +1,12 @@
 //! An exhaustive model of `--auto-join`: when a member may found a cluster, and under which id it joins one.
 //!
-//! Three members start, stop and lose their volumes in every order. Responses are collected one at a time, so each may be outdated when
-//! the next one arrives. Any member with data admits a new one, without a quorum: that allows more than the product does.
+//! Three members start, stop and lose their volumes in every order. Responses are collected one at a time, so
+//! each may be outdated when the next one arrives. Any member with data admits a new one, without a quorum:
+//! that allows more than the product does.
 //!
-//! THE RULE. A member founds a cluster only if it is the first of the list and empty, or is named for recovery and has data; and only after
-//! two consecutive rounds in which every other member was empty, with the same id in both. Each process draws its own id.
+//! THE RULE. A member founds a cluster only if it is the first of the list and empty, or is named for
+//! recovery and has data; and only after two consecutive rounds in which every other member was empty, with
+//! the same id in both. Each process draws its own id.
 //!
 //! INVARIANTS
 //! * All volumes with data belong to one cluster.
@@ -15,7 +17,7 @@ use std::collections::{HashSet, VecDeque};
 const MEMBERS: usize = 3;
 /// The member that may found a cluster from its data.
 const SURVIVOR: usize = 2;
-/// Stops in one history, with or without the loss of the volume.
+/// Maximum number of stops in one history, with or without the loss of the volume.
 const FAULTS_MAX: u8 = 4;
 
 /// A part of the rule that is left out.
@@ -41,7 +43,7 @@ enum Volume {
 struct Member {
     volume: Volume,
     is_up: bool,
-    /// Counts its processes, and so stands for the id that the current one has drawn.
+    /// Counts the member's restarts, and stands for the random id of its current process.
     process: u8,
     /// One bit for each id that was written to a volume.
     ids_used: u8,

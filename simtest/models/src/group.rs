@@ -1,7 +1,8 @@
 //! The evaluator of a group other than home.
 //!
-//! It evaluates on its member's applied state and its own pending rows, which have no revision yet. A request waits if it needs such a
-//! revision, has no effects on pending rows, or names a key or a lease that is locked. So do all later requests for the same keys.
+//! It evaluates on its member's applied state and its own pending rows, which have no revision yet. A request
+//! waits if it needs such a revision, has no effects on pending rows, or names a key or a lease that is
+//! locked. So do all later requests for the same keys.
 
 use std::collections::VecDeque;
 
@@ -18,14 +19,15 @@ use crate::world::Stage;
 pub(crate) struct GroupEvaluator {
     group: Group,
     pub(crate) inbox: Vec<Request>,
-    /// Proposed or standing.
+    /// The locks that this group has proposed or already holds.
     locks: Vec<Lock>,
     /// The number and the effects of each batch that no cut has passed.
     uncut: VecDeque<(u32, Vec<Op>)>,
 }
 
 impl GroupEvaluator {
-    /// Starts once a cut has passed the leader's fence: all writes and locks of its predecessors are applied then.
+    /// Starts once a cut has passed the leader's fence: all writes and locks of its predecessors are applied
+    /// then.
     pub(crate) fn begin(group: Group, log: &Log, applied: &State, probe: &Probe) -> Option<GroupEvaluator> {
         let passed = if probe.has(Bug::BeginsBeforeCut) { log.committed() } else { applied.applied[group] };
         (passed.order == log.leader.as_ref()?.order).then(|| {
@@ -35,7 +37,7 @@ impl GroupEvaluator {
         })
     }
 
-    /// Locks, unless it has already or the transaction is over.
+    /// Proposes `lock`, unless it is a duplicate or its transaction is over.
     pub(crate) fn lock(&mut self, lock: Lock, log: &mut Log, applied: &State, probe: &mut Probe) {
         if applied.is_over(lock.txn) {
             probe.count(Event::LateLockRequest);
@@ -56,7 +58,8 @@ impl GroupEvaluator {
         let is_own = log.leader.as_ref().is_some_and(|leader| leader.order.fence() == cut.fence());
         self.uncut.retain(|(seq, _)| !is_own || *seq > cut.seq);
         self.locks.retain(|lock| !applied.is_over(lock.txn));
-        // Requests gather until the last batch is cut, unless there are many. Here chance decides what is many.
+        // Requests accumulate until the last batch is cut, unless there are many. The model replaces that
+        // threshold with a random choice.
         if self.inbox.is_empty() || !self.uncut.is_empty() && probe.chance(70) {
             return Vec::new();
         }

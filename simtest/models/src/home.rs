@@ -1,7 +1,8 @@
-//! The home leader's evaluator: home writes, leases, groups and cuts. Cross-group transactions are in `across`.
+//! The home leader's evaluator: home writes, leases, groups and cuts. Cross-group transactions are in
+//! `across`.
 //!
-//! It is ahead of its member's applied state by the batches in flight. It knows their effects, except for the writes that their cuts
-//! name: of those it knows only how many there are.
+//! It is ahead of its member's applied state by the batches in flight. It knows their effects, except for the
+//! writes that their cuts name: of those it knows only how many there are.
 
 use crate::across::Transaction;
 use crate::entry::{GROUPS, Group, HOME, Index, Item, KEYS, Lease, Place, Revision};
@@ -15,9 +16,10 @@ use crate::tally::Event;
 use crate::world::Stage;
 
 pub(crate) struct HomeEvaluator {
-    /// Each with whether it was sent as a cross-group transaction.
+    /// The queued requests, each with whether it was sent as a cross-group transaction.
     pub(crate) inbox: Vec<(Request, bool)>,
-    /// The state after all batches in flight. Its rows count only where `written` is above the applied revision.
+    /// The state after all batches in flight. Its rows count only where `written` is above the applied
+    /// revision.
     pub(crate) ahead: State,
     /// For each key, the revision of this evaluator's last write.
     written: [Revision; KEYS],
@@ -25,7 +27,7 @@ pub(crate) struct HomeEvaluator {
     reports: [Place; GROUPS],
     /// Reports of draining groups, for the next batch.
     pub(crate) drains: Vec<(Group, Option<Index>)>,
-    /// Running and waiting, in the order in which they may start.
+    /// The running and waiting cross-group transactions, in the order in which they may start.
     pub(crate) across: Vec<Transaction>,
     /// Number of the next cross-group transaction.
     pub(crate) next: u32,
@@ -102,7 +104,8 @@ impl Turn<'_> {
         returned
     }
 
-    /// The cuts that are due: up to the commit index of this member's replica, or up to a report if its log has that entry.
+    /// The cuts that are due: up to the commit index of this member's replica, or up to a report if its log
+    /// has that entry.
     pub(crate) fn cuts(&mut self) -> Vec<Item> {
         let mut cuts = Vec::new();
         let groups =

@@ -5,14 +5,14 @@ use std::rc::Rc;
 
 use crate::entry::{Batch, Entry, Index, Item, Order, Place, Term};
 
-/// Members of a cluster at most.
+/// Maximum number of members in a cluster.
 pub(crate) const MEMBERS_MAX: usize = 5;
 
 #[derive(Debug)]
 pub(crate) struct Log {
     /// The newest term that this replica has seen. It votes only for higher ones, so this is also its vote.
     pub(crate) term: Term,
-    /// By index; entry 0 is empty.
+    /// The entries by log index. Entry 0 is an empty placeholder.
     pub(crate) entries: Vec<Rc<Entry>>,
     /// Entries up to here are gone. They stay in `entries`, and reading one breaks a promise.
     pub(crate) purged: Index,
@@ -20,7 +20,7 @@ pub(crate) struct Log {
     pub(crate) commit: Index,
     /// The group is retired, and this member has deleted its log and its vote.
     pub(crate) is_dropped: bool,
-    /// While it believes that it leads.
+    /// Set while this replica believes that it is the leader.
     pub(crate) leader: Option<Leader>,
     /// Proposals that the log has not taken yet. They may outlive a term.
     pub(crate) proposals: VecDeque<Batch>,
@@ -30,7 +30,7 @@ pub(crate) struct Log {
 pub(crate) struct Leader {
     /// What each member has acknowledged in this term.
     pub(crate) matched: [Index; MEMBERS_MAX],
-    /// Of the last proposal.
+    /// The order of the last proposed batch.
     pub(crate) order: Order,
     /// A proposal was rejected, and the evaluator does not know yet.
     pub(crate) is_rejected: bool,
@@ -57,7 +57,8 @@ impl Log {
         self.entries[self.commit].place
     }
 
-    /// Whether the entry at `place.index` has `place.term`. If so, all before it are the same as in any other such log.
+    /// Whether the entry at `place.index` has `place.term`. If so, all before it are the same as in any other
+    /// such log.
     pub(crate) fn has(&self, place: Place) -> bool {
         self.entries.get(place.index).is_some_and(|entry| entry.place.term == place.term)
     }

@@ -1,9 +1,9 @@
-//! Runs many seeds of the models, and says what they went through.
+//! Runs many seeds of the models, and reports their coverage.
 //!
 //!     models [--model groups|sets] [--from SEED] [--runs 5000] [--steps N] [--bug NAME] [--trace]
 //!
-//! Fails if a promise was broken, or if something that runs are about happened too seldom. With a bug it runs the model that has
-//! it, says how many runs caught it, and fails if none did.
+//! Fails if a promise was broken, or if an event stayed below its coverage floor. With a bug it runs the
+//! model that has it, says how many runs caught it, and fails if none did.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -10,14 +10,14 @@ use crate::state::State;
 use crate::tally::Event;
 
 pub(crate) struct Member {
-    /// Durable, apart from commit index and leadership.
+    /// The log of each group. All of it survives a crash except the commit index, leadership and proposals.
     pub(crate) logs: [Log; GROUPS],
     pub(crate) state: State,
     /// The state that a crash returns to.
     pub(crate) flushed: State,
     pub(crate) home: Option<HomeEvaluator>,
     pub(crate) evaluators: [Option<GroupEvaluator>; GROUPS],
-    /// It has given up its store, and needs an image at this home entry or a later one.
+    /// Set if the member has given up its store, and needs a snapshot at this home index or later.
     pub(crate) needs_image: Option<Index>,
 }
 
@@ -44,7 +44,7 @@ impl Member {
         self.stop_evaluator(group);
     }
 
-    /// Its requests fail, with an unknown outcome.
+    /// Drops the evaluator of `group`. Its requests fail with an unknown outcome.
     pub(crate) fn stop_evaluator(&mut self, group: Group) {
         match group {
             HOME => self.home = None,
@@ -75,7 +75,8 @@ impl Member {
             .all(|item| !matches!(*item, Item::Cut { group, to, .. } if !has(&self.logs[group], to)))
     }
 
-    /// Applies the next home entry, if it is committed and all that its cuts name is here. Returns whether it did.
+    /// Applies the next home entry, if it is committed and all that its cuts name is here. Returns whether it
+    /// did.
     pub(crate) fn apply(&mut self, probe: &mut Probe) -> bool {
         let index = self.state.index() + 1;
         if self.needs_image.is_some() || index > self.logs[HOME].commit {

@@ -1,13 +1,14 @@
-//! What a run is about. Two rules rarely meet unless a run has much of both.
+//! Mixes of requests and faults. Each stresses a few rules, since two rules rarely interact unless a run
+//! exercises both heavily.
 
-/// Drawn from the seed, or chosen by a planted bug.
+/// The parameters of a run, drawn from the seed or chosen by its planted bug.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mix {
     pub(crate) requests: Requests,
     pub(crate) members: usize,
-    /// Lease ids in use.
+    /// Number of lease ids in use.
     pub(crate) leases: usize,
-    /// In percent of the occasions, as are all below.
+    /// This and the following fields are probabilities in percent, applied at each opportunity.
     pub(crate) cuts: u32,
     pub(crate) elections: u32,
     pub(crate) rejections: u32,
@@ -21,18 +22,19 @@ pub(crate) struct Mix {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requests {
     pub(crate) reads: u32,
-    /// Grants and revokes.
+    /// The share of lease grants and revokes.
     pub(crate) leases: u32,
     pub(crate) moves: u32,
     pub(crate) permissions: u32,
     pub(crate) compactions: u32,
-    /// Adding and retiring groups.
+    /// The share of requests that add or retire a group.
     pub(crate) groups: u32,
     pub(crate) two_keys: u32,
-    /// In percent of the puts: those that keep the key's lease, and of the others those that name one.
+    /// The percentage of puts that keep the key's lease. `with_lease` is the percentage of the other puts
+    /// that specify one.
     pub(crate) keeping_lease: u32,
     pub(crate) with_lease: u32,
-    /// In percent of the writes. Many fail.
+    /// The percentage of writes that have a compare. Many of those fail.
     pub(crate) compares: u32,
 }
 
@@ -50,7 +52,7 @@ const EVEN: Requests = Requests {
 };
 
 impl Mix {
-    /// Something of everything.
+    /// A balanced mix of all requests and faults.
     pub(crate) const EVEN: Mix = Mix {
         requests: EVEN,
         members: 3,
@@ -89,7 +91,7 @@ impl Mix {
         requests: Requests { moves: 20, leases: 20, with_lease: 50, ..Mix::LEASES.requests },
         ..Mix::LEASES
     };
-    /// The same, with cross-group transactions that keep the leases of their keys.
+    /// Like `MOVES`, with cross-group transactions that keep the leases of their keys.
     pub(crate) const KEEPING: Mix = Mix {
         requests: Requests { two_keys: 30, keeping_lease: 50, with_lease: 90, ..Mix::MOVES.requests },
         leases: 1,
@@ -101,7 +103,7 @@ impl Mix {
         leases: 1,
         ..Mix::LEASES
     };
-    /// Nobody leads for long.
+    /// Leaders change frequently.
     pub(crate) const ELECTIONS: Mix = Mix {
         requests: Requests { reads: 20, ..EVEN },
         elections: 60,
@@ -110,15 +112,15 @@ impl Mix {
         slow_logs: 25,
         ..Mix::EVEN
     };
-    /// The same among five members.
+    /// Like `ELECTIONS`, with five members.
     pub(crate) const FIVE: Mix = Mix { members: 5, ..Mix::ELECTIONS };
     /// Members are left behind, and install stores.
     pub(crate) const ABSENCES: Mix =
         Mix { elections: 25, crashes: 15, absences: 40, slow_logs: 30, ..Mix::EVEN };
-    /// Installs follow each other, between elections.
+    /// Frequent installs, interleaved with elections.
     pub(crate) const INSTALLS: Mix =
         Mix { elections: 70, crashes: 20, absences: 30, slow_logs: 70, ..Mix::EVEN };
-    /// The same among five members, where a source may lag behind the majority.
+    /// Like `INSTALLS`, with five members, so that the source of an install may lag behind the majority.
     pub(crate) const INSTALLS_OF_FIVE: Mix =
         Mix { members: 5, elections: 10, crashes: 60, absences: 60, ..Mix::INSTALLS };
     /// Groups with open leases are retired.

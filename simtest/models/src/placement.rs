@@ -1,10 +1,10 @@
 //! An exhaustive model of where leaders end up in a lasting partial partition (`docs/internals/groups.md`).
 //!
-//! Five members have any set of links, and any of them may lead the home group and another group. Logs are equally long. A leader that steps
-//! down only votes for a candidate that loses, so safety is raft's.
+//! Five members have any set of links, and any of them may lead the home group and another group. Logs are
+//! equally long. A leader that steps down only votes for a candidate that loses, so safety is raft's.
 //!
-//! PROMISES: a connected majority gets a leader with a quorum. The other group's transfers end, at a member that reaches the home leader
-//! and all members that this one reaches.
+//! PROMISES: a connected majority gets a leader with a quorum. The other group's transfers end, at a member
+//! that reaches the home leader and all members that this one reaches.
 
 const MEMBERS: usize = 5;
 
@@ -39,13 +39,15 @@ fn is_quorum(set: u8) -> bool {
     2 * members(set).count() > MEMBERS
 }
 
-/// Whether `leader` has a quorum, or another member can be elected. A member that hears a leader votes for no other.
+/// Whether `leader` has a quorum, or another member can be elected. A member that hears a leader votes for no
+/// other.
 fn gets_leader(links: Links, leader: usize, omit: Option<Omit>) -> bool {
     let bound = if omit == Some(Omit::CheckQuorum) { links[leader] } else { 0 };
     is_quorum(links[leader]) || members(!bound).any(|candidate| is_quorum(links[candidate] & !bound))
 }
 
-/// Whether every sequence of transfers from `leader` ends well. Each lowers the penalty, so all end.
+/// Whether every sequence of transfers from `leader` ends at a member that reaches all members that `home`
+/// does. Each lowers the penalty, so all end.
 fn ends_well(links: Links, home: usize, leader: usize, omit: Option<Omit>) -> bool {
     let stranded = |member: usize| (links[home] & !links[member]).count_ones();
     let penalty = |member: usize| {

@@ -1,4 +1,5 @@
-//! One plain store with etcd's rules. It knows no groups, and shares no rule with the leaders.
+//! The reference: a single store with etcd's semantics. It has no groups, and does not use the leaders'
+//! evaluation code.
 
 use crate::entry::{KEYS, Revision};
 use crate::request::{Action, Command, Request, Row};
@@ -17,7 +18,8 @@ impl Plain {
         Plain { revision: 1, rows: [None; KEYS], leases: Set::EMPTY, permitted: (0..KEYS).collect() }
     }
 
-    /// Executes a write, or deletes the keys of a lease that is revoked. Returns whether that took a revision.
+    /// Executes a write, or deletes the keys of a lease that is revoked. Returns whether that took a
+    /// revision.
     pub(crate) fn execute(&mut self, request: &Request) -> bool {
         let (before, modified) = (self.rows, self.revision + 1);
         match request.command {

@@ -11,10 +11,10 @@ macro_rules! bugs {
         }
 
         impl Bug {
-            /// All of them.
+            /// Every bug that can be planted in this model.
             pub const ALL: &[Bug] = &[$(Bug::$name,)+];
 
-            /// The kind of run that finds it soonest.
+            /// The mix that finds this bug soonest.
             pub(crate) fn mix(self) -> Mix {
                 match self { $(Bug::$name => Mix::$mix,)+ }
             }

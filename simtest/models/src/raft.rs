@@ -59,7 +59,8 @@ impl World {
         self.probe.count(Event::Election);
     }
 
-    /// A leader's log takes its proposals, or rejects one. Its evaluator learns of that later, and starts a new generation.
+    /// A leader's log takes its proposals, or rejects one. Its evaluator learns of that later, and starts a
+    /// new generation.
     pub(crate) fn append(&mut self, id: MemberId, group: Group) {
         let log = &mut self.members[id].logs[group];
         let Some(mut leader) = log.leader.take() else { return };
@@ -112,7 +113,8 @@ impl World {
         }
     }
 
-    /// Checks that a majority has each committed entry of a group. A member without a store has only those behind its base.
+    /// Checks that a majority has each committed entry of a group. A member without a store has only those
+    /// behind its base.
     pub(crate) fn check_durable(&mut self, group: Group) {
         let committed = &self.checker.committed[group];
         let deleted = |member: &Member| member.needs_image.map(|_| member.logs[group].purged);

@@ -1,5 +1,5 @@
-//! Whatever does not write is read at a position that the home group's quorum has just confirmed, on any member that has
-//! applied it. No leader of another group is asked.
+//! Whatever does not write is read at a position that the home group's quorum has just confirmed, on any
+//! member that has applied it. No leader of another group is asked.
 
 use crate::entry::{HOME, Key, Member, Pos, Revision};
 use crate::lead::leases;

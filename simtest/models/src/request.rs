@@ -18,7 +18,7 @@ pub(crate) enum Command {
     /// A linearizable read.
     Read,
     Grant(Lease),
-    /// Also stands for expiry.
+    /// Revokes a lease. Expiry is modelled in the same way.
     Revoke(Lease),
     Move(Set, Group),
     Permit(Set),
@@ -34,7 +34,7 @@ pub(crate) struct Write {
     /// It does nothing unless the first key was last modified at this revision; 0 if it must not exist.
     pub(crate) if_modified: Option<Revision>,
     pub(crate) action: Action,
-    /// Permissions apply. Otherwise it comes from root.
+    /// Whether the write is subject to permissions. Otherwise it comes from root.
     pub(crate) by_user: bool,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Row {
 pub(crate) type Op = (Key, Option<Row>);
 
 impl Row {
-    /// Once its write has a revision.
+    /// The row once its write has been assigned the revision `modified`.
     pub(crate) fn at(self, modified: Revision) -> Row {
         Row { modified, created: if self.created == 0 { modified } else { self.created }, ..self }
     }
@@ -78,7 +78,7 @@ impl Write {
         self.keys.iter().any(|key| rows[key].is_some_and(|row| row.created == 0))
     }
 
-    /// The lease that it names.
+    /// The lease that the write attaches its keys to, if it specifies one.
     pub(crate) fn lease(&self) -> Option<Lease> {
         match self.action {
             Action::Put(lease) => lease,
@@ -86,7 +86,8 @@ impl Write {
         }
     }
 
-    /// Its effects on `rows`, if the user may write `permitted`. The caller checks the lease.
+    /// The write's effects on `rows`, given that the user may write the keys in `permitted`. The caller
+    /// checks the lease.
     pub(crate) fn evaluate(&self, id: u32, rows: &[Option<Row>], permitted: Set) -> Vec<Op> {
         let modified = self.keys.first().and_then(|key| rows[key]).map_or(0, |row| row.modified);
         let is_denied = self.by_user && !(self.keys - permitted).is_empty();

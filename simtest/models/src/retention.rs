@@ -1,7 +1,8 @@
 //! How logs stay bounded: log floors, purges, and installs for the members that these leave behind.
 //!
-//! A floor may pass an abandoned member only where a majority has applied. Such a member gives up its store, keeps its votes and its
-//! entries behind a BASE position, and copies another member's store. The server replicates floors in the home log; here all know them.
+//! A floor may pass an abandoned member only where a majority has applied. Such a member gives up its store,
+//! keeps its votes and its entries behind a BASE position, and copies another member's store. The server
+//! replicates floors in the home log; here all know them.
 //!
 //! PROMISE: a member that was never abandoned needs no install.
 
@@ -38,7 +39,8 @@ impl World {
         }
     }
 
-    /// A member lacks entries that a group's leader has purged. It stops raft in all groups, and deletes its store.
+    /// A member lacks entries that a group's leader has purged. It stops raft in all groups, and deletes its
+    /// store.
     pub(crate) fn give_up(&mut self, id: MemberId, group: Group) {
         let violation =
             format_args!("logs: member {id} was never abandoned, and lacks entries of group {group}");
@@ -69,8 +71,8 @@ impl World {
 
     /// Gives a member the image of `source`: its state, and its logs up to that state.
     ///
-    /// The member keeps its votes, and the entries behind the image if its log leads up to them. That includes groups which the
-    /// image does not know yet.
+    /// The member keeps its votes, and the entries behind the image if its log leads up to them. That
+    /// includes groups which the image does not know yet.
     pub(crate) fn install(&mut self, id: MemberId, source: MemberId, image_min: Index) {
         let Ok([member, source]) = self.members.get_disjoint_mut([id, source]) else { return };
         let (image, probe) = (&source.state, &mut self.probe);

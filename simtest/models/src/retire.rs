@@ -1,8 +1,8 @@
 //! Retiring a group: it is drained, then retired, then dropped.
 //!
-//! The leader of a draining group reports the last cut up to which every member has its log. Each report makes the home leader move the
-//! group's keys away or, once nothing needs the group, retire it. A member that applies this stops the group's raft, and drops its log
-//! after a later compaction.
+//! The leader of a draining group reports the last cut up to which every member has its log. Each report
+//! makes the home leader move the group's keys away or, once nothing needs the group, retire it. A member
+//! that applies this stops the group's raft, and drops its log after a later compaction.
 //!
 //! PROMISE: a member keeps the log of a retired group while a watch can start at one of its revisions.
 

@@ -2,7 +2,8 @@
 //!
 //! PROMISES
 //! * While one group grants no locks, the revokes that do not need it finish.
-//! * Without faults all requests and retirements finish, every key can be written, no lock remains, and all members reach the same state.
+//! * Without faults all requests and retirements finish, every key can be written, no lock remains, and all
+//!   members reach the same state.
 
 use crate::entry::{GROUPS, Group, HOME, KEYS, LEASES, MemberId};
 use crate::mix::Mix;
@@ -19,7 +20,7 @@ pub type Plan = runner::Plan<Bug>;
 /// The result of a run.
 pub type Outcome = runner::Outcome<Tally>;
 
-/// Runs a plan.
+/// Runs the model of groups for one seed, and checks its promises.
 pub fn run(plan: Plan) -> Outcome {
     runner::run::<World>(plan)
 }
@@ -57,7 +58,7 @@ impl Model for World {
 }
 
 impl World {
-    /// One thing that a healthy cluster does.
+    /// Performs one random step of normal operation.
     fn step(&mut self) {
         let (id, group) = self.any_replica();
         match self.probe.rng.u32(..100) {
@@ -75,7 +76,7 @@ impl World {
         }
     }
 
-    /// One piece of a member's background work.
+    /// Performs one random background task of a member.
     fn maintain(&mut self, id: MemberId, group: Group) {
         if let Some(image_min) = self.members[id].needs_image {
             if let Some(source) = self.probe.pick(self.everyone() - self.away).filter(|_| !self.away.has(id))
@@ -110,7 +111,7 @@ impl World {
         }
     }
 
-    /// Perhaps a new request, or a fault.
+    /// Randomly injects a client request, a fault, or nothing.
     fn disturb(&mut self) {
         let roll = self.probe.rng.u32(..200);
         if roll >= 25 {
@@ -144,7 +145,7 @@ impl World {
         }
     }
 
-    /// A member and a group. The home group, and those in service, come more often.
+    /// Picks a random member and group, favouring the home group and groups in service.
     fn any_replica(&mut self) -> (MemberId, Group) {
         let latest = self.checker.latest();
         let groups = match self.probe.rng.u32(..10) {

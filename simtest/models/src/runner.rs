@@ -1,37 +1,38 @@
-//! Runs a randomized model: steps with faults, then steps without, until everything has finished. It knows no protocol.
+//! Runs a randomized model: steps with faults, then steps without, until everything has finished. It knows no
+//! protocol.
 
 use crate::probe::Probe;
 
-/// What a run is made from.
+/// The inputs of a run. `B` is the model's type of planted bugs.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan<B> {
-    /// Decides everything: the same seed gives the same run.
+    /// The seed of all randomness. The same seed gives the same run.
     pub seed: u64,
-    /// Things that happen before faults end.
+    /// Number of steps before faults end.
     pub steps: u32,
     /// A rule left out on purpose.
     pub bug: Option<B>,
-    /// Keeps a line for each thing that matters.
+    /// Whether to record a trace of the run's main events.
     pub traced: bool,
 }
 
-/// How a run went.
+/// The result of a run. `T` is the model's type of coverage counters.
 #[derive(Debug)]
 pub struct Outcome<T> {
     /// The first promise that was broken, if any.
     pub broken: Option<String>,
-    /// What happened how often.
+    /// How often each event occurred.
     pub tally: T,
-    /// Empty unless it was wanted.
+    /// One line for each main event; empty unless the plan set `traced`.
     pub trace: String,
 }
 
 pub(crate) trait Model: Sized {
     type Bug: Copy + PartialEq;
     type Tally: Default;
-    /// Steps without faults within which the cluster must come to rest.
+    /// Maximum number of fault-free steps until all work must have finished.
     const SETTLE_STEPS_MAX: u32;
-    /// Steps between two checks of whether it has.
+    /// Number of steps between checks of whether the work has finished.
     const SETTLE_CHECK_STEPS: u32;
 
     fn start(probe: Probe<Self::Bug, Self::Tally>) -> Self;

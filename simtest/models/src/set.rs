@@ -38,7 +38,7 @@ impl Set {
         (self.0 != 0).then(|| self.0.trailing_zeros() as usize)
     }
 
-    /// In ascending order.
+    /// Iterates in ascending order.
     pub(crate) fn iter(mut self) -> impl Iterator<Item = usize> {
         std::iter::from_fn(move || self.first().inspect(|_| self.0 &= self.0 - 1))
     }

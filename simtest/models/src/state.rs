@@ -1,7 +1,7 @@
 //! The replicated state: a pure function of the home log, and of the entries that its cuts name.
 //!
-//! It has one position for all groups, the last home entry applied. A flush is a copy of it, and so is the image that another member
-//! installs.
+//! It has one position for all groups, the last home entry applied. A flush is a copy of it, and so is the
+//! image that another member installs.
 
 use std::rc::Rc;
 
@@ -23,7 +23,7 @@ pub(crate) struct State {
     pub(crate) permitted: Set,
     /// For each lease that exists, the groups that it is open for.
     pub(crate) leases: [Option<Set>; LEASES],
-    /// Groups that were created, with the retired ones.
+    /// All groups ever created, including the retired ones.
     pub(crate) born: Set,
     pub(crate) draining: Set,
     pub(crate) retired: Set,
@@ -91,8 +91,8 @@ impl State {
         txn.fence() < fence || txn.fence() == fence && (txn.seq < self.live || self.over.contains(&txn.seq))
     }
 
-    /// Applies the next entry of the home log. `log` must give logs that have what its cuts name. `observe` sees each item, also
-    /// those of other groups, with the state after it.
+    /// Applies the next entry of the home log. `log` must give logs that have what its cuts name. `observe`
+    /// sees each item, also those of other groups, with the state after it.
     pub(crate) fn apply<'a>(
         &mut self,
         entry: &Entry,
@@ -119,7 +119,7 @@ impl State {
         }
     }
 
-    /// The effect of one item. Of a cut, without the entries that it names.
+    /// Applies one item. For a cut, the caller applies the entries that it covers.
     pub(crate) fn take(&mut self, item: &Item, probe: &Probe) {
         match *item {
             Item::Txn { ref ops, .. } => {

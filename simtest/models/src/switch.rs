@@ -1,13 +1,15 @@
-//! An exhaustive model of the switch in place: how the members of a stopped etcd cluster choose the one log that is imported.
+//! An exhaustive model of the switch in place: how the members of a stopped etcd cluster choose the one log
+//! that is imported.
 //!
-//! In each step a member hears from any subset of the others, which covers late starts, partitions and outdated responses. Everything
-//! that a member reports is durable, so a crash changes the state only with a planted bug. Once, before the new cluster serves, etcd may
-//! run again on a majority and commit an entry.
+//! In each step a member hears from any subset of the others, which covers late starts, partitions and
+//! outdated responses. Everything that a member reports is durable, so a crash changes the state only with a
+//! planted bug. Once, before the new cluster serves, etcd may run again on a majority and commit an entry.
 //!
 //! THE RULE
-//! * A member votes once, for the newest log of a voter that it hears of, by term and then index. A vote for a member that has voted
-//!   passes on to that one's candidate.
-//! * A member votes for itself only if that completes a majority of each set of voters that its log may have in force. It is then chosen.
+//! * A member votes once, for the newest log of a voter that it hears of, by term and then index. A vote for
+//!   a member that has voted passes on to that one's candidate.
+//! * A member votes for itself only if that completes a majority of each set of voters that its log may have
+//!   in force. It is then chosen.
 //! * The others copy from the chosen one. One with a newer log does so only once the new cluster has served.
 //! * A member whose log has changed since it voted or copied does not start.
 //!
@@ -35,12 +37,12 @@ enum Bug {
 /// One bit for each member.
 type Set = u8;
 
-/// How etcd has left its members.
+/// The state of the members' logs when etcd stopped.
 struct Cluster {
     /// For each member: the terms of its entries, and the sets of voters from its commit index on.
     logs: &'static [(&'static str, &'static [Set])],
     committed: &'static str,
-    /// Those that never start.
+    /// The members that never start.
     absent: Set,
 }
 
@@ -81,11 +83,11 @@ const CLUSTERS: [Cluster; 9] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct World {
     votes: [Option<usize>; 5],
-    /// Those that were ever chosen.
+    /// The members that were ever chosen.
     chosen: Set,
-    /// Those that have the new store.
+    /// The members that have the new store.
     stores: Set,
-    /// Those on which etcd ran again, and those of them that do not start because of it.
+    /// The members on which etcd ran again. `rejected` has those that refuse to start because of it.
     changed: Set,
     rejected: Set,
     has_served: bool,

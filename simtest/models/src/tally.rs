@@ -1,9 +1,9 @@
-//! How often what a run is about really happened. Many runs in which something never did have shown nothing of it.
+//! Coverage counters. Passing runs say nothing about an event that never occurred in them.
 
 /// Defines a model's `Event` and `Tally`.
 macro_rules! events {
     ($($name:ident $floor:literal,)+) => {
-        /// Something that a run goes through.
+        /// An event that is counted for coverage.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Event {
             $(#[allow(missing_docs, reason = "the names say it")] $name,)+
@@ -11,7 +11,7 @@ macro_rules! events {
 
         const EVENTS: &[(Event, u64)] = &[$((Event::$name, $floor),)+];
 
-        /// Counts by event.
+        /// How often each event has occurred.
         #[derive(Clone, Debug)]
         pub struct Tally([u64; EVENTS.len()]);
 
@@ -26,14 +26,14 @@ macro_rules! events {
                 self.0[event as usize] += times;
             }
 
-            /// Adds what another run went through.
+            /// Adds the counts of another run.
             pub fn add(&mut self, other: &Tally) {
                 for (sum, count) in self.0.iter_mut().zip(other.0) {
                     *sum += count;
                 }
             }
 
-            /// Each event, how often it happened, and how often it must happen in so many runs.
+            /// Each event with its count, and the minimum count required for `runs` runs.
             pub fn lines(&self, runs: u64) -> impl Iterator<Item = (Event, u64, u64)> {
                 EVENTS.iter().map(move |&(event, floor)| (event, self.0[event as usize], floor * runs / 1000))
             }
@@ -42,7 +42,7 @@ macro_rules! events {
 }
 pub(crate) use events;
 
-// Each with how often it must happen in a thousand runs.
+// Each event is followed by its minimum count per 1,000 runs.
 events! {
     Revision 40_000,
     Election 5_000,

@@ -1,8 +1,8 @@
 //! An exhaustive model of raising the cluster version (`docs/operate/upgrade.md`), apart from the model of
 //! ordering.
 //!
-//! Three members are added, stopped and started with either binary, in any order, while leaders try to raise the version and fail at
-//! any step. PROMISE: an old binary never runs on a directory that holds new formats.
+//! Three members are added, stopped and started with either binary, in any order, while leaders try to raise
+//! the version and fail at any step. PROMISE: an old binary never runs on a directory that holds new formats.
 
 use std::collections::BTreeSet;
 

@@ -12,7 +12,7 @@ use crate::request::Request;
 use crate::set::Set;
 use crate::tally::Event;
 
-/// Messages under way at most. Beyond that, some are lost.
+/// Maximum number of messages in flight. Further ones are dropped.
 const MESSAGES_MAX: usize = 24;
 
 pub(crate) struct World {
@@ -26,7 +26,7 @@ pub(crate) struct World {
     pub(crate) floors: [Index; GROUPS],
     /// The members that a floor has ever passed.
     pub(crate) abandoned: Set,
-    /// False in the last part of a run.
+    /// Whether faults are injected. False in the last part of a run.
     pub(crate) has_faults: bool,
     /// A minority that no other member can reach. Clients still can.
     pub(crate) away: Set,
@@ -34,9 +34,9 @@ pub(crate) struct World {
     pub(crate) slow: [Set; GROUPS],
     /// Groups that take no lock requests.
     pub(crate) stuck: Set,
-    /// They arrive in any order, or never.
+    /// The messages in flight. They arrive in any order, or never.
     pub(crate) messages: Vec<Message>,
-    /// Requests that are with no evaluator.
+    /// The pending requests that no evaluator has queued.
     pub(crate) requests: Vec<(Request, Stage)>,
     pub(crate) last_request: u32,
     /// The highest revision that any member has applied.
@@ -93,7 +93,7 @@ impl World {
         (0..self.members.len()).filter(|id| test(&self.members[*id])).collect()
     }
 
-    /// A member applies some of what it can.
+    /// Lets a member apply a random number of committed entries.
     pub(crate) fn apply(&mut self, id: MemberId) {
         let member = &mut self.members[id];
         while self.probe.broken.is_none() && member.apply(&mut self.probe) {
@@ -169,7 +169,7 @@ impl World {
         self.send(id, Message::Report(group, place));
     }
 
-    /// Any message arrives, at any member that believes it leads.
+    /// Delivers a random message to a random member that believes it leads the target group.
     pub(crate) fn deliver(&mut self) {
         if self.messages.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Some runs in every test; `scripts/tests/faults/models.sh` makes thousands.
+//! Runs a sample of seeds of the model of groups. `scripts/tests/faults/models.sh` runs thousands.
 
 use models::{Bug, Outcome, Plan, run};
 
@@ -21,8 +21,8 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Bugs that few runs show, each with the first seed that does. If the model changes, the search goes on from there, and is slow until
-/// the seed is updated: `scripts/tests/faults/models.sh --bug NAME` lists seeds.
+/// Bugs that few runs show, each with the first seed that does. If the model changes, the search goes on from
+/// there, and is slow until the seed is updated: `scripts/tests/faults/models.sh --bug NAME` lists seeds.
 const RARE: &[(Bug, u64)] = &[
     (Bug::ReadBeforeFence, 136),
     (Bug::FailureFromEvaluator, 10),

@@ -1,4 +1,4 @@
-//! Some runs of the model of replica sets; `scripts/tests/faults/models.sh` makes thousands.
+//! Runs a sample of seeds of the model of replica sets. `scripts/tests/faults/models.sh` runs thousands.
 
 use models::sets::{Bug, Outcome, Plan, Tally, run};
 
@@ -25,8 +25,8 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Bugs that few runs show, each with the first seed that does. If the model changes, the search goes on from there, and is slow until
-/// the seed is updated: `scripts/tests/faults/models.sh --bug NAME` lists seeds.
+/// Bugs that few runs show, each with the first seed that does. If the model changes, the search goes on from
+/// there, and is slow until the seed is updated: `scripts/tests/faults/models.sh --bug NAME` lists seeds.
 const RARE: &[(Bug, u64)] = &[
     (Bug::EpochPublishedEarly, 115),
     (Bug::PageRoutedAfterCompaction, 1_131),

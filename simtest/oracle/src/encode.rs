@@ -1,10 +1,10 @@
-//! Plain data to protobuf.
+//! Converts requests to protobuf messages.
 
 use keelson_proto::etcdserverpb as pb;
 
 use crate::op::{Compare, Delete, Operand, Put, Range, Request, Txn, TxnOp, WatchCreate, WatchRequest};
 
-/// Bytes of `request` as it is sent, if it is one that a server limits.
+/// The encoded size of `request` in bytes, if the request size limit applies to it.
 #[must_use]
 pub fn limited_len(request: &Request) -> Option<usize> {
     use prost::Message as _;
@@ -16,7 +16,7 @@ pub fn limited_len(request: &Request) -> Option<usize> {
     }
 }
 
-/// The message of a range request.
+/// Converts a range request to protobuf.
 pub fn range(range: &Range) -> pb::RangeRequest {
     pb::RangeRequest {
         key: range.key.clone(),
@@ -35,7 +35,7 @@ pub fn range(range: &Range) -> pb::RangeRequest {
     }
 }
 
-/// The message of a put request.
+/// Converts a put request to protobuf.
 pub fn put(put: &Put) -> pb::PutRequest {
     pb::PutRequest {
         key: put.key.clone(),
@@ -47,7 +47,7 @@ pub fn put(put: &Put) -> pb::PutRequest {
     }
 }
 
-/// The message of a delete request.
+/// Converts a delete request to protobuf.
 pub fn delete(delete: &Delete) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest {
         key: delete.key.clone(),
@@ -56,7 +56,7 @@ pub fn delete(delete: &Delete) -> pb::DeleteRangeRequest {
     }
 }
 
-/// The message of a txn request.
+/// Converts a transaction to protobuf.
 pub fn txn(txn: &Txn) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: txn.compare.iter().map(compare).collect(),
@@ -94,7 +94,7 @@ fn operation(operation: &TxnOp) -> pb::RequestOp {
     pb::RequestOp { request }
 }
 
-/// The message of a watch request.
+/// Converts a watch request to protobuf.
 pub fn watch(request: &WatchRequest) -> pb::WatchRequest {
     use pb::watch_request::RequestUnion;
     let request = match request {

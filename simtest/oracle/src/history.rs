@@ -1,4 +1,4 @@
-//! What was asked and what came back, as the clients saw it. The checkers know nothing else of a run.
+//! The requests and responses of a run, as the clients saw them. The checkers see nothing else of the store.
 //!
 //! INVARIANTS
 //! * `Stamp::order` is unique in a history and grows in real time, over all clients: an operation that was
@@ -14,16 +14,16 @@ use tokio::time::Instant;
 use crate::model::refuse;
 use crate::op::{Answer, Refusal, Request, WatchMessage, WatchRequest};
 
-/// A moment of a run.
+/// A timestamp that is totally ordered across all clients of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Stamp {
-    /// Position among all moments that the run's clients noted.
+    /// A sequence number that is unique in the run and increases with real time.
     pub order: u64,
     /// Time since the clock's start.
     pub time: Duration,
 }
 
-/// Gives stamps. Clones share one order.
+/// Issues stamps. Clones share one sequence.
 #[derive(Debug, Clone)]
 pub struct Clock {
     start: Instant,
@@ -43,7 +43,7 @@ impl Clock {
         self.start.elapsed()
     }
 
-    /// This moment.
+    /// Returns a stamp with the current time and the next sequence number.
     #[must_use]
     pub fn now(&self) -> Stamp {
         Stamp { order: self.next.fetch_add(1, Ordering::Relaxed), time: self.start.elapsed() }
@@ -56,99 +56,100 @@ impl Default for Clock {
     }
 }
 
-/// What became of a request.
+/// The result of a request, as its client saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was answered.
+    /// The request succeeded with this response.
     Answered(Answer),
-    /// It was refused by a rule of the store and changed nothing.
+    /// The store rejected the request, so it had no effect.
     Refused(Refusal),
-    /// Nobody knows whether it was done: it failed on the way, or was given up.
+    /// The request failed in transit or timed out, and may or may not have taken effect.
     Unknown(Refusal),
 }
 
 /// One request and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// The client that asked; its operations do not overlap, but for renewals on one stream.
+    /// The sending client. Its operations do not overlap, except for renewals on one stream.
     pub client: u32,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Stamp,
-    /// When the outcome came.
+    /// When the response arrived or the client gave up.
     pub completed: Stamp,
-    /// What was asked.
+    /// The request as sent.
     pub request: Request,
-    /// What came of it.
+    /// The response or error.
     pub outcome: Outcome,
 }
 
-/// How a watch stream came to its end.
+/// Why a watch stream ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamEnd {
-    /// The client left it.
+    /// The client closed the stream.
     Left,
-    /// It broke, or the server ended it.
+    /// The connection failed, or the server closed the stream.
     Broken(Refusal),
 }
 
 /// One watch stream: what was sent and what was received, each in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stream {
-    /// The client's number.
+    /// The client that opened the stream.
     pub client: u32,
-    /// What was sent.
+    /// The client's requests, each with the time it was sent.
     pub requests: Vec<(Stamp, WatchRequest)>,
-    /// What was received.
+    /// The server's responses, each with its time of arrival.
     pub messages: Vec<(Stamp, WatchMessage)>,
-    /// When and how it ended.
+    /// When and why the stream ended.
     pub end: (Stamp, StreamEnd),
-    /// Whether the stream was left only after it had to be complete: everything up to
-    /// [`History::final_revision`] was due on it.
+    /// Whether the client kept the stream open until all events up to [`History::final_revision`] had to have
+    /// arrived.
     pub drained: bool,
 }
 
-/// Where a resumed watch came from.
+/// Links a resumed watch to its predecessor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resumed {
-    /// Index of the stream in [`History::streams`] and of the create request among its requests, as it was before.
+    /// The old watch: the index of its stream in [`History::streams`], and of its create request in that
+    /// stream.
     pub from: (usize, usize),
-    /// The same of the watch that goes on.
+    /// The new watch, identified in the same way.
     pub to: (usize, usize),
-    /// Whether it goes on after a progress answer; else after the last event.
+    /// Whether the watch resumed after a progress notification, rather than after its last event.
     pub bookmark: bool,
 }
 
 /// Everything that the clients of a run saw.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct History {
-    /// By invocation.
+    /// All operations, in the order in which they were sent.
     pub operations: Vec<Operation>,
-    /// The streams of the workload.
+    /// The workload's watch streams, excluding the witness's.
     pub streams: Vec<Stream>,
-    /// Which watch goes on where another was left.
+    /// The watches that resumed an earlier watch.
     pub resumed: Vec<Resumed>,
-    /// Watching clients that were given up before everything due had come to their watches.
+    /// Clients whose watches had not caught up when the run stopped waiting for them.
     pub unsettled: Vec<u32>,
-    /// Streams of the witness: one watch after the other over all keys, with the pairs as they were, each from
-    /// where the one before was left. They tell what happened to requests whose outcome is unknown.
+    /// The streams of the witness, a client that watches all keys and resumes whenever a stream ends. They
+    /// show whether requests with an unknown outcome took effect.
     pub witness: Vec<Stream>,
     /// The store's revision before the first operation of the window.
     pub first_revision: i64,
     /// The compaction revision before the first operation of a run; -1 if there was none.
     pub first_compacted: i64,
-    /// The store's revision when all clients had ended, if the last read was answered.
+    /// The store's revision after all clients finished; `None` if the final read failed.
     pub final_revision: Option<i64>,
     /// Every pair at [`History::final_revision`], by key.
     pub final_pairs: Vec<crate::op::KeyValue>,
-    /// When those were asked for.
+    /// When the final read was sent.
     pub final_read: Stamp,
     /// When all clients had ended.
     pub ended: Stamp,
 }
 
 impl History {
-    /// Marks every request that got `too many requests` as rejected: it must have had no effect, and is no failure of liveness.
-    /// Its gRPC code alone leaves the outcome unknown.
+    /// Marks every request that got `too many requests` as rejected: it must have had no effect, and is no
+    /// failure of liveness. Its gRPC code alone leaves the outcome unknown.
     pub fn mark_shed_as_rejected(&mut self) {
         let shed = Outcome::Unknown(refuse::too_many_requests());
         for operation in self.operations.iter_mut().filter(|operation| operation.outcome == shed) {

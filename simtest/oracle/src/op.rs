@@ -1,16 +1,16 @@
-//! Requests and answers as plain data: what the workload asks, the client carries and the model answers.
+//! Requests and responses as plain data, shared by the workload, the client and the model.
 //!
-//! The names are those of etcd's API. Of a header only the revision is kept, since nothing else of it is a
-//! function of the history. Enums that a client may fill with numbers that there are not are numbers here.
+//! The names are those of etcd's API. Only the revision of a header is kept, since the history determines
+//! none of its other fields. Enums are plain integers where a client may send invalid values.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// A stored pair, or one that is gone.
+/// A version of a key, or its tombstone in a delete event.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct KeyValue {
-    /// The key.
+    /// The key, which is never empty in a stored pair.
     pub key: Bytes,
     /// Revision that created it.
     pub create_revision: i64,
@@ -18,13 +18,13 @@ pub struct KeyValue {
     pub mod_revision: i64,
     /// Versions since it was created; 1 for the first.
     pub version: i64,
-    /// The value.
+    /// The value; empty in a tombstone or a `keys_only` response.
     pub value: Bytes,
-    /// The lease that it hangs on; 0 for none.
+    /// The id of the attached lease; 0 for none.
     pub lease: i64,
 }
 
-/// As the fields, but for a long value, of which the beginning is enough for people.
+/// Like the derived implementation, but truncates long values.
 impl fmt::Debug for KeyValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KeyValue")
@@ -38,7 +38,7 @@ impl fmt::Debug for KeyValue {
     }
 }
 
-/// A value whose text is at most a few bytes of it.
+/// Formats only the first bytes of a long value.
 struct Short<'a>(&'a Bytes);
 
 impl fmt::Debug for Short<'_> {
@@ -51,7 +51,7 @@ impl fmt::Debug for Short<'_> {
     }
 }
 
-/// What a Range asks; the fields are the API's.
+/// Mirrors etcd's `RangeRequest`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of RangeRequest")]
 pub struct Range {
@@ -71,7 +71,7 @@ pub struct Range {
 }
 
 impl Range {
-    /// Asks for every pair.
+    /// A request for all keys.
     #[must_use]
     pub fn everything() -> Range {
         let all = Bytes::from_static(b"\0");
@@ -79,7 +79,7 @@ impl Range {
     }
 }
 
-/// What a Put asks.
+/// Mirrors etcd's `PutRequest`.
 #[derive(Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of PutRequest")]
 pub struct Put {
@@ -91,7 +91,7 @@ pub struct Put {
     pub ignore_lease: bool,
 }
 
-/// As the fields, but for a long value.
+/// Like the derived implementation, but truncates long values.
 impl fmt::Debug for Put {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Put")
@@ -105,7 +105,7 @@ impl fmt::Debug for Put {
     }
 }
 
-/// What a DeleteRange asks.
+/// Mirrors etcd's `DeleteRangeRequest`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of DeleteRangeRequest")]
 pub struct Delete {
@@ -136,12 +136,13 @@ pub struct Compare {
     pub result: i32,
     /// 0 version, 1 create revision, 2 mod revision, 3 value, 4 lease, or [`Compare::LAST_CHANGE`].
     pub target: i32,
-    /// What is compared with; `None` stands for 0 and for no bytes, as one of another kind does.
+    /// The value to compare with. `None`, or an operand that does not match `target`, counts as 0 or empty.
     pub operand: Option<Operand>,
 }
 
 impl Compare {
-    /// Keelson's own target: the revision of the last put or deletion in the range. It is defined only with "less".
+    /// Keelson's own target: the revision of the last put or deletion in the range. It is defined only with
+    /// "less".
     pub const LAST_CHANGE: i32 = 1000;
 
     /// The revision since which the range must be unchanged, if that is the condition.
@@ -151,7 +152,7 @@ impl Compare {
     }
 }
 
-/// Conditions and two branches.
+/// Mirrors etcd's `TxnRequest`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of TxnRequest")]
 pub struct Txn {
@@ -168,16 +169,16 @@ pub enum TxnOp {
     Put(Put),
     Delete(Delete),
     Txn(Txn),
-    /// A message with no arm set.
+    /// A `RequestOp` whose oneof is unset.
     Nothing,
 }
 
-/// A unary request, or a stream that answers one request.
+/// A unary request, or a single request on a streaming RPC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the fields of the API's requests")]
 pub enum Request {
     Range(Range),
-    /// RangeStream; its pieces merged are the answer.
+    /// The RangeStream RPC. The client merges its chunks into one response.
     RangeStream(Range),
     Put(Put),
     Delete(Delete),
@@ -201,20 +202,20 @@ pub enum Request {
         keys: bool,
     },
     Leases,
-    /// HashKV.
+    /// The HashKV RPC.
     Hash {
         revision: i64,
     },
     Status,
-    /// Alarm, to get those of every kind.
+    /// The Alarm RPC, listing alarms of all types.
     Alarms,
-    /// MemberList.
+    /// The MemberList RPC.
     Members {
         linearizable: bool,
     },
 }
 
-/// The answer to [`Range`].
+/// The response to [`Range`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of RangeResponse")]
 pub struct RangeAnswer {
@@ -222,21 +223,21 @@ pub struct RangeAnswer {
     pub kvs: Vec<KeyValue>,
     pub more: bool,
     pub count: i64,
-    /// Of the model's answers alone, and empty if the order asked for leaves none open: every pair that the limit
-    /// chooses from. Pairs of one rank may come in any order; etcd's sort is not stable.
+    /// Set only by the model, and only if the sort has ties: all pairs before the limit is applied. Pairs of
+    /// equal rank may come in any order, because etcd's sort is not stable.
     pub ties: Vec<Tie>,
 }
 
-/// A pair and its place in an order with equals.
+/// A key-value pair and its rank in a sort with ties.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tie {
-    /// Classes of equals before its own.
+    /// The number of distinct sort values before this pair's.
     pub rank: usize,
-    /// The pair, as it is answered.
+    /// The pair as it would appear in the response.
     pub pair: KeyValue,
 }
 
-/// The answer to [`Put`].
+/// The response to [`Put`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of PutResponse")]
 pub struct PutAnswer {
@@ -244,7 +245,7 @@ pub struct PutAnswer {
     pub prev_kv: Option<KeyValue>,
 }
 
-/// The answer to [`Delete`].
+/// The response to [`Delete`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of DeleteRangeResponse")]
 pub struct DeleteAnswer {
@@ -253,7 +254,7 @@ pub struct DeleteAnswer {
     pub prev_kvs: Vec<KeyValue>,
 }
 
-/// The answer to [`Txn`]. The header of one inside another is empty: revision 0.
+/// The response to [`Txn`]. A nested transaction has an empty header, so its revision is 0.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of TxnResponse")]
 pub struct TxnAnswer {
@@ -262,7 +263,7 @@ pub struct TxnAnswer {
     pub responses: Vec<OpAnswer>,
 }
 
-/// The answer to a [`TxnOp`].
+/// The response to a [`TxnOp`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the arms of ResponseOp")]
 pub enum OpAnswer {
@@ -270,15 +271,15 @@ pub enum OpAnswer {
     Put(PutAnswer),
     Delete(DeleteAnswer),
     Txn(TxnAnswer),
-    /// A message with no arm set.
+    /// A `ResponseOp` whose oneof is unset.
     Nothing,
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the fields of the API's responses")]
 pub enum Answer {
-    /// Of a Range and of a RangeStream.
+    /// The response to Range or RangeStream.
     Range(RangeAnswer),
     Put(PutAnswer),
     Delete(DeleteAnswer),
@@ -310,7 +311,7 @@ pub enum Answer {
     },
     Hash(HashAnswer),
     Status(StatusAnswer),
-    /// Each alarm's member, and whether it is for want of space.
+    /// For each alarm, the member's id and whether its type is NOSPACE.
     Alarms {
         revision: i64,
         alarms: Vec<(u64, bool)>,
@@ -321,20 +322,20 @@ pub enum Answer {
     },
 }
 
-/// The answer to [`Request::Hash`].
+/// The response to [`Request::Hash`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HashAnswer {
     /// The store's revision.
     pub revision: i64,
     /// CRC-32C over the history.
     pub hash: u32,
-    /// The last revision in it.
+    /// The highest revision that the hash covers.
     pub hash_revision: i64,
-    /// The compaction revision from which it was made; -1 for none.
+    /// The compaction revision when the hash was computed; -1 for none.
     pub compacted: i64,
 }
 
-/// The answer to [`Request::Status`], as far as it is judged.
+/// The fields of the response to [`Request::Status`] that the tests use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of StatusResponse")]
 pub struct StatusAnswer {
@@ -370,7 +371,7 @@ impl Answer {
     }
 }
 
-/// A refusal or a failure: the gRPC code by number and the text.
+/// A gRPC error, from the store or from the transport.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// The gRPC status code.
@@ -380,12 +381,12 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Whether the request was surely not done and the refusal is an answer of the store, which the model
-    /// judges. Any other leaves the outcome unknown.
+    /// Whether the store definitely rejected the request, so that the error can be checked against the model.
+    /// Any other error leaves the outcome unknown.
     #[must_use]
     pub fn is_answer(&self) -> bool {
         let answered = [3, 5, 8, 9, 11, 12];
-        // A learner leaves the answer to others.
+        // A learner's rejection says nothing about the store's state.
         answered.contains(&self.code) && !self.text.contains("not supported for learner")
     }
 
@@ -402,11 +403,11 @@ pub struct Event {
     pub deleted: bool,
     /// The pair as written.
     pub kv: KeyValue,
-    /// The pair as it was, if it was asked for and could be had.
+    /// The previous version, if it was requested and is available.
     pub prev_kv: Option<KeyValue>,
 }
 
-/// What a watch asks to be told.
+/// Mirrors etcd's `WatchCreateRequest`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the fields of WatchCreateRequest")]
 pub struct WatchCreate {

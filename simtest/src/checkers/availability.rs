@@ -1,24 +1,26 @@
-//! Once faults have been unchanged for some election timeouts, every request succeeds and every watch delivers within a bound. A healthy
-//! leader with a quorum stays.
+//! Once faults have been unchanged for some election timeouts, every request succeeds and every watch
+//! delivers within a bound. A healthy leader with a quorum stays.
 //!
-//! [`Bounds`] counts the protocol's round trips and syncs; `docs/develop/testing.md` derives them. No term is fitted to a measurement, and
-//! none grows with the number of requests, except through their bytes. All times are milliseconds of the world.
+//! [`Bounds`] counts the protocol's round trips and syncs; `docs/develop/testing.md` derives them. No term is
+//! fitted to a measurement, and none grows with the number of requests, except through their bytes. All times
+//! are milliseconds of the world.
 
 use super::{Judged, OF_AVAILABILITY, Violation};
 
 const REQUESTS: &str = OF_AVAILABILITY[0];
 const WATCHES: &str = OF_AVAILABILITY[1];
 
-/// The default write window, and the least that it shrinks to. A simulated connection carries the latter in half a round trip.
+/// The default write window, and the least that it shrinks to. A simulated connection carries the latter in
+/// half a round trip.
 const WINDOW_BYTES_MAX: u64 = 2 << 20;
 const WINDOW_BYTES_MIN: u64 = 256 << 10;
 /// Leases that expire in one batch.
 const EXPIRIES_PER_BATCH: u64 = 1_000;
 
-/// The pause in a round of expiry, in which renewals reach the evaluator.
+/// The pause in each round of lease expiry that lets renewals reach the evaluator.
 const GRACE_MS: u64 = 100;
 
-/// Requests that take the same steps.
+/// Classifies requests by the protocol steps that they need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
@@ -31,37 +33,40 @@ pub(crate) enum Kind {
     Login,
 }
 
-/// What the bounds depend on.
+/// The cluster's layout and latencies, from which the latency bounds are computed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
     pub(crate) members: u64,
     pub(crate) has_groups: bool,
     pub(crate) has_sets: bool,
     pub(crate) round_trip_ms: u64,
-    /// The longest step of a disk.
+    /// The maximum latency of a disk operation.
     pub(crate) sync_ms: u64,
-    /// What a new connection takes beside its round trips.
+    /// The time to open a connection, excluding round trips.
     pub(crate) connect_ms: u64,
 }
 
 impl Bounds {
-    /// A new peer connection: TCP, the upgrade and the hellos.
+    /// The time to open a peer connection: the TCP handshake, the upgrade and the hellos.
     pub(crate) fn dial_ms(self) -> u64 {
         self.connect_ms + 3 * self.round_trip_ms
     }
 
-    /// From the last deadline of so many leases until all are gone: an entry with that lease time, the grace under way and their own, and
-    /// their batches.
+    /// The time from the last deadline of `leases` leases until all are revoked: one entry that records the
+    /// lease time, the current grace period and the next, and one entry for each batch.
     pub(crate) fn expiry_ms(self, leases: u64) -> u64 {
         2 * GRACE_MS + (1 + leases.div_ceil(EXPIRIES_PER_BATCH)) * (self.peer_trip_ms() + self.entry_ms())
     }
 
-    /// How long a lease with one key may outlast its TTL, beside the length of the `outages`. Each election is one.
+    /// How long a lease with one key may outlast its TTL, excluding the duration of the `outages`. Each
+    /// election counts as an outage.
     pub(crate) fn lease_delay_ms(self, election_ms: u64, outages: u64) -> u64 {
-        // The first slow commit; room and a commit for the lease time, and for the revocation; two barriers; the reader applies.
-        // Each phase of locks takes room and a commit for the lock, and for its cut.
+        // Counted in commits: the first slow one (1), waiting for room and committing the lease time (2) and
+        // the revocation (2), the barriers (2), and the apply on the reader's member (1). Each locking phase
+        // adds a wait and a commit for the lock and for its cut (4).
         let commits = 8 + 4 * (u64::from(self.has_groups) + u64::from(self.has_sets));
-        // The failure is detected, unrecorded lease time is lost, and expiries are held. Two votes and a fence are synced.
+        // The failure is detected, unrecorded lease time is lost, and expiries are held. Two votes and a
+        // fence are synced.
         let outage_ms = 3 * election_ms + 3 * self.commit_ms();
         commits * self.commit_ms() + election_ms + 2 * GRACE_MS + outages * outage_ms
     }
@@ -70,19 +75,21 @@ impl Bounds {
         if self.members > 1 { self.round_trip_ms } else { 0 }
     }
 
-    /// An append, the sync under way and its own. Each timer may fire a tick late.
+    /// The time to commit: one append round trip, the sync in progress, and the entry's own sync. Each timer
+    /// may fire a tick late.
     fn commit_ms(self) -> u64 {
         self.peer_trip_ms() + 2 * (self.sync_ms + 1)
     }
 
-    /// The two batches in flight, then its own.
+    /// The time to commit a new entry, which may wait for two batches in flight.
     fn entry_ms(self) -> u64 {
         3 * self.commit_ms()
     }
 
-    /// A request behind no queue.
+    /// The latency bound for a request that does not queue.
     fn request_ms(self, kind: Kind) -> u64 {
-        // The read index round under way and its own, each through the leader to a quorum. Then the member applies.
+        // A read waits for the current read index round and its own, each through the leader to a quorum.
+        // Then the member applies.
         let read = 4 * self.peer_trip_ms() + self.commit_ms();
         // Each entry follows a message to its leader. Then the member applies.
         let write = |entries: u64| entries * (self.peer_trip_ms() + self.entry_ms()) + self.commit_ms();
@@ -107,18 +114,21 @@ impl Bounds {
         self.round_trip_ms + steps + in_other_set
     }
 
-    /// A request to a member of another set, which first appends and syncs the newest entry, and learns of its commit.
+    /// The time to fetch from a member of another set, which must first append and sync the newest entry, and
+    /// learn of its commit.
     fn fetch_ms(self) -> u64 {
         2 * self.peer_trip_ms() + self.commit_ms()
     }
 
-    /// The time for `bytes` of writes: each smallest window is sent, forwarded and committed, and cut if there are groups.
+    /// The time for `bytes` of writes: each smallest window is sent, forwarded and committed, and cut if
+    /// there are groups.
     fn queue_ms(self, bytes: u64) -> u64 {
         let commits = if self.has_groups { 2 } else { 1 };
         bytes / WINDOW_BYTES_MIN * (self.round_trip_ms + commits * self.commit_ms())
     }
 
-    /// From a write's response to its event: the watcher's member appends and syncs the entry, learns of its commit, and sends it.
+    /// From a write's response to its event: the watcher's member appends and syncs the entry, learns of its
+    /// commit, and sends it.
     fn event_ms(self) -> u64 {
         // An event of another set waits for the round of polls under way, and its own.
         let polls = if self.has_sets { 2 * self.fetch_ms() } else { 0 };
@@ -130,7 +140,7 @@ impl Bounds {
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) kind: Kind,
-    /// What it costs in the write window.
+    /// The bytes that the request occupies in the write window.
     pub(crate) bytes: u64,
     /// Whether the burst's client sent it. The others do not share its queue.
     pub(crate) is_of_burst: bool,
@@ -155,9 +165,9 @@ pub(crate) struct Watch {
 /// What the clients saw.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Observed {
-    /// The requests since the faults have settled.
+    /// The requests sent after the faults stopped changing.
     pub(crate) calls: Vec<Call>,
-    /// When those that wrote a watched key were acknowledged, and their revisions.
+    /// The acknowledgement time and revision of each write to a watched key.
     pub(crate) watched_writes: Vec<(u64, i64)>,
     pub(crate) watches: Vec<Watch>,
     /// Leases that were still there after [`Bounds::expiry_ms`].
@@ -170,9 +180,9 @@ pub(crate) struct Observed {
 /// Members that clients reach, but whose requests may fail or be late, as in etcd.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Excused {
-    /// They do not reach the home leader, so their watches must end.
+    /// Members that cannot reach the home leader. Their watches must end.
     pub(crate) leaderless: Vec<usize>,
-    /// They hear it, so their watches may lag.
+    /// Members that still hear from the home leader. Their watches may lag.
     pub(crate) lagging: Vec<usize>,
 }
 
@@ -199,8 +209,9 @@ impl Observed {
             && self.due_watches().all(|watch| watch.events.last().map(|(_, revision)| revision) >= newest)
     }
 
-    /// Bytes that may be ahead of something between two times: all that is outstanding for a request of the burst, and for anything
-    /// else each member's window and the next one. A window is exceeded by one write at most.
+    /// The bytes that may be queued ahead of a request or event in the given period. For a request of the
+    /// burst, that is all outstanding writes. Otherwise it is at most two write windows per member, each
+    /// exceeded by at most one write.
     fn bytes_ahead(&self, from_ms: u64, to_ms: u64, is_of_burst: bool, bounds: Bounds) -> u64 {
         let overlaps = |call: &&Call| {
             call.sent_ms <= to_ms && call.outcome.as_ref().is_none_or(|(at_ms, _)| *at_ms >= from_ms)
@@ -213,7 +224,7 @@ impl Observed {
         if is_of_burst { sum } else { sum.min(2 * bounds.members * (WINDOW_BYTES_MAX + largest)) }
     }
 
-    /// The bound, if something between two times has exceeded it. `base_ms` is the bound without a queue.
+    /// Returns the latency bound if the given period exceeds it. `base_ms` is the bound without queueing.
     fn exceeded(
         &self,
         (from_ms, to_ms): (u64, u64),
@@ -278,7 +289,7 @@ fn check_event(
     let problem = match watch.events.iter().find(|(_, delivered)| *delivered == revision) {
         None => "never arrived".to_owned(),
         Some((at_ms, _)) => {
-            // A stream may end instead, once: the next one is created, and reads the log.
+            // The stream may end once. Allow for creating the next one and for its catching up from the log.
             let has_ended = watch
                 .ends_ms
                 .iter()

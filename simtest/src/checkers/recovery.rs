@@ -1,8 +1,9 @@
-//! What each single member promises across its restarts: its serializable reads never go back, its backups have every write that it
-//! acknowledged or served, and no access follows an acknowledged denial.
+//! What each single member promises across its restarts: its serializable reads never go back, its backups
+//! have every write that it acknowledged or served, and no access follows an acknowledged denial.
 //!
-//! A member that is merely behind may serve old data under old permissions, as in etcd. So a serializable read is held only against
-//! what the same member responded before; a linearizable one against what any member acknowledged.
+//! A member that is merely behind may serve old data under old permissions, as in etcd. So a serializable
+//! read is checked only against what the same member responded before; a linearizable one against what any
+//! member acknowledged.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ pub(crate) struct Observation {
     pub(crate) response: Response,
 }
 
-/// Each write has a `serial` number of its own. Each `secret` is a key that becomes unreadable once, for good.
+/// Each write has a `serial` number of its own. Each `secret` is a key that becomes unreadable once, for
+/// good.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Response {
     Wrote {
@@ -47,7 +49,7 @@ pub(crate) enum Response {
     },
 }
 
-/// Every response that contradicts an earlier one, the first of each guarantee.
+/// Reports, for each guarantee, the first response that contradicts an earlier one.
 pub(crate) fn check(observations: &[Observation], judged: &mut Judged) -> Vec<Violation> {
     let mut violations: Vec<Violation> = Vec::new();
     for later in observations {

@@ -1,4 +1,5 @@
-//! Requests of a cluster with authentication: tokens, users and roles, and reads that name the member that served them.
+//! Requests of a cluster with authentication: tokens, users and roles, and reads that name the member that
+//! served them.
 
 use std::sync::{Arc, OnceLock};
 
@@ -41,7 +42,7 @@ pub(crate) enum AuthRequest<'a> {
 }
 
 impl Client {
-    /// Changes users or roles; gives the id of the member that acknowledged it.
+    /// Changes users or roles; returns the id of the member that acknowledged it.
     pub(crate) async fn change_auth(&mut self, request: AuthRequest<'_>) -> Result<u64, Status> {
         let key = |role: &str| Bytes::copy_from_slice(role.as_bytes());
         let header = match request {
@@ -84,7 +85,7 @@ impl Client {
         Ok(())
     }
 
-    /// Reads one key; gives the response's header and the value.
+    /// Reads one key; returns the response's header and the value.
     pub(crate) async fn get(
         &mut self,
         key: &str,
@@ -96,7 +97,7 @@ impl Client {
         Ok((found.header.unwrap_or_default(), found.kvs.pop().unwrap_or_default().value))
     }
 
-    /// Writes one key; gives the response's header.
+    /// Writes one key; returns the response's header.
     pub(crate) async fn set(&mut self, key: &str, value: String) -> Result<pb::ResponseHeader, Status> {
         let put = pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
         Ok(self.kv.put(put).await?.into_inner().header.unwrap_or_default())

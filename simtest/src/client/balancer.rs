@@ -1,7 +1,8 @@
 //! A client of all endpoints that balances and retries as etcd's clientv3 does.
 //!
-//! Requests go round-robin to the endpoints that are ready, and wait while there is none. As in grpc-go, an endpoint is ready from the
-//! server's SETTINGS frame until its GOAWAY or the end of the connection. Neither errors nor gRPC health take it out of rotation.
+//! Requests go round-robin to the endpoints that are ready, and wait while there is none. As in grpc-go, an
+//! endpoint is ready from the server's SETTINGS frame until its GOAWAY or the end of the connection. Neither
+//! errors nor gRPC health take it out of rotation.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -83,7 +84,7 @@ impl Balancer {
 
     /// Waits until every endpoint is ready.
     pub(crate) async fn connected(&self) {
-        // The sender is in `self`.
+        // This cannot fail, because `self` holds the sender.
         let _ = self.ready.subscribe().wait_for(|ready| ready.len() == self.connections.len()).await;
     }
 

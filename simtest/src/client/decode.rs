@@ -1,4 +1,4 @@
-//! Protobuf to plain data.
+//! Converts protobuf responses to the types in `op`.
 
 use raft::request::{Member, OwnedRange};
 use server::pb::etcdserverpb as pb;
@@ -56,7 +56,7 @@ pub(super) fn range(answer: pb::RangeResponse) -> RangeAnswer {
     }
 }
 
-/// The pieces of a streamed range: pairs in each, everything else in the last.
+/// Merges the chunks of a RangeStream response. Only the last has the header, `more` and `count`.
 #[derive(Debug, Default)]
 pub(super) struct Pieces {
     whole: pb::RangeResponse,
@@ -73,10 +73,10 @@ impl Pieces {
         }
     }
 
-    /// The answer that they make.
+    /// Returns the merged response.
     ///
     /// # Errors
-    /// If the last piece is not one that ends a range.
+    /// If the last chunk had no header.
     pub(super) fn whole(self) -> Result<RangeAnswer, Status> {
         if self.complete {
             Ok(range(self.whole))

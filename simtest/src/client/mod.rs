@@ -1,6 +1,6 @@
-//! The wire: plain requests out, plain answers in, over a channel that somebody else made.
+//! A gRPC client for the types in `op`, over a channel that the caller provides.
 //!
-//! It knows no deadline and tries nothing twice; the workload does.
+//! Timeouts and retries are left to the workload.
 
 mod auth;
 pub(crate) mod balancer;
@@ -31,11 +31,11 @@ use crate::op::{Answer, Refusal, Request, WatchMessage, WatchRequest};
 
 pub(crate) use auth::{AuthRequest, Token};
 
-/// What is asked about the members of a cluster.
+/// A request to etcd's Cluster service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the fields of the API's requests")]
 pub enum MemberRequest {
-    /// Who they are now; a majority has to agree.
+    /// Lists the members linearizably, which needs a quorum.
     List,
     Add {
         peer_url: String,
@@ -49,18 +49,18 @@ pub enum MemberRequest {
     },
 }
 
-/// A cluster and who is in it.
+/// The response to a membership request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
-    /// Its id.
+    /// The cluster id from the response header.
     pub id: u64,
-    /// Its members.
+    /// The members after the request took effect.
     pub members: Vec<Member>,
 }
 
 type Authenticated = InterceptedService<Channel, Token>;
 
-/// Asks over one channel.
+/// A client for all services on one gRPC channel.
 #[derive(Debug, Clone)]
 pub struct Client {
     auth: AuthClient<Authenticated>,
@@ -73,13 +73,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client over `channel`, taking answers of any size.
+    /// Creates a client on `channel` that accepts KV, lease and watch responses of any size.
     #[must_use]
     pub fn new(channel: Channel) -> Client {
         Client::with_token(channel, Token::default())
     }
 
-    /// The same, sending `token` once there is one.
+    /// Like `new`, but attaches `token` to each request once it is set.
     pub(crate) fn with_token(channel: Channel, token: Token) -> Client {
         let channel = InterceptedService::new(channel, token);
         Client {
@@ -93,10 +93,10 @@ impl Client {
         }
     }
 
-    /// Asks once and waits for the answer, however long it takes.
+    /// Sends `request` once and waits for the response, without a timeout.
     ///
     /// # Errors
-    /// What the server refused, or how the connection failed.
+    /// The server's error, or the connection's.
     pub async fn ask(&mut self, request: &Request) -> Result<Answer, Refusal> {
         self.call(request).await.map_err(|status| refusal(&status))
     }
@@ -178,7 +178,7 @@ impl Client {
         })
     }
 
-    /// Asks about members, or has them changed; gives who they are then.
+    /// Lists or changes the members, and returns the resulting membership.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -220,7 +220,7 @@ impl Client {
         })
     }
 
-    /// Who owns which keys.
+    /// Lists the key ranges and the raft groups that own them.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -229,7 +229,7 @@ impl Client {
         listed.map(|listed| decode::ranges(listed.into_inner())).map_err(|status| refusal(&status))
     }
 
-    /// Changes that; gives it as it is then.
+    /// Splits, merges or moves a range, and returns the resulting ranges.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -244,7 +244,7 @@ impl Client {
         changed.map(|changed| decode::ranges(changed.into_inner())).map_err(|status| refusal(&status))
     }
 
-    /// Those who vote in every raft group, as the member that answers knows.
+    /// The members that are voters in every raft group, according to the serving member.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -259,7 +259,7 @@ impl Client {
         Ok(groups.into_iter().map(|group| group.voters.into_iter().collect()).collect())
     }
 
-    /// Begins another raft group; gives its number.
+    /// Adds a raft group and returns its id.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -268,7 +268,7 @@ impl Client {
         added.map(|added| added.into_inner().group).map_err(|status| refusal(&status))
     }
 
-    /// The raft groups that run, as the member that answers knows.
+    /// The running raft groups, according to the serving member.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -287,7 +287,7 @@ impl Client {
         retired.map(drop).map_err(|status| refusal(&status))
     }
 
-    /// One renewal on a stream of its own.
+    /// Renews a lease once, on a new stream.
     async fn keep_alive(&mut self, id: i64) -> Result<Answer, Status> {
         let once = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
         let mut answers = self.lease.lease_keep_alive(once).await?.into_inner();
@@ -297,20 +297,20 @@ impl Client {
         }
     }
 
-    /// Opens a stream of renewals with its first.
+    /// Opens a keep-alive stream and renews the lease `first` on it.
     ///
     /// # Errors
     /// As [`Client::ask`].
     pub async fn renewals(&mut self, first: i64) -> Result<RenewalLink, Refusal> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let link = |receiver| RenewalLink { sender: sender.clone(), receiver };
-        // The receiver is right here.
+        // This cannot fail, because the receiver is still in scope.
         let _ = sender.send(pb::LeaseKeepAliveRequest { id: first });
         let answered = self.lease.lease_keep_alive(UnboundedReceiverStream::new(receiver)).await;
         answered.map(|answered| link(answered.into_inner())).map_err(|status| refusal(&status))
     }
 
-    /// Opens a watch stream with its first request, without which servers answer nothing.
+    /// Opens a watch stream and sends `first`. Servers do not respond before the first request.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -318,14 +318,14 @@ impl Client {
         self.open_watch(first, false).await
     }
 
-    /// The same. If it `requires_leader`, a member without one must end the stream.
+    /// Like `watch`. With `requires_leader`, a member that has no leader must end the stream.
     pub(crate) async fn open_watch(
         &mut self,
         first: &WatchRequest,
         requires_leader: bool,
     ) -> Result<WatchLink, Refusal> {
         let (sender, receiver) = mpsc::unbounded_channel();
-        // The receiver is right here.
+        // This cannot fail, because the receiver is still in scope.
         let _ = sender.send(encode::watch(first));
         let mut request = tonic::Request::new(UnboundedReceiverStream::new(receiver));
         if requires_leader {
@@ -340,21 +340,21 @@ impl Client {
 /// An open watch stream.
 #[derive(Debug)]
 pub struct WatchLink {
-    /// Bounded by what the workload asks: a few requests for each of its watches.
+    /// The queue stays short: the workload sends only a few requests for each watch.
     sender: mpsc::UnboundedSender<pb::WatchRequest>,
     receiver: Streaming<pb::WatchResponse>,
 }
 
 impl WatchLink {
-    /// Sends; on a broken stream it is lost, as [`WatchLink::receive`] tells.
+    /// Sends `request`. On a broken stream it is dropped, and [`WatchLink::receive`] reports the error.
     pub fn send(&self, request: &WatchRequest) {
         let _ = self.sender.send(encode::watch(request));
     }
 
-    /// The next message.
+    /// Waits for the next message.
     ///
     /// # Errors
-    /// How the stream ended.
+    /// If the stream has ended or failed.
     pub async fn receive(&mut self) -> Result<WatchMessage, Refusal> {
         match self.receiver.message().await {
             Ok(Some(message)) => Ok(decode::watch(message)),
@@ -364,24 +364,24 @@ impl WatchLink {
     }
 }
 
-/// An open stream of renewals, which are answered in their order.
+/// An open keep-alive stream. Responses arrive in request order.
 #[derive(Debug)]
 pub struct RenewalLink {
-    /// Bounded by who renews: each lease again only after the answer.
+    /// The queue stays short: callers have at most one renewal in flight for each lease.
     sender: mpsc::UnboundedSender<pb::LeaseKeepAliveRequest>,
     receiver: Streaming<pb::LeaseKeepAliveResponse>,
 }
 
 impl RenewalLink {
-    /// Asks for the renewal of a lease; on a broken stream it is lost, as [`RenewalLink::receive`] tells.
+    /// Sends a renewal. On a broken stream it is dropped, and [`RenewalLink::receive`] reports the error.
     pub fn send(&self, id: i64) {
         let _ = self.sender.send(pb::LeaseKeepAliveRequest { id });
     }
 
-    /// The next answer, with its lease.
+    /// Waits for the next response, and returns it with its lease id.
     ///
     /// # Errors
-    /// How the stream ended.
+    /// If the stream has ended or failed.
     pub async fn receive(&mut self) -> Result<(i64, Answer), Refusal> {
         match self.receiver.message().await {
             Ok(Some(answer)) => Ok((answer.id, decode::keep_alive(answer))),
@@ -391,7 +391,7 @@ impl RenewalLink {
     }
 }
 
-/// An outcome that nobody knows.
+/// An `Unavailable` error, which leaves the request's outcome unknown.
 pub(crate) fn lost(text: &str) -> Refusal {
     Refusal { code: Code::Unavailable as i32, text: text.to_owned() }
 }

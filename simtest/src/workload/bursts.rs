@@ -1,8 +1,9 @@
 //! Requests that all clients send at once and without a pause, in place of their next operations.
 //!
-//! Some faults show only if two leaders evaluate conflicting requests within a few milliseconds: writes of a key while its range moves,
-//! or puts with a lease while it is revoked. Clients that pause between requests and spread them over many keys hardly ever cause that.
-//! Nor do they leave the revision unchanged for several moves between replica sets, so there is also a burst of reads, with the usual pauses.
+//! Some bugs show only if two leaders evaluate conflicting requests within a few milliseconds: writes of a
+//! key while its range moves, or puts with a lease while it is revoked. Clients that pause between requests
+//! and spread them over many keys hardly ever cause that. Nor do they leave the revision unchanged for
+//! several moves between replica sets, so there is also a burst of reads, with the usual pauses.
 
 use std::sync::Arc;
 
@@ -14,10 +15,10 @@ use crate::workload::chance::value;
 use crate::workload::knowledge::Knowledge;
 use crate::workload::mixed::plain_key;
 
-/// The most frequent key of the mixed profile, so other requests meet it too.
+/// The most frequent key of the mixed profile, so ordinary requests contend for it too.
 pub(crate) const HOT_KEY: Bytes = Bytes::from_static(b"a/00");
 
-/// Puts with a lease before its revocation, the first of which open it, and after it.
+/// Number of puts with the lease before its revocation, and after it. The first ones open the lease.
 const LEASE_PUTS: (usize, usize) = (18, 18);
 
 /// The burst in progress. Clones share it.
@@ -32,7 +33,7 @@ enum Burst {
     Reads {
         left: u32,
     },
-    /// The lease is the newest one at the first request.
+    /// Uses the lease that is newest when the burst's first request is generated.
     Lease {
         id: Option<i64>,
         sent: usize,
@@ -40,7 +41,8 @@ enum Burst {
 }
 
 impl Bursts {
-    /// Starts so many puts of [`HOT_KEY`]. They have no lease, so that the key's owner evaluates them.
+    /// Starts a burst of `puts` puts to [`HOT_KEY`]. They have no lease, so that the key's owner evaluates
+    /// them.
     pub(crate) fn put_hot_key(&self, puts: u32) {
         *self.0.lock() = Some(Burst::HotKey { left: puts });
     }
@@ -50,12 +52,12 @@ impl Bursts {
         *self.0.lock() = Some(Burst::Lease { id: None, sent: 0 });
     }
 
-    /// Starts so many lists and counts of all keys.
+    /// Starts a burst of `reads` requests that list or count all keys.
     pub(crate) fn only_read(&self, reads: u32) {
         *self.0.lock() = Some(Burst::Reads { left: reads });
     }
 
-    /// Whether clients are to leave out their pauses.
+    /// Whether clients should skip their pauses between requests.
     pub(super) fn is_hurried(&self) -> bool {
         !matches!(*self.0.lock(), None | Some(Burst::Reads { .. }))
     }

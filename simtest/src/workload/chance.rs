@@ -1,4 +1,4 @@
-//! Choices that both profiles make: from a seeded generator, nothing else.
+//! Seeded random helpers that both profiles use.
 
 use bytes::Bytes;
 use rand::Rng as _;
@@ -6,16 +6,16 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The choices of one task of a run; `task` tells tasks of one seed apart.
+/// Creates an independent generator for each `task` of a seed.
 pub(crate) fn generator(seed: u64, task: u64) -> StdRng {
     // Mixed, so that neighbouring seeds and tasks do not share streams.
     StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ task.wrapping_mul(0xd1b5_4a32_d192_ed03))
 }
 
-/// An index below `len`, the small ones far more often.
+/// A random index below `len`, heavily skewed towards 0.
 pub(crate) fn skewed(random: &mut StdRng, len: usize) -> usize {
     let share: f64 = random.random::<f64>().powi(3);
-    // Truncation is what is wanted.
+    // The cast rounds down on purpose.
     ((share * len as f64) as usize).min(len - 1)
 }
 
@@ -32,14 +32,15 @@ pub(crate) fn weighted<T: Copy>(random: &mut StdRng, choices: &[(u32, T)]) -> T 
     unreachable!("the weights sum up to more than {left}")
 }
 
-/// Whether something happens that does `times` in a thousand.
+/// Returns true with probability `times` / 1000.
 pub(crate) fn permille(random: &mut StdRng, times: u32) -> bool {
     random.random_ratio(times, 1000)
 }
 
-/// A value like no other: `number` and then filling, `len` bytes or a little more.
+/// A unique value: `number` in hex, padded to at least `len` bytes.
 ///
-/// The filling is words of 16 letters. Two of three are shared with values of nearby numbers, so a dictionary helps, and goes out of date.
+/// The padding consists of 16-letter words. Two in three are shared with the values of nearby numbers, so a
+/// compression dictionary helps at first and then goes stale.
 pub(crate) fn value(number: u64, len: usize) -> Bytes {
     const LOW_NIBBLES: u128 = u128::from_le_bytes([0x0f; 16]);
     const ALL_A: u128 = u128::from_le_bytes([b'a'; 16]);

@@ -1,4 +1,4 @@
-//! One client: asks, waits, notes what came, and asks again until the work is done.
+//! A closed-loop client: it sends one request at a time and records the outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,31 +20,30 @@ use crate::workload::{Options, Profile, mixed};
 /// Longest pause after a request that failed.
 const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 
-/// One in so many operations is a rare one. Told by the number itself, so that the others stay what they are, and with them
-/// the plans that are kept.
+/// One operation in this many is of a rare kind. The choice uses the operation's number instead of a random
+/// draw, so it does not change the other operations of saved plans.
 const RARE: u64 = 55;
-/// In the same way, one in so many is a put under a hot guard.
+/// One operation in this many is a put guarded by a compare on a hot key.
 const GUARDED: u64 = 7;
-/// And one in so many requires a range to be unchanged, if the store supports that.
+/// One operation in this many requires a range to be unchanged, if the store supports that compare.
 const UNCHANGED: u64 = 9;
-/// Pause between two probes for that support.
+/// The pause between two attempts of `probe_unchanged`.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 /// Pause between two reads of [`keep_reading`].
 const READ_PAUSE: Duration = Duration::from_millis(400);
 
-/// The numbers from which a client makes its operations.
+/// The source of the seeds from which a client generates its requests.
 pub(crate) enum Work {
-    /// Drawn as long as there is something left to do for all.
+    /// Random seeds, until the clients' shared budget of operations is used up.
     Drawn(Box<StdRng>),
-    /// These.
+    /// The seeds listed in a plan.
     Given(std::vec::IntoIter<u64>),
 }
 
-/// What a client needs.
+/// A client that sends the profile's requests one at a time.
 pub(crate) struct Asker {
-    /// The client's number.
     pub(crate) client: u32,
-    /// One for each channel.
+    /// One gRPC client for each channel.
     pub(crate) members: Vec<Client>,
     pub(crate) profile: Profile,
     pub(crate) work: Work,
@@ -54,7 +53,7 @@ pub(crate) struct Asker {
 }
 
 impl Asker {
-    /// Asks until there is nothing left to do; gives what was asked and answered.
+    /// Sends requests until the work or the time runs out, and returns the recorded operations.
     pub(crate) async fn run(mut self) -> Vec<Operation> {
         let mut habits = Habits::default();
         let mut operations = Vec::new();
@@ -75,7 +74,7 @@ impl Asker {
         operations
     }
 
-    /// The next request, and where else what belongs to it is drawn from.
+    /// The next request, and the generator for the pause after it.
     fn next(&mut self, habits: &mut Habits) -> Option<(Request, StdRng)> {
         let mut known = self.known.lock();
         if self.clock.elapsed() >= known.until {
@@ -111,7 +110,8 @@ impl Asker {
     }
 }
 
-/// Probes until the store evaluates the condition that a range is unchanged. The probes are in no history: the model has no cluster version.
+/// Probes until the store evaluates the condition that a range is unchanged. The probes are in no history:
+/// the model has no cluster version.
 pub(super) async fn probe_unchanged(mut members: Vec<Client>, known: Arc<Mutex<Knowledge>>) {
     let compare = vec![mixed::unchanged(mixed::plain_key(0), Bytes::new(), i64::MAX - 1)];
     let probe = Request::Txn(Txn { compare, ..Txn::default() });
@@ -125,8 +125,9 @@ pub(super) async fn probe_unchanged(mut members: Vec<Client>, known: Arc<Mutex<K
     }
 }
 
-/// Sends linearizable reads to one member until `working` is closed. The other clients block on their first write at an isolated leader, and
-/// then leave it, so they seldom read there after a new leader has committed.
+/// Sends linearizable reads to one member until `working` is closed. The other clients block on their first
+/// write at an isolated leader, and then leave it, so they seldom read there after a new leader has
+/// committed.
 pub(super) async fn keep_reading(
     mut member: Client,
     client: u32,
@@ -148,7 +149,7 @@ async fn pause(random: &mut StdRng, most: Duration) {
     }
 }
 
-/// Asks once, for at most `timeout`.
+/// Sends `request` once and records it. After `timeout` its outcome is unknown.
 pub(crate) async fn ask(
     member: &mut Client,
     client: u32,

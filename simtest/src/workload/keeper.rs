@@ -1,5 +1,5 @@
-//! A client that keeps leases, as programs do that hold a lock or announce themselves: it renews all of them on one stream,
-//! opens another if that breaks, and now and then lets one go, which then has to end by itself.
+//! A client that keeps leases alive, as lock holders and service registrations do. It renews them all on one
+//! stream, reconnects if that breaks, and occasionally abandons a lease, which must then expire.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,17 +19,16 @@ use crate::workload::chance::{permille, value};
 use crate::workload::knowledge::Knowledge;
 use crate::workload::{Options, clients, mixed};
 
-/// Leases that it keeps at once.
+/// Number of leases that the client holds at a time.
 const LEASES: usize = 3;
 
 /// Shortest and longest pause between two rounds of renewals.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(900));
 
-/// What it needs.
 pub(crate) struct Keeper {
-    /// The client's number. Its renewals overlap each other, and nothing else does.
+    /// The client's id in the history. Only its renewals overlap in time.
     pub(crate) client: u32,
-    /// One for each channel.
+    /// One gRPC client for each channel.
     pub(crate) members: Vec<Client>,
     pub(crate) random: StdRng,
     pub(crate) known: Arc<Mutex<Knowledge>>,
@@ -40,7 +39,7 @@ pub(crate) struct Keeper {
 }
 
 impl Keeper {
-    /// Keeps leases until the other clients have ended; gives what was asked and answered.
+    /// Keeps leases alive until the other clients finish, and returns the recorded operations.
     pub(crate) async fn run(mut self) -> Vec<Operation> {
         let (mut operations, mut leases) = (Vec::new(), Vec::new());
         let mut link = None;
@@ -58,7 +57,8 @@ impl Keeper {
             if !leases.is_empty() && permille(&mut self.random, 60) {
                 leases.swap_remove(self.random.random_range(0..leases.len()));
             }
-            // An unused stream is not read, so its end would be taken for the failure of a much later renewal.
+            // An unused stream is not read, so its end would be taken for the failure of a much later
+            // renewal.
             if permille(&mut self.random, 40) || leases.is_empty() {
                 link = None;
             }
@@ -66,13 +66,13 @@ impl Keeper {
         operations
     }
 
-    /// Waits a while. False once the others have ended.
+    /// Sleeps for a random time. Returns false once the other clients have finished.
     async fn pause(&mut self) -> bool {
         let pause = self.random.random_range(PAUSE.0..PAUSE.1);
         tokio::time::timeout(pause, self.working.changed()).await.is_err()
     }
 
-    /// Grants a lease of a few seconds and puts a key on it. None if it failed; the lease may be there then.
+    /// Grants a short lease and attaches a key. Returns `None` on failure, although the lease may then exist.
     async fn take_one(&mut self, member: usize, operations: &mut Vec<Operation>) -> Option<i64> {
         let number = self.known.lock().number();
         let id = mixed::lease_id(number);
@@ -93,8 +93,8 @@ impl Keeper {
         Some(id)
     }
 
-    /// Renews `leases` on `link`, which is opened with `first` if there is none, and drops those that are gone. False if
-    /// the stream broke.
+    /// Renews `leases` on `link`, which is opened with `first` if there is none, and drops those that are
+    /// gone. False if the stream broke.
     async fn renew(
         &mut self,
         link: &mut Option<RenewalLink>,

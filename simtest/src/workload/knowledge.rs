@@ -1,5 +1,5 @@
-//! What the clients of a run have learnt, so that their next requests hit: which keys there are and at which
-//! revisions, which leases, how far the store is. It may be out of date; requests that miss are wanted too.
+//! The clients' shared view of the store: its keys, leases and revision. The generators use it to produce
+//! requests that mostly succeed. It may be stale, since failing requests are useful too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,29 +10,29 @@ use crate::history::Outcome;
 use crate::op::{Answer, KeyValue, OpAnswer, Put, Request, Txn, TxnOp};
 use crate::workload::Bursts;
 
-/// Leases that the clients remember; the oldest is forgotten for a new one.
+/// Maximum number of tracked leases. A new one evicts the oldest.
 const LEASES_MAX: usize = 64;
 
-/// Keys that the clients remember; others are not learnt when there are so many.
+/// Maximum number of tracked keys. Further keys are ignored.
 const PAIRS_MAX: usize = 4096;
 
 /// Shared by the clients of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Knowledge {
-    /// Newest revision that any answer named.
+    /// The highest revision in any response.
     pub(crate) newest: i64,
-    /// Newest revision that the witness has seen. No client compacts beyond it, or what happened could not be
-    /// told any more.
+    /// The highest revision that the witness has seen. No client compacts beyond it, since the witness would
+    /// miss events.
     pub(crate) witnessed: i64,
     /// Newest compaction that was acknowledged.
     pub(crate) compacted: i64,
-    /// The last that was heard of each key; `None` if it was gone.
+    /// The last seen version of each key; `None` if it was deleted.
     pairs: BTreeMap<Bytes, Option<KeyValue>>,
     /// Leases that were granted and not known to be gone, oldest first.
     pub(crate) leases: Vec<i64>,
-    /// Largest write that the server takes, bytes.
+    /// The server's request size limit.
     pub(crate) request_bytes_max: usize,
-    /// Numbers given to values and leases so far; each is given once.
+    /// The counter from which unique values and lease ids are derived.
     given: u64,
     /// Operations left to do.
     pub(crate) remaining: u64,
@@ -44,23 +44,23 @@ pub(crate) struct Knowledge {
 }
 
 impl Knowledge {
-    /// A number that was not given before.
+    /// Returns a number that is unique in this run.
     pub(crate) fn number(&mut self) -> u64 {
         self.given += 1;
         self.given
     }
 
-    /// The last that was heard of `key`.
+    /// The last seen version of `key`.
     pub(crate) fn pair(&self, key: &Bytes) -> Option<&KeyValue> {
         self.pairs.get(key)?.as_ref()
     }
 
-    /// The mod revision that `key` was last heard to have; 0 for none.
+    /// The last seen mod revision of `key`; 0 if it is unknown or deleted.
     pub(crate) fn mod_revision(&self, key: &Bytes) -> i64 {
         self.pair(key).map_or(0, |pair| pair.mod_revision)
     }
 
-    /// Takes in what came of `request`.
+    /// Updates the view from the outcome of `request`.
     pub(crate) fn learn(&mut self, request: &Request, outcome: &Outcome) {
         match outcome {
             Outcome::Answered(answer) => {
@@ -156,7 +156,7 @@ impl Knowledge {
     }
 
     fn gone(&mut self, key: &Bytes) {
-        // The place stays: a key that was there comes back.
+        // Keep the entry, since deleted keys tend to be created again.
         if let Some(known) = self.pairs.get_mut(key) {
             *known = None;
         }

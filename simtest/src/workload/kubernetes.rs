@@ -1,9 +1,9 @@
-//! What a Kubernetes API server asks, with its kinds of requests in their proportions, on a small cluster whose
-//! time runs faster: objects are smaller and fewer, leases of events end within seconds.
+//! Generates the request mix of a Kubernetes API server, scaled down: objects are smaller and fewer, and the
+//! leases of events expire within seconds.
 //!
-//! Every write is a transaction on one key that compares its mod revision; what is compared with is what the
-//! writer last heard, so a few fail. Pages go on at the revision of the first; a compaction goes to the revision
-//! of the round before.
+//! Every write is a single-key transaction that compares the last seen mod revision, so a few fail. A
+//! paginated list stays at the revision of its first page. Each compaction round compacts to the revision of
+//! the previous round.
 
 use bytes::Bytes;
 use rand::Rng as _;
@@ -35,7 +35,7 @@ const RESOURCES: [&str; 8] = [
 /// The key by which API servers agree who compacts.
 const COMPACT_KEY: &[u8] = b"compact_rev_key";
 
-/// Kinds of requests, by how often.
+/// The weight of each kind of request.
 const KINDS: [(u32, Kind); 14] = [
     (430, Kind::RenewLease),
     (20, Kind::NodeStatus),
@@ -71,19 +71,18 @@ enum Kind {
     Compact,
 }
 
-/// What one client is in the middle of.
+/// One client's state in sequences of several requests.
 #[derive(Debug, Default)]
 pub(crate) struct Habits {
     /// The next page of a list.
     page: Option<Range>,
     /// The revision of its last round of compaction; 0 before the first.
     round: i64,
-    /// A compaction that it has won the right to.
+    /// The revision to compact to next, after winning a round.
     compact: Option<i64>,
 }
 
 impl Habits {
-    /// The next request of a client.
     pub(crate) fn next(&mut self, random: &mut StdRng, known: &mut Knowledge) -> Request {
         if let Some(revision) = self.compact.take() {
             return Request::Compact { revision: revision.min(known.witnessed), physical: false };
@@ -139,7 +138,7 @@ impl Habits {
         }
     }
 
-    /// Takes in what came of `request`.
+    /// Schedules the follow-up to a response: the next page, or a compaction.
     pub(crate) fn answered(&mut self, request: &Request, outcome: &Outcome) {
         let Outcome::Answered(answer) = outcome else { return };
         match (request, answer) {
@@ -181,7 +180,7 @@ fn absent_key(random: &mut StdRng) -> Bytes {
     Bytes::from(format!("/registry/pods/ns-00/absent-{}", random.random_range(0..1000)))
 }
 
-/// One condition on the mod revision, one put, and on failure a read.
+/// A compare-and-swap on the mod revision, which reads the key on failure.
 fn replace(
     random: &mut StdRng,
     known: &mut Knowledge,
@@ -196,7 +195,7 @@ fn replace(
     Txn {
         compare: vec![unchanged(key, found)],
         success: vec![TxnOp::Put(put)],
-        // A create asks for nothing back.
+        // A failed create does not read the key.
         failure: if found == 0 { Vec::new() } else { vec![TxnOp::Range(otherwise)] },
     }
 }
@@ -205,7 +204,7 @@ fn unchanged(key: Bytes, found: i64) -> Compare {
     Compare { key, range_end: Bytes::new(), result: 0, target: 2, operand: Some(Operand::ModRevision(found)) }
 }
 
-/// Creates the object or updates it; `stale` times in a thousand from an old state.
+/// Creates or updates an object. `stale` in 1000 updates use an outdated revision, and conflict.
 fn update(random: &mut StdRng, known: &mut Knowledge, key: Bytes, len: usize, stale: u32) -> Request {
     let mut found = known.mod_revision(&key);
     if found > 0 && permille(random, stale) {
@@ -247,7 +246,7 @@ fn grant(random: &mut StdRng) -> Request {
     Request::Grant { id: 0, ttl: random.random_range(3..8) }
 }
 
-/// Asks for the right to compact: whoever changes the version of the key first has it.
+/// Competes for the next compaction. The first client to increment the key's version wins.
 fn round(random: &mut StdRng, known: &mut Knowledge) -> Request {
     let key = Bytes::from_static(COMPACT_KEY);
     let version = known.pair(&key).map_or(0, |pair| pair.version);
@@ -268,7 +267,7 @@ fn round(random: &mut StdRng, known: &mut Knowledge) -> Request {
     })
 }
 
-/// A watch cache's watch: a resource from the revision of a list on.
+/// A watch like the watch cache's: on one resource, starting after the last seen revision.
 pub(crate) fn watch(random: &mut StdRng, known: &Knowledge) -> WatchCreate {
     if permille(random, 60) {
         let key = Bytes::from_static(COMPACT_KEY);

@@ -1,4 +1,4 @@
-//! Every operation that exists, on few keys, most of them valid.
+//! Generates requests of all types on a small key space. Most of them are valid.
 
 use bytes::Bytes;
 use rand::Rng as _;
@@ -8,13 +8,13 @@ use crate::op::{Compare, Delete, Operand, Put, Range, Request, Txn, TxnOp, Watch
 use crate::workload::chance::{permille, prefix_end, skewed, value, weighted};
 use crate::workload::knowledge::Knowledge;
 
-/// Keys of the plain kind.
+/// Number of distinct keys for `plain_key`.
 const KEYS: usize = 64;
 
-/// The plain keys that guard transactions.
+/// Indexes of the keys that guarded transactions compare.
 const GUARDS: [usize; 3] = [0, 0, 5];
 
-/// Kinds of requests, by how often.
+/// The weight of each kind of request.
 const KINDS: [(u32, Kind); 11] = [
     (220, Kind::Put),
     (60, Kind::Delete),
@@ -44,7 +44,6 @@ enum Kind {
     Leases,
 }
 
-/// The next request of a client.
 pub(crate) fn next(random: &mut StdRng, known: &mut Knowledge) -> Request {
     match weighted(random, &KINDS) {
         Kind::Put => Request::Put(put(random, known, None)),
@@ -61,7 +60,7 @@ pub(crate) fn next(random: &mut StdRng, known: &mut Knowledge) -> Request {
     }
 }
 
-/// A request that is made seldom: what members say of themselves, and puts of the largest size.
+/// An infrequent request: HashKV, Status, Alarm, MemberList, or a put near the size limit.
 pub(crate) fn rare(random: &mut StdRng, known: &mut Knowledge) -> Request {
     match random.random_range(0..6) {
         0 | 1 => Request::Put(large_put(random, known)),
@@ -75,7 +74,7 @@ pub(crate) fn rare(random: &mut StdRng, known: &mut Knowledge) -> Request {
     }
 }
 
-/// A key: mostly of the plain kind, in eight groups of a prefix; sometimes with bytes that sort oddly.
+/// A random key: usually under one of eight prefixes, sometimes an edge case of the byte order.
 fn key(random: &mut StdRng) -> Bytes {
     const ODD: [&[u8]; 6] = [b"\0", b"\0\0", b"\xff", b"\xff\xff", b"m", b"m\0"];
     if permille(random, 40) {
@@ -88,7 +87,7 @@ pub(super) fn plain_key(index: usize) -> Bytes {
     Bytes::from(format!("{}/{index:02}", char::from(b'a' + (index % 8) as u8)))
 }
 
-/// A key and an end: one key, a group, a stretch, everything from a key on, everything, or the wrong way round.
+/// A random key range: a single key, a prefix, a bounded or open-ended range, all keys, or an inverted range.
 fn interval(random: &mut StdRng) -> (Bytes, Bytes) {
     let start = key(random);
     match random.random_range(0..100) {
@@ -111,7 +110,7 @@ fn interval(random: &mut StdRng) -> (Bytes, Bytes) {
     }
 }
 
-/// A key that is not empty, but for one in 200.
+/// Returns `key`, or once in 200 times an invalid empty key.
 fn given(random: &mut StdRng, key: Bytes) -> Bytes {
     if permille(random, 5) { Bytes::new() } else { key }
 }
@@ -139,7 +138,7 @@ fn put(random: &mut StdRng, known: &mut Knowledge, at: Option<Bytes>) -> Put {
     }
     if permille(random, 60) {
         put.ignore_value = true;
-        // One in eight keeps the value and brings one.
+        // One in eight also carries a value, which is invalid.
         if !permille(random, 125) {
             put.value = Bytes::new();
         }
@@ -153,10 +152,11 @@ fn put(random: &mut StdRng, known: &mut Knowledge, at: Option<Bytes>) -> Put {
     put
 }
 
-/// Limits up to which puts are made that just fit: what is stored is read again and again.
+/// Large puts may succeed only if the request size limit is at most this, because stored values are read many
+/// times.
 const FITTING_BYTES_MAX: usize = 64 << 10;
 
-/// A put about as large as the largest that the server takes.
+/// A put whose size is close to the request size limit.
 fn large_put(random: &mut StdRng, known: &mut Knowledge) -> Put {
     let most = known.request_bytes_max;
     let less = if most > FITTING_BYTES_MAX { 0 } else { random.random_range(0..100) };
@@ -228,8 +228,8 @@ fn range(random: &mut StdRng, known: &Knowledge) -> Range {
     range
 }
 
-/// A streamed range. One sorted by another target than the key is sorted within each piece, which is no order at
-/// all, so it is asked only in ways that are refused.
+/// A RangeStream request. A sort target other than the key would sort only within each chunk, so it is used
+/// only in requests that get rejected.
 fn stream(random: &mut StdRng, known: &Knowledge) -> Range {
     let mut range = range(random, known);
     if range.sort_order == 0 && (0..=4).contains(&range.sort_target) {
@@ -256,7 +256,7 @@ fn compact(random: &mut StdRng, known: &Knowledge) -> Request {
     Request::Compact { revision, physical: random.random_bool(0.2) }
 }
 
-/// A lease that should be there; sometimes one that never was.
+/// The id of a lease that probably exists, or sometimes of one that was never granted.
 fn lease(random: &mut StdRng, known: &Knowledge) -> i64 {
     if known.leases.is_empty() || permille(random, 40) {
         return 999;
@@ -264,10 +264,10 @@ fn lease(random: &mut StdRng, known: &Knowledge) -> i64 {
     known.leases[random.random_range(0..known.leases.len())]
 }
 
-/// Ids that the workload chooses are above this, and each is asked for once, so that a lease has one life.
+/// The base of client-chosen lease ids. No id is granted twice, so each has a single lifetime.
 const LEASE_IDS: i64 = 0x1000;
 
-/// The id of a lease for a number that was not given before.
+/// Derives a lease id from a unique number.
 pub(crate) fn lease_id(number: u64) -> i64 {
     LEASE_IDS + i64::try_from(number).expect("a run is shorter")
 }
@@ -289,17 +289,16 @@ fn grant(random: &mut StdRng, known: &mut Knowledge) -> Request {
     Request::Grant { id, ttl }
 }
 
-/// What a transaction does, so that nothing is put and deleted in one revision by ways that the server's check
-/// of overlaps does not see; there etcd's own answer is not meant.
+/// Restricts a transaction's operations so that it never puts and deletes a key in a way that etcd's overlap
+/// check misses. etcd's behaviour in that case is accidental.
 #[derive(Debug, Clone, Copy)]
 enum Shape {
-    /// Reads only.
     Read,
     /// Puts on even keys, deletes of single odd ones.
     Write,
-    /// Deletes of intervals.
+    /// Range deletes and reads, but no puts.
     Clear,
-    /// Anything that is refused by its form.
+    /// Malformed, to exercise request validation.
     Wrong,
 }
 
@@ -317,7 +316,8 @@ pub(super) fn guarded(random: &mut StdRng, known: &mut Knowledge) -> Txn {
     Txn { compare, success: vec![TxnOp::Put(put)], failure: Vec::new() }
 }
 
-/// A transaction under the condition that an interval is unchanged. Often it puts only the interval's first key, so that one group decides it.
+/// A transaction under the condition that an interval is unchanged. Often it puts only the interval's first
+/// key, so that one group decides it.
 pub(super) fn if_unchanged(random: &mut StdRng, known: &mut Knowledge) -> Txn {
     let (key, range_end) = interval(random);
     let since = match revision(random, known) {
@@ -389,7 +389,7 @@ fn branch(
         operations.push(match (shape, random.random_range(0..10)) {
             (Shape::Write | Shape::Wrong, 0..5) => {
                 let key = plain_key(skewed(random, KEYS / 2) * 2);
-                // Else it is refused: now and then it shall be.
+                // A duplicate key gets the transaction rejected, which should happen only occasionally.
                 if used.contains(&key) && !permille(random, 20) {
                     TxnOp::Range(range(random, known))
                 } else {
@@ -435,7 +435,7 @@ fn compare(random: &mut StdRng, known: &Knowledge) -> Compare {
     }
 }
 
-/// Makes a transaction that is refused, in one of the ways there are.
+/// Adds an empty operation or a duplicate key to `txn`, or brings it near the limit on operations.
 fn spoil(random: &mut StdRng, known: &mut Knowledge, txn: &mut Txn) {
     let key = plain_key(2);
     match random.random_range(0..5) {

@@ -1,18 +1,20 @@
-//! What is asked, from a seed.
+//! Generates requests from a seed, sends them, and records the history.
 //!
-//! A run has clients that ask one thing after another, clients that keep leases, clients that watch, and a witness: a watch
-//! over all keys.
-//! When the work is done the driver reads everything once more, tells the watching clients up to which revision
-//! everything is due, and waits for them.
+//! A run has closed-loop clients, clients that keep leases alive, watch clients, and the witness, which
+//! watches all keys. At the end the driver reads all keys, and waits until the watches have reached the
+//! revision of that read.
 //!
 //! READING ORDER
-//! 1. [`run`] and [`Session`]. 2. `clients`, `keeper`, `streams`, `witness`: the tasks. 3. `mixed`, `kubernetes`: what they
-//!    ask. 4. `knowledge`, `chance`: what they choose from. `recovery` is a workload of its own; `noise` adds clients to this one,
-//!    and `bursts` contention.
+//! 1. [`run`] and [`Session`].
+//! 2. `clients`, `keeper`, `streams`, `witness`: the tasks.
+//! 3. `mixed`, `kubernetes`: the request generators.
+//! 4. `knowledge`, `chance`: the generators' inputs.
+//! 5. `noise` adds clients, and `bursts` adds contention. `recovery` is a separate workload.
 //!
 //! INVARIANTS
-//! * Time is tokio's and chance comes from the seed; nothing iterates over a hash map; no thread is started.
-//! * A lease id is asked for once, so a lease has one life.
+//! * Time comes from tokio and randomness from the seed; nothing iterates over a hash map; no thread is
+//!   started.
+//! * No lease id is granted twice.
 //! * No client compacts beyond what the witness has seen.
 
 mod bursts;
@@ -53,29 +55,29 @@ pub enum Profile {
     Kubernetes,
 }
 
-/// How a workload runs.
+/// The concurrency, pacing and timeouts of a workload.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Clients that ask, at once.
+    /// Number of concurrent closed-loop clients.
     pub clients: u32,
-    /// Clients that watch, at once.
+    /// Number of concurrent watch clients.
     pub watchers: u32,
-    /// Clients that keep leases, at once.
+    /// Number of concurrent clients that keep leases alive.
     pub keepers: u32,
-    /// Largest write that the server takes, bytes.
+    /// The server's request size limit in bytes.
     pub request_bytes_max: usize,
     /// The workload ends after this time, whatever is left to do.
     pub duration: Duration,
-    /// Longest pause of a client between two operations; pauses are drawn up to it.
+    /// The upper bound of a client's random pause between two operations.
     pub pause_max: Duration,
-    /// How long a client waits for an answer before its outcome is unknown.
+    /// How long a client waits for a response before the request's outcome is unknown.
     pub request_timeout: Duration,
-    /// How long the last reads are tried, and the watch streams waited for, after all clients have ended. Faults
-    /// must be over by then.
+    /// How long to retry the final reads, and to wait for watches to catch up, after all clients have
+    /// finished. Faults must be over by then.
     pub settle: Duration,
 }
 
-/// Largest write that etcd takes if it is not told otherwise, bytes.
+/// The default of etcd's `--max-request-bytes`.
 pub const REQUEST_BYTES_MAX: usize = 1_572_864;
 
 impl Default for Options {
@@ -93,31 +95,32 @@ impl Default for Options {
     }
 }
 
-/// What the clients have to do. A request is made from a number and from what the clients have learnt by then.
+/// The work for the clients. Each request is generated from its own seed and from the responses so far.
 #[derive(Debug, Clone)]
 pub enum Operations {
-    /// So many for all clients together, whoever has time; the numbers are drawn.
+    /// This many operations with random seeds, shared among all clients.
     Drawn(u64),
-    /// For each client those of its numbers.
+    /// For each client, the seeds of its operations.
     Given(Vec<Vec<u64>>),
 }
 
-/// How far a run is, for those that watch.
+/// The phase of a run, which the driver announces to the watch clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Clients work.
+    /// Clients are still sending requests.
     Running,
-    /// They have ended; everything up to `revision` is due.
+    /// The clients have finished, and watches must catch up to `revision`.
     Draining { revision: i64 },
 }
 
 /// Runs `profile` over `channels` and returns what the clients saw.
 ///
-/// A channel connects by itself and again after it broke; a client changes to another after a failure if there is
-/// one. Time is tokio's and chance comes from `seed`: in a deterministic runtime the history is a function of the
+/// Channels must reconnect by themselves. After a failure a client switches to the next channel. Time comes
+/// from tokio and randomness from `seed`: in a deterministic runtime the history is a function of the
 /// arguments and the world. The store must have no keys and no leases, and no one else may use it.
 ///
-/// If the store could not even be looked at, the history has the tries, and no final revision.
+/// If the store is unreachable or not empty, the history has only the initial requests, and no final
+/// revision.
 pub async fn run(
     channels: Vec<Channel>,
     profile: Profile,
@@ -131,9 +134,9 @@ pub async fn run(
 /// Why a store can't be used for a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unfit {
-    /// It answered nothing within [`Options::settle`]; with the last failure.
+    /// The store did not respond within [`Options::settle`]. Holds the last error.
     Silent(String),
-    /// It has keys or leases.
+    /// The store already has keys or leases.
     NotEmpty,
 }
 
@@ -159,9 +162,9 @@ pub struct Session {
     has_readers: bool,
     clock: Clock,
     known: Arc<Mutex<Knowledge>>,
-    /// What the driver itself asked since the last window.
+    /// The driver's own operations since the last window.
     asked: Vec<Operation>,
-    /// By client: streams whose watches go on in the next window.
+    /// The watch streams that stay open for the next window, by client.
     kept: BTreeMap<u32, streams::Kept>,
     /// Windows run so far.
     windows: u64,
@@ -171,7 +174,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// A run over `channels`; nothing is asked yet.
+    /// Creates a session over `channels`, without sending anything yet.
     #[must_use]
     pub fn new(channels: Vec<Channel>, profile: Profile, seed: u64, options: Options) -> Session {
         assert!(!channels.is_empty(), "a run needs a channel");
@@ -192,17 +195,17 @@ impl Session {
         }
     }
 
-    /// The same with the clients of a noisy world.
+    /// Adds the clients of a noisy world.
     pub(crate) fn with_noise(self, noise: Option<noise::Setup>) -> Session {
         Session { noise, ..self }
     }
 
-    /// The same with a reader that stays at each member. Noisy clients would have the same client numbers.
+    /// Adds a reader pinned to each member. Do not combine with noisy clients, which use the same client ids.
     pub(crate) fn with_readers(self, has_readers: bool) -> Session {
         Session { has_readers, ..self }
     }
 
-    /// The same with bursts that the world starts.
+    /// Lets the world inject requests through `bursts`.
     pub(crate) fn with_bursts(self, bursts: Bursts) -> Session {
         self.known.lock().bursts = bursts;
         self
@@ -222,7 +225,7 @@ impl Session {
         &self.clock
     }
 
-    /// Looks at the store: it must be empty. On one that was used before, everything that it was is compacted.
+    /// Checks that the store is empty, and compacts any history left from earlier use.
     ///
     /// # Errors
     /// Why the store can't be used.
@@ -239,7 +242,7 @@ impl Session {
         self.revision = found.revision;
         if self.revision > 1 {
             let compact = Request::Compact { revision: self.revision, physical: false };
-            // Refused if it was compacted there before, which is as good.
+            // A rejection means that the store is already compacted to this revision.
             if self.insist(compact).await.is_none()
                 && !matches!(self.asked.last().map(|last| &last.outcome), Some(Outcome::Refused(_)))
             {
@@ -247,7 +250,7 @@ impl Session {
             }
             self.first_compacted = self.revision;
         }
-        // Whatever was asked so far is no part of a history: before it nothing is known of the store.
+        // These requests cannot be checked, because the store's earlier state is unknown.
         self.asked.clear();
         let mut known = self.known.lock();
         (known.newest, known.witnessed) = (self.revision, self.revision);
@@ -265,7 +268,7 @@ impl Session {
         History { operations: self.asked, ended: self.clock.now(), ..History::default() }
     }
 
-    /// Runs `operations` and everything that belongs to them.
+    /// Runs one window: `operations` with the watch and lease clients, and then the final read.
     pub async fn window(&mut self, operations: Operations) -> History {
         let (shared, mut given) = match operations {
             Operations::Drawn(count) => (count, None),
@@ -326,9 +329,9 @@ impl Session {
             history.operations.extend(noise.await.expect("a noisy client does not panic"));
         }
         self.read_everything(&mut history).await;
-        // Without a last read nothing is due; the watchers end.
+        // If the final read failed, the watchers have no revision to wait for.
         let revision = history.final_revision.unwrap_or(0);
-        // Receivers that are gone have ended by themselves.
+        // This fails only if all watchers have already finished.
         let _ = phase.send(Phase::Draining { revision });
         let mut watched = Vec::new();
         while let Some(done) = watchers.join_next().await {
@@ -366,7 +369,7 @@ impl Session {
         self.asked.clear();
     }
 
-    /// Reads all pairs and leases; it is tried until it is answered or [`Options::settle`] has passed.
+    /// Reads all keys and leases, retrying for up to [`Options::settle`].
     async fn read_everything(&mut self, history: &mut History) {
         if let Some(Answer::Range(last)) = self.insist(Request::Range(Range::everything())).await {
             history.final_revision = Some(last.revision);
@@ -376,7 +379,8 @@ impl Session {
         self.insist(Request::Leases).await;
     }
 
-    /// Asks until it is answered or refused, or [`Options::settle`] has passed; notes each try.
+    /// Retries until the request succeeds or is rejected, for up to [`Options::settle`]. Records each
+    /// attempt.
     async fn insist(&mut self, request: Request) -> Option<Answer> {
         let until = self.clock.elapsed() + self.options.settle;
         let mut members = self.members();

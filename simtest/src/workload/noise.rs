@@ -1,11 +1,13 @@
-//! The extra clients of a noisy world: a flood of large puts and lists, writers that run into a quota and a rate limit, and
-//! heartbeats. Their operations are part of the history. `world::noise` sets the policy that they run into.
+//! The extra clients of a noisy world: a flood of large puts and lists, writers that run into a quota and a
+//! rate limit, and heartbeats. Their operations are part of the history. `world::noise` sets the policy that
+//! they run into.
 //!
-//! They all share one connection to each member, and use the same member at a time. So nothing but its class keeps a heartbeat
-//! from waiting behind the flood. Only the modest client has connections of its own, and only they protect it.
+//! They all share one connection to each member, and use the same member at a time. So nothing but its class
+//! keeps a heartbeat from waiting behind the flood. Only the modest client has connections of its own, and
+//! only they protect it.
 //!
-//! While the other clients work the flood comes in bursts, which keeps a world cheap. Afterwards it is continuous for a few
-//! seconds: the storm, in which heartbeats are timed. See [`Stage`].
+//! While the other clients work the flood comes in bursts, which keeps a world cheap. Afterwards it is
+//! continuous for a few seconds: the storm, in which heartbeats are timed. See [`Stage`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +31,15 @@ use crate::op::{Answer, Delete, Put, Range, Request};
 
 /// Where the flood writes and lists.
 pub(crate) const FLOOD_PREFIX: &str = "noise/flood/";
-/// Has a rate limit.
+/// The prefix that the policy rate-limits.
 pub(crate) const LIMITED_PREFIX: &str = "noise/limited/";
 
-/// Bytes of a value of the flood: below the smallest request limit of a plan. Ten fill the write window, and ten the queue.
+/// The size of the flood's values, which is below every plan's request limit. Ten fill the write window, and
+/// ten more the queue.
 const FLOOD_VALUE_BYTES: usize = 6_000;
-/// Keys of the flood. They are few, since the other clients list them again and again.
+/// Number of keys that the flood writes. It is small because the other clients list them repeatedly.
 const FLOOD_KEYS: u32 = 4;
-/// Keys under the quota.
+/// Number of distinct keys under the quota's prefix.
 const QUOTA_KEYS: usize = 50;
 /// TTL of the heartbeat client's lease, seconds.
 const LEASE_TTL: i64 = 5;
@@ -68,22 +71,23 @@ pub(crate) enum Stage {
     NoPolicy,
     /// Bursts, beside the other clients and the faults.
     Bursts,
-    /// The other clients and the faults have ended, and every member serves. The world stops moving ranges, and lengthens the queue.
+    /// The other clients and the faults have ended, and every member serves. The world stops moving ranges,
+    /// and lengthens the queue.
     Settling,
     /// The queue has been lengthened.
     Settled,
     /// A continuous flood on one member; the world makes every disk step take the same long time.
     Storm,
-    /// These clients end.
+    /// The noisy clients stop.
     Over,
 }
 
-/// What the world provides.
+/// The connections and signals that the world provides to the noisy clients.
 #[derive(Debug, Clone)]
 pub(crate) struct Setup {
-    /// One for each member, apart from those of the other clients.
+    /// One channel to each member, separate from those of the ordinary clients.
     pub(crate) channels: Vec<Channel>,
-    /// The same for the modest client.
+    /// The modest client's own channel to each member.
     pub(crate) modest_channels: Vec<Channel>,
     /// The world sets [`Stage::Bursts`] and [`Stage::Settled`]; the other stages are set here.
     pub(crate) stage: watch::Sender<Stage>,
@@ -142,7 +146,8 @@ impl NoisyClients {
         operations
     }
 
-    /// Waits until the world has reached `stage`, or [`Options::settle`] has passed. The checks at the end report what is wrong then.
+    /// Waits until the world has reached `stage`, or [`Options::settle`] has passed. The checks at the end
+    /// report what is wrong then.
     async fn wait_for(&self, stage: Stage) {
         let mut stages = self.setup.stage.subscribe();
         let _ = timeout(self.options.settle, stages.wait_for(|reached| *reached >= stage)).await;
@@ -216,8 +221,8 @@ impl Role {
         matches!(self, Role::StormFlood | Role::Mix | Role::Modest)
     }
 
-    /// The pause before the next request, outside the storm. In a burst the small groups go first, so that they are not all shed,
-    /// and heartbeats go last.
+    /// The pause before the next request, outside the storm. In a burst the small groups go first, so that
+    /// they are not all shed, and heartbeats go last.
     fn burst_pause_ms(self, now_ms: u64, random: &mut StdRng) -> u64 {
         let (period_ms, offset_ms) = match self {
             Role::Quota | Role::Limited => (BURST_PERIOD_MS, 0),

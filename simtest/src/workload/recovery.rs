@@ -1,7 +1,8 @@
-//! The workload of recovery worlds: one administrator writes and revokes permissions, while each member is probed with serializable
-//! reads, forbidden reads and backups. `checkers::recovery` judges the responses.
+//! The workload of recovery worlds: one administrator writes and revokes permissions, while each member is
+//! probed with serializable reads, forbidden reads and backups. `checkers::recovery` checks the responses.
 //!
-//! Writes and revocations come in turns of some seconds, so that a log often ends with nothing but a change of permissions.
+//! Writes and revocations come in turns of some seconds, so that a log often ends with nothing but a change
+//! of permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,12 +26,12 @@ const PROBE_PAUSE: Duration = Duration::from_millis(40);
 const BACKUP_PAUSE: Duration = Duration::from_millis(2500);
 /// Keys that are written: with several raft groups, in different ones.
 const KEYS: [&str; 3] = ["a0", "b0", "c0"];
-/// Begins each value; its serial number follows, in `DIGITS` digits.
+/// The prefix of each value. The serial number follows in `DIGITS` digits.
 const MARK: &str = "serial:";
 const DIGITS: usize = 8;
 /// The user whose permissions are revoked.
 const READER: &str = "reader";
-/// The secret that is every key, for clients without a token: enabling authentication revokes it.
+/// The id that stands for access without a token, to any key. Enabling authentication revokes it.
 const ANONYMOUS: u64 = 0;
 
 /// What the clients saw.
@@ -57,7 +58,7 @@ impl Run {
         self.clock.elapsed() < self.duration
     }
 
-    /// Sends one request; gives when it did, and the outcome.
+    /// Sends one request, and returns when it was sent and its outcome.
     async fn send<T>(&self, request: impl Future<Output = Result<T, Status>>) -> (Stamp, Result<T, Status>) {
         let invoked = self.clock.now();
         let outcome = tokio::time::timeout(TIMEOUT, request).await;
@@ -96,9 +97,9 @@ struct Administrator<'a> {
     run: &'a Run,
     members: Vec<Client>,
     random: StdRng,
-    /// Of the last write.
+    /// The serial number of the last write.
     serial: u64,
-    /// The last that was begun.
+    /// The id of the most recently created secret.
     secret: u64,
 }
 
@@ -146,7 +147,8 @@ impl Administrator<'_> {
         }
     }
 
-    /// Retries a change until it is acknowledged, or found to be done already; gives the member that acknowledged it, and when.
+    /// Retries a change until it is acknowledged, or found to be done already; returns the member that
+    /// acknowledged it, and when that attempt was sent.
     async fn insist(&mut self, request: AuthRequest<'_>) -> Option<(u64, Stamp)> {
         loop {
             match self.run.send(self.any_member().change_auth(request)).await {
@@ -186,7 +188,8 @@ impl Administrator<'_> {
         let (secret, role) = (self.secret, &secret_key(self.secret));
         let grant = AuthRequest::GrantRole { user: READER, role };
         for request in [AuthRequest::AddRole(role), grant, AuthRequest::Permit(role)] {
-            // A request with an unknown outcome could still land after the revocation: such a secret is abandoned.
+            // A request with an unknown outcome could still land after the revocation: such a secret is
+            // abandoned.
             if self.run.send(self.any_member().change_auth(request)).await.1.is_err() {
                 return;
             }
@@ -224,9 +227,10 @@ async fn probe_reads(run: Arc<Run>, channel: Channel) {
 async fn probe_access(run: Arc<Run>, channel: Channel) {
     let (mut anonymous, mut reader) =
         (Client::new(channel.clone()), Client::with_token(channel, run.reader.clone()));
-    // An error names no member. By secret: the member on this host that granted it last.
+    // Errors carry no member id, so remember for each secret which member on this host last granted access.
     let mut granted_by = BTreeMap::new();
-    // A member that catches up passes from no authentication through a denial to the permission.
+    // A member that is catching up first has authentication off, then denies access, and then permits it.
+    // That denial is no revocation.
     let mut has_auth = false;
     for round in (0u64..).take_while(|_| run.goes_on()) {
         let secret = if round.is_multiple_of(4) { ANONYMOUS } else { run.secret.load(Ordering::Relaxed) };
@@ -256,7 +260,7 @@ async fn probe_access(run: Arc<Run>, channel: Channel) {
 async fn probe_backups(run: Arc<Run>, channel: Channel) {
     let mut member = Client::with_token(channel, run.root.clone());
     while run.goes_on() {
-        // A snapshot names no member; the reads around it do.
+        // A snapshot carries no member id, so take it from the reads before and after.
         let backup = async {
             let before = member.get(KEYS[0], true).await?.0.member_id;
             let file = member.snapshot().await?;

@@ -1,6 +1,6 @@
-//! A client that watches: several watches on a stream, created, cancelled and asked how far they are at random;
-//! streams that it leaves or that break, and watches that go on on the next stream where they were. A stream that is whole at
-//! the end of a window is kept open, and its watches go on in the next.
+//! A watch client. It randomly creates and cancels watches on a stream, and requests progress notifications.
+//! When it closes the stream or the stream breaks, it resumes the watches on a new one. A stream that is
+//! healthy at the end of a window stays open for the next.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::workload::chance::permille;
 use crate::workload::knowledge::Knowledge;
 use crate::workload::{Options, Phase, Profile, kubernetes, mixed};
 
-/// Most watches at once on a stream.
+/// Maximum number of concurrent watches on a stream.
 const WATCHES_MAX: usize = 4;
 
 /// Longest pause between two requests of a stream.
@@ -28,11 +28,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(80);
 /// Pause between two requests for progress when the run ends, and between two tries to open a stream.
 const DRAIN_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a watching client needs.
 pub(crate) struct Watcher {
-    /// The client's number.
     pub(crate) client: u32,
-    /// One for each channel.
+    /// One gRPC client for each channel.
     pub(crate) members: Vec<Client>,
     pub(crate) profile: Profile,
     pub(crate) random: StdRng,
@@ -44,18 +42,17 @@ pub(crate) struct Watcher {
 
 /// What a watching client saw.
 pub(crate) struct Watched {
-    /// The client's number.
     pub(crate) client: u32,
     pub(crate) streams: Vec<Stream>,
-    /// Which watch went on from which; the numbers of streams count from 0.
+    /// The resumed watches. Their stream indexes refer to `streams`.
     pub(crate) resumed: Vec<Resumed>,
-    /// Whether everything due has come.
+    /// Whether all watches caught up to the final revision.
     pub(crate) settled: bool,
-    /// A stream that was not left.
+    /// The stream that stays open for the next window, if any.
     pub(crate) kept: Option<Kept>,
 }
 
-/// An open stream on which everything due has come, between two windows.
+/// A drained stream that stays open between two windows.
 #[derive(Debug)]
 pub(crate) struct Kept {
     link: WatchLink,
@@ -64,17 +61,17 @@ pub(crate) struct Kept {
     revision: i64,
 }
 
-/// A watch that the client has, or goes on with on its next stream.
+/// An active watch, or one to resume on the next stream.
 #[derive(Debug, Clone)]
 struct Live {
     create: WatchCreate,
-    /// Its id, once the server has told.
+    /// The watch id, once the create response has arrived.
     id: Option<i64>,
-    /// Place of its create request on its stream.
+    /// The index of the create request among the stream's requests.
     request: usize,
-    /// First revision that it has not seen to the end.
+    /// The first revision not yet received completely, from which the watch would resume.
     next: i64,
-    /// Whether `next` comes from a progress answer.
+    /// Whether `next` comes from a progress notification.
     bookmark: bool,
     /// Whether the client has asked to cancel it.
     leaving: bool,
@@ -82,16 +79,16 @@ struct Live {
 
 /// What the client does next.
 enum Turn {
-    /// Goes on with this stream.
+    /// Keeps using this stream.
     Stay,
-    /// Leaves it and opens another.
+    /// Closes the stream and opens another.
     Leave,
-    /// Ends: everything due has come.
+    /// Stops, because no watch has events outstanding.
     Done,
 }
 
 impl Watcher {
-    /// Watches until the run ends and everything due has come, or was waited for long enough.
+    /// Watches until the run ends and the watches have caught up or timed out.
     pub(crate) async fn run(mut self, mut before: Option<Kept>) -> Watched {
         let (mut streams, mut resumed) = (Vec::new(), Vec::new());
         let mut lives: Vec<Live> = Vec::new();
@@ -124,7 +121,7 @@ impl Watcher {
         }
     }
 
-    /// A stream that was kept open, until it ends or is kept again.
+    /// Continues a stream from the previous window, until it ends or is kept again.
     async fn go_on(
         &mut self,
         before: Kept,
@@ -136,7 +133,7 @@ impl Watcher {
         open.end(end, Vec::new())
     }
 
-    /// One stream from its opening until it ends or is kept. `before` are the watches to go on with.
+    /// Opens a stream, resumes the watches in `before`, and runs until the stream ends or is kept.
     async fn stream(
         &mut self,
         before: Vec<Live>,
@@ -174,8 +171,8 @@ impl Watcher {
         open.end(end, links)
     }
 
-    /// Reads messages and makes requests until the stream ends or the client leaves it. One that can go on in the next
-    /// window is put into `kept`.
+    /// Reads messages and makes requests until the stream ends or the client leaves it. One that can go on in
+    /// the next window is put into `kept`.
     async fn follow(
         &mut self,
         open: &mut Open,
@@ -196,13 +193,13 @@ impl Watcher {
             tokio::pin!(tick);
             let mut phase = self.phase.clone();
             phase.mark_unchanged();
-            // Messages until the pause is over; then one request of the client's own.
+            // Receive messages until the pause is over, then send one request.
             loop {
                 tokio::select! {
                     biased;
                     () = &mut tick => break,
                     changed = phase.changed(), if ending.is_none() => {
-                        // A driver that is gone has given up its run.
+                        // The driver was dropped, so the run is aborted.
                         if changed.is_err() {
                             return StreamEnd::Left;
                         }
@@ -243,7 +240,7 @@ impl Watcher {
         }
     }
 
-    /// One thing that a client does on a stream.
+    /// Takes one random action: creates or cancels a watch, closes the stream, or requests progress.
     fn act(&mut self, open: &mut Open, link: &WatchLink) -> Turn {
         let (create, cancel, leave) = match self.profile {
             Profile::Mixed => (350, 150, 30),
@@ -263,11 +260,11 @@ impl Watcher {
                     link.send(&open.note(WatchRequest::Cancel { watch_id: id }));
                 }
             } else {
-                // One that there is not: nothing is answered.
+                // Cancel an unknown id, which must get no response.
                 link.send(&open.note(WatchRequest::Cancel { watch_id: 77 }));
             }
         } else if choice < create + cancel + leave {
-            // Most watches go on on the next stream.
+            // Most watches resume on the next stream.
             let random = &mut self.random;
             open.lives.retain(|_| permille(random, 850));
             return Turn::Leave;
@@ -278,7 +275,8 @@ impl Watcher {
     }
 }
 
-/// Asks for what is still due up to `revision`. A watch that begins after it would keep the server from answering.
+/// Requests progress, to learn whether the stream has reached `revision`. First cancels the watches that
+/// start after it, since they would suppress the notification.
 fn drain(open: &mut Open, link: &WatchLink, revision: i64) -> Turn {
     let mut cancels = Vec::new();
     for live in &mut open.lives {
@@ -304,14 +302,14 @@ fn drain(open: &mut Open, link: &WatchLink, revision: i64) -> Turn {
     Turn::Stay
 }
 
-/// A stream while it is open.
+/// The client-side state of an open stream.
 struct Open {
     clock: Clock,
     stream: Stream,
     lives: Vec<Live>,
-    /// Places of create requests that were not answered yet; they are answered in their order.
+    /// Indexes of the create requests that await a response. Responses arrive in this order.
     creating: VecDeque<usize>,
-    /// Whether a watch was ended by a compaction. etcd answers no request for progress on such a stream any more.
+    /// Whether a compaction canceled a watch. etcd then ignores progress requests on the stream.
     compacted: bool,
 }
 
@@ -323,7 +321,7 @@ impl Open {
         Open { clock, stream, lives: Vec::new(), creating: VecDeque::new(), compacted: false }
     }
 
-    /// A stream as it is at the beginning of a window: as if its watches were asked for and created just then.
+    /// Records a kept stream in a new window as if its watches had just been created.
     fn again(client: u32, clock: Clock, lives: Vec<Live>, revision: i64) -> Open {
         let mut open = Open::new(client, clock);
         for live in lives {
@@ -334,7 +332,8 @@ impl Open {
         open
     }
 
-    /// Whether its watches are all there and stay, and no answer is due but to a request for progress.
+    /// Whether the stream can be kept: it has watches, no create or cancel is pending, and none was
+    /// compacted.
     fn is_whole(&self) -> bool {
         let stays = |live: &Live| live.id.is_some() && !live.leaving;
         !self.compacted && !self.lives.is_empty() && self.lives.iter().all(stays)
@@ -354,7 +353,7 @@ impl Open {
         self.note(WatchRequest::Create(create))
     }
 
-    /// Takes a message in; `ending` is the revision up to which everything is due, once the run ends.
+    /// Processes a message. Once the run ends, `ending` is the revision that the stream must reach.
     fn take(&mut self, message: WatchMessage, ending: Option<i64>) {
         let quiet = message.events.is_empty() && !message.created && !message.canceled;
         if message.created {

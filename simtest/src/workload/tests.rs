@@ -1,4 +1,4 @@
-//! What the profiles ask, without a server: the requests that a seed draws, against the model's answers.
+//! Tests the request generators against the model, without a server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::history::Outcome;
 use crate::model::{Model, View};
 use crate::op::{Answer, Request, Txn, TxnOp};
 
-/// A store that answers at once, and what one client knows of it.
+/// One client that uses the model as its store.
 struct Run {
     random: StdRng,
     known: Knowledge,

@@ -1,5 +1,5 @@
-//! A watch over all keys from the beginning. It tells which requests of unknown outcome were done, and when, so
-//! that the checkers have one order of everything that happened.
+//! The witness watches all keys from the start of the run. Its events show which requests with an unknown
+//! outcome took effect, and give the checkers a total order of all writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,24 +18,22 @@ use crate::workload::knowledge::Knowledge;
 /// Pause between two tries, and between two requests for progress when the run ends.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What the witness needs.
 pub(crate) struct Witness {
-    /// The client's number.
     pub(crate) client: u32,
-    /// One for each channel.
+    /// One gRPC client for each channel.
     pub(crate) members: Vec<Client>,
     pub(crate) known: Arc<Mutex<Knowledge>>,
     pub(crate) clock: Clock,
     pub(crate) phase: watch::Receiver<Phase>,
-    /// First revision to tell.
+    /// The next revision to receive.
     pub(crate) next: i64,
     pub(crate) request_timeout: Duration,
-    /// How long it is waited for after the run.
+    /// How long the witness may take to catch up after the run.
     pub(crate) settle: Duration,
 }
 
 impl Witness {
-    /// Watches until everything has come, or was waited for long enough.
+    /// Watches until it reaches the final revision or times out.
     pub(crate) async fn run(mut self) -> Vec<Stream> {
         let mut streams = Vec::new();
         let mut deadline = None;
@@ -93,7 +91,7 @@ impl Witness {
                 if stream.drained || Instant::now() >= until {
                     return StreamEnd::Left;
                 }
-                // A stream that was left half open would else never tell that it is broken.
+                // A half-open connection is detected only by sending on it.
                 stream.requests.push((self.clock.now(), WatchRequest::Progress));
                 link.send(&WatchRequest::Progress);
             }

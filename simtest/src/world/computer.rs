@@ -1,4 +1,4 @@
-//! The machine of a member: its disk, the process that runs on it, and whoever starts that again when it ends.
+//! A member's simulated machine: its disk, its process, and a supervisor that restarts the process.
 
 use std::sync::Arc;
 
@@ -19,10 +19,9 @@ use super::repairable;
 use super::sets::{self, Sets};
 use super::trace::Trace;
 
-/// How long a process that ended by itself is away, milliseconds.
+/// The delay before a process that exited by itself is restarted.
 const RESTART_MS: u64 = 500;
 
-/// See the module's text.
 pub(super) struct Computer {
     pub(super) host: Host,
     pub(super) disk: Machine,
@@ -32,28 +31,29 @@ pub(super) struct Computer {
     resets_policies: bool,
     layout: Option<Arc<Layout>>,
     sets: Option<Sets>,
-    /// Whether it is switched off for good.
+    /// Whether the machine is permanently off.
     is_dismantled: bool,
     running: Option<Running>,
     /// When the next process starts, if none runs.
     start_ms: Option<u64>,
     /// How long a step of the disk takes.
     disk_times: Times,
-    /// Bits that changed by themselves.
+    /// The injected bit flips that the world has not undone yet.
     rots: Vec<Rot>,
-    /// Whether its disk has lost what it said that it had synced.
+    /// Whether the disk has lost data that it had reported as synced.
     forgot: bool,
     /// Whether its `IDENTITY` may be corrupt, which excuses an exit that names that file.
     has_corrupt_identity: bool,
-    /// Why its last process ended by itself, if one did.
+    /// The error with which the last process exited, if any.
     refusal: Option<String>,
-    /// Whether its member is to leave the cluster: it ends then by itself, for good.
+    /// Whether the member is being removed from the cluster. It is then expected to exit, and is not
+    /// restarted.
     leaves: bool,
-    /// Whether it gave its store up, and has no other yet.
+    /// Whether the member has given up its store, and does not serve from a new one yet.
     is_copying: bool,
     /// The store that it gave up, until the new one is checked against it.
     old_store: Option<OldStore>,
-    /// Until when its process stands still.
+    /// The time until which the process is paused.
     paused_ms: u64,
     starts: u64,
     dice: Dice,
@@ -64,7 +64,7 @@ pub(super) struct Computer {
 struct Running {
     process: Process,
     wire: Arc<Wire>,
-    /// How long it is away once it has ended cleanly; `None` if nobody asked it to end.
+    /// The downtime after a clean shutdown; `None` if no shutdown was requested.
     down_ms: Option<u64>,
 }
 
@@ -107,25 +107,26 @@ impl Computer {
         }
     }
 
-    /// The same in a noisy world.
+    /// Makes the member set the noisy world's policy and report its admission statistics.
     pub(super) fn with_noise(self, noise: Option<Arc<Noise>>) -> Computer {
         Computer { noise, ..self }
     }
 
-    /// The same in a world whose ranges manage themselves.
+    /// Makes the member set a range policy that splits, merges and moves ranges automatically.
     pub(super) fn with_range_policy(self, sets_range_policy: bool) -> Computer {
         Computer { sets_range_policy, ..self }
     }
 
-    /// The same in a world with replica sets.
+    /// Connects the member to the shared state of a world with replica sets.
     pub(super) fn with_sets(self, sets: Option<Sets>) -> Computer {
         Computer { sets, ..self }
     }
 
-    /// Runs its process for a tick, and sees to what ended.
+    /// Runs the process for one tick, and handles its exit or crash.
     ///
     /// # Errors
-    /// Why the process ended, if nothing that was done to it explains that.
+    /// If it exited without an injected fault to explain that, members have diverged, or an install lost
+    /// data.
     pub(super) fn tick(&mut self, now_ms: u64, coverage: &mut Coverage) -> Result<(), String> {
         if self.start_ms.is_some_and(|at| at <= now_ms) && !self.is_dismantled {
             self.start(now_ms);
@@ -134,7 +135,7 @@ impl Computer {
             return Ok(());
         }
         let Some(running) = &self.running else { return Ok(()) };
-        // Who reads the log wants to know whose it is.
+        // Tag each log line with the member's number.
         tracing::error_span!("member", n = self.host - 1).in_scope(|| running.process.tick(now_ms));
         if running.wire.told.lock().differ > 0 {
             return Err("the leader found that members have not the same".to_owned());
@@ -152,10 +153,10 @@ impl Computer {
         let Some(ended) = running.wire.ended.lock().take() else { return Ok(()) };
         let down_ms = running.down_ms;
         self.trace.event("member", format_args!("{} ended: {ended:?}", self.host - 1));
-        // A member that is to go may be told so before it has come to serve.
+        // A member may learn of its removal during startup, and exit with an error.
         let excused = self.disk.failures() > 0 || !self.rots.is_empty() || self.forgot || self.leaves;
         match (ended, down_ms) {
-            // It was told to end meanwhile, or comes again at once.
+            // Restart at once for the install, unless a shutdown was requested meanwhile.
             (Ok(End::Behind), down_ms) => {
                 coverage.count("installs");
                 coverage.count_if("installs_in_a_later_set", self.is_in_a_later_set());
@@ -204,7 +205,7 @@ impl Computer {
         self.running = Some(Running { process, wire, down_ms: None });
     }
 
-    /// The process ended at an operation of its disk.
+    /// Handles a crash that was injected at a disk operation.
     fn end(&mut self, end: Ordered, now_ms: u64, coverage: &mut Coverage) {
         let Ordered { cut, down_ms, .. } = end;
         let served = self.has_served();
@@ -227,7 +228,7 @@ impl Computer {
         coverage.count_if("torn_frames", damage.torn_frame);
     }
 
-    /// Whatever is left of the process goes; the next starts at `start_ms`.
+    /// Kills the process, if there is one, and schedules the next start for `start_ms`.
     fn leave(&mut self, start_ms: u64) {
         self.network.kill(self.host, false);
         if let Some(running) = self.running.take() {
@@ -243,13 +244,14 @@ impl Computer {
         coverage.count_if("rot_refused_by_name", self.rots.iter().any(|rot| reason.contains(&rot.file)));
     }
 
-    /// Cuts its power `after` so many operations. Most frames fit into a sector, so outside tables one cut in two then waits for a longer one.
+    /// Schedules a power cut after `after` disk operations. Most frames fit into a sector and cannot tear, so
+    /// unless `in_table` is set, half the cuts then wait for a longer frame.
     pub(super) fn order_power_cut(&mut self, after: u64, in_table: bool, down_ms: u64) {
         let in_frame = !in_table && self.dice.apart(after).one_in(2);
         self.disk.order(Ordered { after, in_table, in_frame, cut: Cut::Power, down_ms });
     }
 
-    /// Asks the process to end cleanly, to be away for `down_ms`.
+    /// Requests a clean shutdown, followed by `down_ms` of downtime.
     pub(super) fn stop(&mut self, down_ms: u64) {
         if let Some(running) = &mut self.running {
             running.down_ms = Some(down_ms);
@@ -289,7 +291,7 @@ impl Computer {
         self.has_corrupt_identity && reason.contains("IDENTITY")
     }
 
-    /// Whether its process has come to accept clients.
+    /// Whether the current process has started to accept clients.
     pub(super) fn has_served(&self) -> bool {
         self.running.as_ref().is_some_and(|running| *running.wire.served.lock())
     }
@@ -308,7 +310,7 @@ impl Computer {
         }
     }
 
-    /// Cuts its power when its disk has lied: what was written since then may be lost, synced or not.
+    /// Cuts the power of a disk that has ignored syncs. Anything written since it began to may be lost.
     pub(super) fn forget(&mut self, now_ms: u64, coverage: &mut Coverage) {
         self.forgot = true;
         self.refusal = None;
@@ -317,12 +319,12 @@ impl Computer {
         self.crash(coverage);
     }
 
-    /// Its member is replaced from now on.
+    /// Marks the member as leaving the cluster, so that its exit is expected.
     pub(super) fn part(&mut self) {
         self.leaves = true;
     }
 
-    /// Its disk is lost. It comes back at once with an empty one, under its old name, if it `returns`.
+    /// Replaces the disk with an empty one. If `returns` is set, the member restarts under its old name.
     pub(super) fn lose_disk(&mut self, now_ms: u64, returns: bool) {
         self.leave(now_ms + RESTART_MS);
         self.take_new_disk();
@@ -346,7 +348,7 @@ impl Computer {
         self.is_copying = false;
     }
 
-    /// Switches it off for good.
+    /// Switches the machine off permanently.
     pub(super) fn dismantle(&mut self) {
         self.leave(0);
         self.is_copying = false;
@@ -367,22 +369,21 @@ impl Computer {
         self.starts == 0 && self.start_ms.is_none()
     }
 
-    /// Whether it has no store: it gave up its own, and gets another one.
+    /// Whether the member has given up its store, and does not serve from a new one yet.
     pub(super) fn is_copying(&self) -> bool {
         self.is_copying
     }
 
-    /// Why its last process ended by itself, if one did.
+    /// The error with which the last process exited, if any.
     pub(super) fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }
 
-    /// What its process says of itself.
+    /// The status that the process last reported; the default if none runs.
     pub(super) fn told(&self) -> Told {
         self.running.as_ref().map(|running| *running.wire.told.lock()).unwrap_or_default()
     }
 
-    /// Whether no process runs on it.
     pub(super) fn is_off(&self) -> bool {
         self.running.is_none()
     }
@@ -391,7 +392,7 @@ impl Computer {
         self.paused_ms = ms;
     }
 
-    /// How long a step of the disk takes from now on.
+    /// Sets the disk latency, for the running process and later ones.
     pub(super) fn set_disk_times(&mut self, times: Times) {
         self.disk_times = times;
         if let Some(running) = &self.running {
@@ -406,13 +407,13 @@ impl Computer {
         }
     }
 
-    /// Lets bits of a file change by themselves.
+    /// Flips random bits in a random file.
     pub(super) fn rot(&mut self, bits: u64, coverage: &mut Coverage) {
         let rots = self.disk.rot(bits, &mut self.dice);
         self.note_rot(rots, coverage);
     }
 
-    /// The same in a value that a peer can repair, if its process runs and has one.
+    /// Flips bits in a value that a peer can repair, if the process runs and has such a value.
     pub(super) fn rot_value(&mut self, bits: u64, coverage: &mut Coverage) {
         let Some(engine) = self.running.as_ref().and_then(|running| running.wire.engine.lock().upgrade())
         else {
@@ -436,7 +437,7 @@ impl Computer {
         !self.rots.is_empty()
     }
 
-    /// Turns the machine off and puts right what has rotted.
+    /// Powers the machine off and undoes the injected bit flips, if there are any.
     pub(super) fn repair(&mut self, now_ms: u64, coverage: &mut Coverage) {
         if self.rots.is_empty() {
             return;
@@ -444,7 +445,7 @@ impl Computer {
         coverage.count_if("rots_read", self.disk.rotten_reads() > 0);
         self.leave(now_ms + RESTART_MS);
         self.crash(coverage);
-        // The last first, so that each finds around it what it left there.
+        // Undo in reverse order, so that each flip finds the surrounding bytes as it left them.
         for rot in std::mem::take(&mut self.rots).into_iter().rev() {
             self.disk.mend(&rot);
         }

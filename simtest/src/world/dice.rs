@@ -1,9 +1,10 @@
-//! Chance from a seed. Written out here, so that a seed means the same for ever.
+//! A seeded random number generator. It is implemented here so that no dependency update can change what a
+//! seed means.
 
-/// From one state of a generator to the next.
+/// The state increment of splitmix64.
 pub(super) const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The number that a state of a generator gives.
+/// The output function of splitmix64.
 pub(super) fn mix(state: u64) -> u64 {
     let mut mixed = state;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -16,20 +17,18 @@ pub(super) fn mix(state: u64) -> u64 {
 pub(super) struct Dice(u64);
 
 impl Dice {
-    /// A generator for `seed`.
     #[must_use]
     pub(super) fn new(seed: u64) -> Dice {
         Dice(seed)
     }
 
-    /// A generator whose numbers have nothing to do with this one's, and which does not change this one.
+    /// Derives an independent generator for `purpose`, without advancing this one.
     #[must_use]
     pub(super) fn apart(&self, purpose: u64) -> Dice {
         let mut mixed = Dice(self.0 ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
         Dice(mixed.draw())
     }
 
-    /// Any number.
     pub(super) fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(STEP);
         mix(self.0)
@@ -49,10 +48,10 @@ impl Dice {
         self.draw().is_multiple_of(times.max(1))
     }
 
-    /// One of `choices`.
+    /// Picks a random element.
     ///
     /// # Panics
-    /// If there is none.
+    /// If `choices` is empty.
     pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         let at = self.between(0, choices.len() as u64 - 1);
         choices[usize::try_from(at).expect("an index")]

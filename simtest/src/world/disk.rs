@@ -1,13 +1,16 @@
-//! The disk of a simulated member: a [`MemoryDisk`] that outlives its processes, with faults at chosen operations.
+//! The disk of a simulated member: a [`MemoryDisk`] that outlives its processes, with faults at chosen
+//! operations.
 //!
-//! WHAT CAN HAPPEN
-//! * *Power cut*, at any operation that changes something: of what is not synced each sector is lost or kept, of the
-//!   directory's changes some. The process that was writing gets nothing done any more.
-//! * *Kill* of the process, at any such operation: what it wrote stays in the system's cache, unsynced.
-//! * A read, a write or a sync fails; bits rot, and are put right again.
-//! * Others fill it. Syncs do nothing, and say that they did.
+//! FAULTS
+//! * A *power cut* at any mutating operation. Each unsynced sector is lost or kept, and some unsynced
+//!   directory changes are lost. All further I/O of the process fails.
+//! * A *kill* at any mutating operation. The process's writes stay in the page cache, unsynced.
+//! * A read, a write or a sync fails.
+//! * Bits flip, and are restored later.
+//! * The disk fills up.
+//! * Syncs report success but do nothing.
 //!
-//! Slow syncs are not made here: whoever runs a step of the engine waits before it.
+//! Latency is not simulated here: the task that runs an engine step sleeps before it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, IoSlice};
@@ -20,44 +23,44 @@ use super::dice::Dice;
 use super::network::{Host, Network};
 use super::trace::Trace;
 
-/// How a process ends at an operation of its disk.
+/// The kind of crash that is injected at a disk operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cut {
-    /// The machine loses its power.
+    /// The machine loses power, and may lose unsynced writes.
     Power,
-    /// The process is killed.
+    /// The process is killed. Unsynced writes stay in the page cache.
     Kill,
 }
 
-/// An end that was ordered.
+/// A scheduled crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ordered {
-    /// Operations that change something until then.
+    /// Number of mutating disk operations before the crash.
     pub(super) after: u64,
-    /// Whether only operations count that come while a table is made.
+    /// Whether to count only operations during a flush or merge.
     pub(super) in_table: bool,
-    /// Whether it then waits until a frame is unsynced that can be torn.
+    /// Whether the crash then waits for an unsynced frame that can tear.
     pub(super) in_frame: bool,
     pub(super) cut: Cut,
-    /// How long the machine or the process is away afterwards, milliseconds.
+    /// The downtime after the crash.
     pub(super) down_ms: u64,
 }
 
-/// What a crash of the machine did to what was not synced.
+/// The effect of a power cut on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Damage {
     /// Bytes that were written and not synced.
     pub(super) unsynced_bytes: u64,
-    /// Whether the log's last writes are there in part.
+    /// Whether a write to the log survived only in part.
     pub(super) torn_frame: bool,
 }
 
-/// The machine's disk.
+/// The world's handle to a disk, through which it injects faults.
 #[derive(Debug)]
 pub(super) struct Machine {
     memory: MemoryDisk,
     control: Arc<Mutex<Control>>,
-    /// The machine's, which hears nothing more of a process that ends at an operation.
+    /// Used to disconnect a process at the moment it crashes.
     network: Network,
     host: Host,
     trace: Trace,
@@ -67,12 +70,12 @@ pub(super) struct Machine {
 struct Control {
     /// The process that may use the disk; handles of others get errors.
     process: u64,
-    /// How processes will end, one after the other; the operations of the first are counted down. One that is left over
-    /// is for the next process, which may then end while it recovers.
+    /// The scheduled crashes, in order. Only the first counts down. The rest apply to later processes, which
+    /// may thus crash during recovery.
     cuts: VecDeque<Ordered>,
     /// How the process ended, once it has.
     ended: Option<Ordered>,
-    /// Writes and syncs to come before one of each fails.
+    /// Number of writes, syncs and reads before an injected failure of each.
     fail_write_after: Option<u64>,
     fail_sync_after: Option<u64>,
     fail_read_after: Option<u64>,
@@ -90,13 +93,13 @@ struct Control {
     ended_in_frame: bool,
     /// Operations that failed since the process began.
     failures: u64,
-    /// Whether others have filled it.
+    /// Whether a full-disk fault is active.
     is_full: bool,
-    /// Whether syncs only say that they synced.
+    /// Whether syncs report success without doing anything.
     lies: bool,
-    /// Bytes that have rotted, by file and offset.
+    /// The file and offset of each corrupted byte.
     rotten: BTreeSet<(String, u64)>,
-    /// Reads that brought some of those.
+    /// Number of reads that returned a corrupted byte.
     rotten_reads: u64,
     /// What was read last, newest last: file, offset and length.
     last_reads: VecDeque<(String, u64, u64)>,
@@ -121,7 +124,7 @@ impl Unsynced {
         first.map(sector) != last.map(sector)
     }
 
-    /// Whether `image` has a part of it, but not all.
+    /// Whether `image` contains only part of this write.
     fn is_torn_in(&self, image: &MemoryDisk) -> bool {
         let mut found = vec![0; self.bytes.len()];
         let read = image.open(&self.file).and_then(|file| file.read_at(self.offset, &mut found));
@@ -131,13 +134,14 @@ impl Unsynced {
 
 /// What a [`MemoryDisk`] writes atomically.
 const SECTOR_BYTES: u64 = 512;
-/// Outcomes of a power cut that are searched for a torn frame.
+/// Number of random crash outcomes to try in search of a torn frame.
 const TEAR_TRIES: usize = 16;
-/// An open log rereads this file at every maintenance step, and ignores errors. Those reads would absorb the faults aimed at reads.
+/// An open log rereads this file at every maintenance step, and ignores errors. Those reads would absorb the
+/// faults aimed at reads.
 const LOG_END: &str = "LOG-END";
-/// Writes to a file that are remembered.
+/// Maximum number of entries for each file in `Control::last_writes`.
 const WRITES_REMEMBERED: usize = 3;
-/// Reads that are remembered.
+/// Maximum length of `Control::last_reads`.
 const READS_REMEMBERED: usize = 64;
 
 /// A file, and the start and the end of a range of its bytes.
@@ -148,19 +152,19 @@ pub(super) type Extent = (String, u64, u64);
 pub(super) struct Rot {
     pub(super) file: String,
     pub(super) offset: u64,
-    /// What stood there and around it before.
+    /// The byte and its neighbours before the flip.
     before: Vec<u8>,
-    /// The same afterwards.
+    /// The same bytes after the flip.
     after: Vec<u8>,
 }
 
-/// Places that are looked at for one where something is written.
+/// Number of random offsets to try in search of a nonzero byte.
 const TRIES: usize = 8;
 
-/// Bytes before and after a rotten one by which it is found again.
+/// Bytes of context saved on each side of a flip, to detect later that it was overwritten.
 const AROUND: u64 = 32;
 
-/// The place of `offset` and what is around it in `bytes`.
+/// The part of `bytes` within `AROUND` of `offset`.
 fn around(bytes: &[u8], offset: u64) -> &[u8] {
     let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
     &bytes[at(offset.saturating_sub(AROUND))..at(offset + AROUND)]
@@ -171,7 +175,7 @@ impl Machine {
         Machine { memory: MemoryDisk::new(), control: Arc::default(), network, host, trace }
     }
 
-    /// The disk for a new process; what older ones hold of it is of no more use.
+    /// Mounts the disk for a new process, and invalidates the handles of earlier ones.
     pub(super) fn mount(&self) -> Arc<dyn Disk> {
         let mut control = self.control.lock();
         control.process += 1;
@@ -191,7 +195,7 @@ impl Machine {
         Arc::new(Mounted { memory: self.memory.clone(), seat: Arc::new(seat) })
     }
 
-    /// Ends the process, or the next one if this has an end already, at one of its operations.
+    /// Schedules a crash. If one is already pending, this one hits a later process.
     pub(super) fn order(&self, end: Ordered) {
         self.control.lock().cuts.push_back(end);
     }
@@ -201,14 +205,14 @@ impl Machine {
         self.control.lock().ended
     }
 
-    /// No more faults than there were.
+    /// Cancels all pending crashes and I/O errors.
     pub(super) fn calm(&self) {
         let mut control = self.control.lock();
         control.cuts.clear();
         (control.fail_write_after, control.fail_sync_after, control.fail_read_after) = (None, None, None);
     }
 
-    /// The process is gone: nothing that it left behind may write any more.
+    /// Invalidates the handles of the current process, so that its leftover tasks cannot write.
     pub(super) fn unmount(&self) {
         let mut control = self.control.lock();
         control.process += 1;
@@ -217,8 +221,9 @@ impl Machine {
 
     /// The machine loses its power. The process must be unmounted.
     ///
-    /// Only a write that spans sectors can be torn, and most outcomes keep or lose it whole. So a power cut that waited for such a write,
-    /// and two in three of the others, choose an outcome with a torn frame, if they find one.
+    /// Only a write that spans sectors can be torn, and most outcomes keep or lose it whole. So a power cut
+    /// that waited for such a write, and two in three of the others, choose an outcome with a torn frame, if
+    /// they find one.
     pub(super) fn crash(&mut self, seed: u64) -> Damage {
         let unsynced_bytes = self.memory.unsynced_bytes();
         let free = self.memory.free_bytes().unwrap_or(0);
@@ -239,22 +244,22 @@ impl Machine {
         Damage { unsynced_bytes, torn_frame: is_torn(&self.memory) }
     }
 
-    /// The next write but `writes` fails.
+    /// Fails one write, after `writes` more have succeeded.
     pub(super) fn fail_write_after(&self, writes: u64) {
         self.control.lock().fail_write_after = Some(writes);
     }
 
-    /// The next sync but `syncs` fails.
+    /// Fails one sync, after `syncs` more have succeeded.
     pub(super) fn fail_sync_after(&self, syncs: u64) {
         self.control.lock().fail_sync_after = Some(syncs);
     }
 
-    /// The next read but `reads` fails.
+    /// Fails one read, after `reads` more have succeeded.
     pub(super) fn fail_read_after(&self, reads: u64) {
         self.control.lock().fail_read_after = Some(reads);
     }
 
-    /// Others leave so many bytes; `None`: as many as anybody wants.
+    /// Limits the free space to `room_bytes`. `None` removes the limit.
     pub(super) fn set_room(&self, room_bytes: Option<u64>) {
         self.control.lock().is_full = room_bytes.is_some();
         match room_bytes {
@@ -263,7 +268,7 @@ impl Machine {
         }
     }
 
-    /// Whether syncs do nothing from now on, and say that they did.
+    /// Sets whether syncs report success without doing anything.
     pub(super) fn set_lying(&self, lies: bool) {
         self.control.lock().lies = lies;
     }
@@ -278,23 +283,23 @@ impl Machine {
         self.control.lock().making_table
     }
 
-    /// Everything that is on it now, for somebody who only looks.
+    /// Direct access to the files, bypassing fault injection.
     pub(super) fn contents(&self) -> Arc<dyn Disk> {
         Arc::new(self.memory.clone())
     }
 
-    /// Flips bits of a file, where something is written that is certainly not the log's end: there a damaged frame
-    /// cannot be told from one that a power cut tore. None if there is nothing else.
+    /// Flips bits in one file, if there is a suitable one. Avoids the tail of the log, where corruption is
+    /// indistinguishable from a torn write.
     ///
-    /// Half the time they are where was read lately: that is likely to be read again, and rot that nobody reads shows
-    /// nothing.
+    /// Half the time it picks recently read bytes. Those are likely to be read again, and corruption that is
+    /// never read tests nothing.
     pub(super) fn rot(&self, bits: u64, dice: &mut Dice) -> Vec<Rot> {
         let control = self.control.lock();
         let mut places: Vec<Extent> = Vec::new();
         for name in self.memory.list().unwrap_or_default() {
             let len = self.memory.file_bytes(&name).map_or(0, |bytes| bytes.len() as u64);
             let is_newest = control.newest_segment.as_ref() == Some(&name);
-            // What grows at its end may be torn there.
+            // Skip the last writes of an append-only file, where corruption would look like a torn write.
             let grows = is_newest || name.starts_with("MANIFEST");
             let end = match control.last_writes.get(&name) {
                 Some(writes) if grows => {
@@ -347,14 +352,13 @@ impl Machine {
         rots
     }
 
-    /// Reads that brought something rotten, since this was asked last; those by which a process looks at what it has when it
-    /// starts are among them.
+    /// Returns and resets the number of reads that hit a corrupted byte, including those during recovery.
     pub(super) fn rotten_reads(&self) -> u64 {
         std::mem::take(&mut self.control.lock().rotten_reads)
     }
 
-    /// Puts a byte right again, unless something else was written there. The member may have healed some of what is around it.
-    /// Nothing may be unsynced: the machine is off.
+    /// Restores a flipped byte, unless it was overwritten. The member may already have repaired some
+    /// neighbouring bytes. The machine must be off, with nothing unsynced.
     pub(super) fn mend(&self, rot: &Rot) {
         self.control.lock().rotten.remove(&(rot.file.clone(), rot.offset));
         let Some(bytes) = self.memory.file_bytes(&rot.file) else { return };
@@ -372,7 +376,7 @@ impl Machine {
     }
 }
 
-/// The disk as a process has it.
+/// One process's handle to the disk, with fault injection.
 #[derive(Debug)]
 struct Mounted {
     memory: MemoryDisk,
@@ -389,7 +393,7 @@ struct Seat {
     trace: Trace,
 }
 
-/// A file as a process has it.
+/// One process's handle to a file, with fault injection.
 #[derive(Debug)]
 struct Handle {
     name: String,
@@ -401,9 +405,9 @@ struct Handle {
 /// The process may not use the disk any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Gone {
-    /// It ended before.
+    /// The process ended before this operation.
     Before,
-    /// It ends at this operation.
+    /// The process crashes at this operation.
     Now,
 }
 
@@ -414,13 +418,14 @@ impl From<Gone> for io::Error {
 }
 
 impl Seat {
-    /// Whether the process may use the disk.
+    /// Fails if the process has ended.
     fn reading(&self) -> Result<(), Gone> {
         let control = self.control.lock();
         if control.process == self.process && control.ended.is_none() { Ok(()) } else { Err(Gone::Before) }
     }
 
-    /// The same for an operation that changes something; it may be the one at which the process ends.
+    /// Like `reading`, for a mutating operation. Also counts down to the next scheduled crash, and triggers
+    /// it.
     fn changing(&self, what: &str, name: &str) -> Result<(), Gone> {
         self.reading()?;
         self.trace.line("disk", format_args!("{what} {name}"));
@@ -441,12 +446,12 @@ impl Seat {
         control.ended_in_frame = control.ended.is_some_and(|end| end.in_frame);
         let cut = control.ended.map(|end| end.cut);
         drop(control);
-        // It says nothing more to anybody.
+        // Disconnect now, so that the crashed process sends nothing during the rest of this tick.
         self.network.kill(self.host, cut == Some(Cut::Power));
         Err(Gone::Now)
     }
 
-    /// Whether a failure that was ordered is due.
+    /// Counts down to an injected I/O error, and returns whether this operation gets it.
     fn fails(&self, due: impl Fn(&mut Control) -> &mut Option<u64>) -> bool {
         let mut control = self.control.lock();
         let left = due(&mut control);
@@ -521,7 +526,7 @@ impl Disk for Mounted {
     }
 }
 
-/// Some first part of `parts`, which have `len` bytes, as a system may write it before it fails; often all of it.
+/// The prefix of `parts` that an interrupted write leaves behind; half the time, all `len` bytes.
 fn beginning<'a>(parts: &'a [IoSlice<'_>], len: u64, chance: u32) -> Vec<IoSlice<'a>> {
     let mut room = if chance.is_multiple_of(2) { len } else { u64::from(chance) % (len + 1) } as usize;
     let mut kept = Vec::with_capacity(parts.len());
@@ -540,7 +545,7 @@ impl Handle {
         }
         let bytes = parts.iter().map(|part| &**part).collect::<Vec<&[u8]>>().concat();
         let mut before = vec![0; bytes.len()];
-        // A file that grows has nothing there.
+        // The read fails if this write extends the file. The old contents then count as zeros.
         let _ = self.file.read_at(offset, &mut before);
         let write = Unsynced { file: self.name.clone(), offset, before, bytes };
         self.seat.control.lock().unsynced.push(write);
@@ -584,7 +589,7 @@ impl File for Handle {
         let (len, crc) = (parts.iter().map(|part| part.len() as u64).sum::<u64>(), crc.finalize());
         if let Err(gone) = self.seat.changing(&format!("write {offset} {len} {crc:08x}"), &self.name) {
             if gone == Gone::Now {
-                // The end came while this was being written.
+                // The crash interrupts this write.
                 self.note_unsynced(offset, parts);
                 self.file.write_at(offset, &beginning(parts, len, crc))?;
             }

@@ -1,7 +1,9 @@
-//! Checks that a member which replaces its store keeps its promises: every vote, and every entry that it may have acknowledged.
+//! Checks that a member which replaces its store keeps its promises: every vote, and every entry that it may
+//! have acknowledged.
 //!
-//! A lost entry shows in the clients' history only if the other copies are lost too, which few worlds bring about. So the two stores are
-//! compared directly: the old one when the member has marked it, the new one when the mark is gone. Both are read from a copy of the disk.
+//! A lost entry shows in the clients' history only if the other copies are lost too, which few worlds bring
+//! about. So the two stores are compared directly: the old one when the member has marked it, the new one
+//! when the mark is gone. Both are read from a copy of the disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use serde_json::Value;
 
 use super::coverage::Coverage;
 
-/// Mark a store that is being replaced.
+/// The marker files of a store that is being replaced.
 const REBUILD: &str = "REBUILD";
 const JOINING: &str = "JOINING";
 
@@ -65,7 +67,7 @@ impl OldStore {
             }
             let last = |log: &Log| log.bounds(group).unwrap_or_default().last;
             let (before, after) = (last(old), last(&new));
-            // Entries that follow another one than was committed are void.
+            // Old entries may be dropped if they follow an entry that conflicts with the committed one.
             if before.1 > after.1 && has(old, group, after) {
                 return Err(format!(
                     "an install shortened the log of group {group} from {before:?} to {after:?}"

@@ -1,4 +1,4 @@
-//! Who leads, and who thinks so, and what members did: what happened to a cluster, for its coverage.
+//! Samples the members' status, and counts leader changes and other events for coverage.
 
 use std::collections::BTreeSet;
 
@@ -7,27 +7,26 @@ use super::coverage::Coverage;
 use super::network::Host;
 use super::range_policy::COVERAGE;
 
-/// What was seen so far.
+/// The previous sample. The vectors hold one entry for each member.
 #[derive(Debug, Default)]
 pub(super) struct Leaders {
-    /// The newest term that was led, and by whom.
+    /// The highest term that had a leader, and that leader.
     newest: (u64, Host),
-    /// Members that were found to lead after another one did, with their terms.
+    /// Members that still acted as leader after a higher term had one, each with its stale term.
     deposed: BTreeSet<(Host, u64)>,
-    /// How often each member had cut off entries when it was last looked at.
+    /// Number of log truncations.
     cuts: Vec<u64>,
-    /// The same of what it had healed.
+    /// Number of repairs of corrupt data.
     mended: Vec<u64>,
-    /// And of its transactions over several groups.
+    /// The counters of cross-group transactions.
     across: Vec<(u64, u64)>,
-    /// And of its range reconciler's actions.
+    /// Number of range reconciler actions of each kind.
     range_actions: Vec<[u64; COVERAGE.len()]>,
-    /// And of its compression.
     compression: Vec<super::compression::Progress>,
 }
 
 impl Leaders {
-    /// Looks at what members say of themselves.
+    /// Takes a sample, and adds the changes since the previous one to `coverage`.
     pub(super) fn look(&mut self, members: &[Computer], coverage: &mut Coverage) {
         self.cuts.resize(members.len(), 0);
         self.mended.resize(members.len(), 0);

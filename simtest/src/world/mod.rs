@@ -1,18 +1,21 @@
-//! The simulated world: clients and the members of a cluster as processes of one thread, with virtual time, a network and
-//! disks.
+//! The simulated world: clients and the members of a cluster run as simulated processes on one thread, with
+//! virtual time, a network and disks.
 //!
 //! READING ORDER
-//! 1. [`plan`]: a run as one value. 2. [`system`] and `process`: time, and who lives in it. 3. `network`, `disk`,
-//!    `member`, and the `computer` that it runs on. 4. [`run`]: the loop that moves them all; `remains`: what is left by a
-//!    disk that lied; `installs`: what a new store must keep; `repairable`: where lasting rot is aimed.
-//!    `trace`: what is written down of it; `coverage`: what happened. `noise`: overload. `sets`: several replica sets.
-//!    `availability`: the last phase, in which requests are timed. `repair`: worlds with lasting corruption.
+//! 1. [`plan`]: the description of a run.
+//! 2. [`system`] and `process`: simulated time and processes.
+//! 3. `network`, `disk`, `member`, and the `computer` that a member runs on.
+//! 4. [`run`]: the main loop. `trace` logs its events, and `coverage` counts them.
+//! 5. `remains`: recovery after ignored syncs. `installs`: what a new store must keep. `repairable`: targets
+//!    for lasting bit rot.
+//! 6. `noise`: overload. `sets`: several replica sets. `availability`: the last phase, in which requests are
+//!    timed. `repair`: worlds with lasting corruption.
 //!
 //! INVARIANTS
-//! * Nothing of a run depends on anything but its [`Scenario`]: in a program that answers the system's clocks and random
-//!   bytes from [`system`], two runs have the same trace, byte for byte.
-//! * One thread runs it all, and one process runs one world: what libraries keep for a thread or a process would else
-//!   carry over.
+//! * A run depends only on its [`Scenario`]. In a binary that takes its clocks and random bytes from
+//!   [`system`], two runs have the same trace, byte for byte.
+//! * One thread runs everything, and each OS process runs one world. Otherwise the thread-local and global
+//!   state of libraries would carry over.
 
 mod availability;
 mod compression;
@@ -78,14 +81,14 @@ use remains::{Found, Remains};
 use sets::{SET_SIZE, Schedule, Sets};
 pub use trace::Trace;
 
-/// Where the parts begin that raft groups get: within the keys of both workloads.
+/// The initial split keys between raft groups. They divide the keys of both workload profiles.
 const BOUNDARIES: &str =
     "/registry/events/,/registry/leases/,/registry/m,/registry/pods/,/registry/s,a,b,c,d,e,f,g,h,m";
-/// The clients' host. Those of members come after it.
+/// The clients' host. Members have the hosts from 1 on.
 const CLIENTS: Host = 0;
-/// How long members may take to have the same, once nothing is wrong, milliseconds.
+/// How long members may take to converge once faults have ended.
 const ALIKE_MS: u64 = 20_000;
-/// How long a quota may take to come free once everything is deleted and compacted, milliseconds.
+/// How long puts may still fail with NOSPACE after all keys are deleted and compacted.
 const FREE_MS: u64 = 20_000;
 /// Simulated time after the last operation by which everything must have ended, milliseconds.
 const END_MS: u64 = 120_000;
@@ -93,55 +96,55 @@ const END_MS: u64 = 120_000;
 /// What the log sets aside for a full disk.
 const RESERVE_BYTES: u64 = 1 << 20;
 
-/// After how long it is noticed that a member has lost its data, milliseconds: before it gives up waiting for the others, and
-/// shows clients what it has.
+/// How long the operator takes to notice a lost disk. It must act before the empty member stops waiting for
+/// its peers and serves clients.
 const NOTICED_MS: u64 = 4_000;
 
-/// How often members read all that they have.
+/// The scrub interval, short enough to find corruption within a run.
 const SCRUB: Duration = Duration::from_secs(2);
 
-/// Rot that lasts so long leaves time for a scrub to find it and for a peer to repair it, milliseconds.
+/// Bit rot that lasts this long leaves time for a scrub to find it and for a peer to repair it.
 const LASTING_ROT_MS: u64 = 3 * SCRUB.as_millis() as u64;
 
-/// How often the leader compares what members have, milliseconds.
+/// The interval at which the leader compares the members' data.
 const COMPARE_MS: u64 = 3_000;
 
 /// Keys in a part of a large deletion, and in a slice of a move: a few keys already need several.
 const PART_KEYS: usize = 2;
 
-/// How long a process is away that is started anew at once, milliseconds.
+/// The downtime of an immediate restart.
 const RESTART_MS: u64 = 100;
 
-/// What a run did and found.
+/// The result of one simulated run.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// The plan's seed.
     pub seed: u64,
-    /// Hash of the trace, and how many lines it has: equal for equal plans.
+    /// The hash of the trace, which is equal for equal plans.
     pub digest: String,
-    /// Lines of the trace.
+    /// Number of lines in the trace.
     pub lines: u64,
     /// Simulated time, milliseconds.
     pub simulated_ms: u64,
-    /// What clients saw, in numbers.
+    /// Counts of the clients' requests, outcomes and watch events.
     #[serde(flatten)]
     pub tally: Tally,
-    /// What happened to the members.
+    /// How often each fault and notable event occurred.
     pub coverage: Coverage,
-    /// How much each guarantee was held against.
+    /// The number of checks performed for each guarantee.
     pub judged: Judged,
-    /// What did not hold.
+    /// The violations that the checkers found.
     pub violations: Vec<Violation>,
-    /// Why the run came to no end, or what it must not come to.
+    /// A failure outside the history checkers, such as a timeout, a panic or diverged members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
-    /// What happened to the world last, if something is wrong.
+    /// The last events of the trace; empty if the run passed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<String>,
 }
 
 impl Report {
-    /// Whether all was well.
+    /// Whether the run passed, with no violation and no failure.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.violations.is_empty() && self.failure.is_none()
@@ -154,7 +157,8 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
     run_phases(plan, None, None, trace)
 }
 
-/// The same with the availability phase, if `scenario` has one and all was well until then. A repair world runs its rounds instead.
+/// Runs the scenario's plan and, if that passes, its lease time and availability phases. A repair world runs
+/// its rounds instead.
 #[must_use]
 pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
     match &scenario.repair {
@@ -264,10 +268,10 @@ fn report(plan: &Plan, world: World, violations: Vec<Violation>, failure: Option
 
 struct World {
     now_ms: u64,
-    /// When the run is given up.
+    /// The simulated time at which the run times out.
     limit_ms: u64,
     network: Network,
-    /// Each on its host: the first on host 1.
+    /// The member at index `i` runs on host `i + 1`.
     members: Vec<Computer>,
     clients: Process,
     /// What the clients saw, once they have ended.
@@ -275,37 +279,37 @@ struct World {
     /// What the clients of a recovery world saw instead.
     recovered: Arc<Mutex<recovery::Seen>>,
     access: Access,
-    /// Who replaces a member now.
+    /// The member replacement in progress, if any.
     operator: Option<Operator>,
-    /// Whether somebody does, for the clients.
+    /// Signals to the clients that a replacement is in progress.
     replacing: Arc<AtomicBool>,
-    /// Who moves ranges between raft groups, if anybody does.
+    /// The client that moves ranges between raft groups, if the plan has one.
     mover: Option<Mover>,
     noise: Option<Arc<Noise>>,
     /// The last stage of the noise that the world has acted on.
     stage: Stage,
     /// What is to happen to the replica sets, if there are several.
     schedule: Option<Schedule>,
-    /// Whether members of this cluster come and go.
+    /// Whether the plan adds or removes members.
     changes_members: bool,
-    /// How many have founded it.
+    /// Number of members in the initial cluster.
     founders: usize,
     /// When a member was last replaced.
     replaced_ms: u64,
-    /// Faults to come, the next last.
+    /// The pending faults, latest first, so that the next one can be popped.
     faults: Vec<Timed>,
     /// Ends of faults, by when they are due.
     ends: BTreeMap<(u64, usize), End>,
     calm_ms: u64,
     lies_from_ms: Option<u64>,
-    /// What the network and the disk are like when nothing is wrong.
+    /// The network and disk latencies to restore after a fault.
     usual: (Delays, Times),
     coverage: Coverage,
     leaders: Leaders,
     trace: Trace,
 }
 
-/// What the clients saw, or why they say that the cluster is broken.
+/// The clients' history, or the error from their final checks. `None` while they run.
 type Seen = Arc<Mutex<Option<Result<History, String>>>>;
 
 /// How administrators reach members: as root, once authentication is on.
@@ -410,8 +414,8 @@ impl World {
         }
     }
 
-    /// Runs until the clients have ended, and the members cleanly after them; looks then at what they leave. If the disk of a
-    /// lone member has lied, it ends with its power, and what it does with the remains is looked at.
+    /// Runs until the clients finish, then stops the members and checks their files. If a single member's
+    /// disk has ignored syncs, cuts its power instead and records how it recovers.
     fn run(&mut self) -> Result<(History, Option<Remains>), String> {
         let history = self.until("the clients end", |world| world.history.lock().take())??;
         self.stop_mover();
@@ -431,7 +435,8 @@ impl World {
         Ok((history, None))
     }
 
-    /// Cuts the power of a disk that has lied from `from_ms` on, and looks at what the member makes of the rest.
+    /// Cuts the power of a disk that has ignored syncs since `from_ms`, and records whether the member
+    /// restarts and what it serves.
     fn remains(&mut self, from_ms: u64) -> Result<Remains, String> {
         self.members[0].forget(self.now_ms, &mut self.coverage);
         let read = Arc::new(Mutex::new(None));
@@ -443,7 +448,7 @@ impl World {
         .map(|found| Remains { synced: Duration::from_millis(from_ms), found })
     }
 
-    /// Runs until `done` gives something.
+    /// Advances the world until `done` returns `Some`. `what` describes the condition in the timeout error.
     fn until<T>(&mut self, what: &str, mut done: impl FnMut(&mut World) -> Option<T>) -> Result<T, String> {
         loop {
             if let Some(done) = done(self) {
@@ -611,7 +616,7 @@ impl World {
         }
     }
 
-    /// Begins to replace a member, unless what it has may be all that is left.
+    /// Starts to replace a member, unless it may hold the last copy of some data.
     fn replace(&mut self, at: usize, is_lost: bool, as_learner: bool, away_ms: u64) {
         let has_no_data = |member: &Computer| member.is_copying() || member.is_to_come();
         if !self.changes_members || self.operator.is_some() || self.members.iter().any(has_no_data) {
@@ -620,7 +625,8 @@ impl World {
         if self.members[at].is_dismantled() || self.schedule.as_ref().is_some_and(Schedule::changes_members) {
             return;
         }
-        // A member that has the others' consent to discard its store relies on this disk before it starts copying.
+        // A member that has the others' consent to discard its store relies on this disk before it starts
+        // copying.
         let may_discard = |(other, member): (usize, &Computer)| other != at && member.has_rot();
         if is_lost && self.members.iter().enumerate().any(may_discard) {
             return;
@@ -634,7 +640,7 @@ impl World {
         self.members[at].part();
         if is_lost {
             self.coverage.count("disks_lost");
-            // Who founded the cluster alone would begin another one.
+            // A sole founder must stay down: with an empty disk it would bootstrap a new cluster.
             self.members[at].lose_disk(self.now_ms, self.founders > 1 || at > 0);
         }
         self.employ(task);
@@ -650,10 +656,11 @@ impl World {
         self.replacing.store(true, Ordering::Relaxed);
     }
 
-    /// Lets who replaces a member go on, and does what that needs.
+    /// Runs the operator for a tick and executes its orders. If there is none, starts one for the next
+    /// joiner.
     fn operate(&mut self) {
         let Some(operator) = &self.operator else {
-            // Those of further sets come together.
+            // With replica sets, the schedule adds the members of a set together instead.
             if let Some(joiner) =
                 self.members.iter().find(|member| member.is_to_come() && self.schedule.is_none())
             {
@@ -672,7 +679,7 @@ impl World {
             self.trace.event("world", format_args!("replacing member {at}: {order:?}"));
             match order {
                 Order::Begin(origin) => {
-                    // It gets its store in the same way as one that was away for too long.
+                    // A new member installs its store in the same way as one that fell too far behind.
                     self.coverage.count("installs");
                     self.members[at].begin_anew(self.now_ms, *origin);
                 }
@@ -690,7 +697,7 @@ impl World {
         }
     }
 
-    /// Cuts a member off from the others, or lets it hear and be heard.
+    /// Blocks or unblocks a member's incoming (`deaf`) and outgoing (`mute`) peer traffic.
     fn set_apart(&self, host: Host, deaf: bool, mute: bool) {
         for other in (1..=self.members.len()).filter(|other| *other != host) {
             self.network.set_cut(other, host, deaf);
@@ -698,7 +705,7 @@ impl World {
         }
     }
 
-    /// Ends a fault after `ms`, but before all must be calm.
+    /// Schedules the end of a fault after `ms`, or at `calm_ms` if that is earlier.
     fn later(&mut self, ms: u64, end: End) {
         let due = (self.now_ms + ms).min(self.calm_ms);
         self.ends.insert((due, self.faults.len()), end);
@@ -718,12 +725,12 @@ impl World {
     }
 }
 
-/// The shipped program's settings for the member on `host`, with the plan's sizes.
+/// The production settings for the member on `host`, with the plan's sizes.
 fn settings_of(plan: &Plan, host: Host) -> Settings {
     let mut flags = Vec::new();
     if plan.members > 1 {
         let listed = |host: Host| format!("m{host}={}", member::peer_url(host));
-        // Who joins is told whom when it has been added.
+        // A joiner gets the real member list once it has been added.
         let all: Vec<String> = (1..=plan.founders().max(host)).map(listed).collect();
         let (all, url) = (all.join(","), member::peer_url(host));
         flags.push(format!("--name=m{host}"));
@@ -757,18 +764,18 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
     settings.engine.memtable_bytes_max = plan.sizes.memtable_bytes;
     settings.engine.log_bytes_max_since_flush = 4 * u64::from(plan.sizes.segment_bytes);
     settings.engine.block_cache_bytes = plan.sizes.block_cache_bytes;
-    // Who is away while a segment is filled needs a new store.
+    // Keep no extra log, so that a member that is down while a segment fills needs an install.
     settings.kept_log_bytes = if plan.keeps_whole_log() == Some(host - 1) { u64::MAX } else { 0 };
     settings.compare_ms = COMPARE_MS;
     if plan.members > 1 {
-        // What others can heal has to be found.
+        // Scrub often, so that corruption is found and repaired from a peer.
         settings.scrub_interval = SCRUB;
     }
     settings.part_keys = PART_KEYS;
     settings
 }
 
-/// Runs the plan's clients to their end; looks then whether all members have the same.
+/// Runs the plan's clients, and then checks that all members have the same data.
 async fn ask(
     plan: Plan,
     Access { network, bursts, .. }: Access,
@@ -814,17 +821,19 @@ async fn ask(
     let well = match history.final_revision {
         _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
         Some(revision) => {
-            // What a disk that lied leaves is compared with the history, so nothing may come after it.
+            // After ignored syncs the recovered store is compared with the history, so no unrecorded write
+            // may follow.
             let frees = plan.quota_bytes.is_some() && plan.lies_from_ms.is_none();
             check_end(members(), revision, sets, frees).await
         }
-        // What is wrong is told by the checkers.
+        // The checkers report the failed final read.
         None => Ok(()),
     };
     *seen.lock() = Some(well.and(usage).map(|()| history));
 }
 
-/// Runs the clients of a recovery world to their end; then every member must serve again, and have the same.
+/// Runs the clients of a recovery world to their end; then every member must serve again, and have the same
+/// data.
 async fn recover(
     plan: Plan,
     access: Access,
@@ -854,7 +863,7 @@ async fn recover(
     *ended.lock() = Some(well.map(|()| History::default()));
 }
 
-/// Waits for the end of a replacement, but not for ever.
+/// Waits up to `ALIKE_MS` for a member replacement to finish.
 async fn until_replaced(replacing: &AtomicBool) {
     let begun = system::now_ms();
     while replacing.load(Ordering::Relaxed) && system::now_ms() - begun < ALIKE_MS {
@@ -862,7 +871,8 @@ async fn until_replaced(replacing: &AtomicBool) {
     }
 }
 
-/// Checks the members once the clients have ended at `revision`. If it `frees` the quota, it deletes all keys.
+/// Checks the members after the clients have finished at `revision`. With `frees`, also deletes all keys and
+/// checks that this frees the quota.
 async fn check_end(
     members: Vec<Client>,
     revision: i64,
@@ -883,7 +893,7 @@ async fn check_end(
     }
 }
 
-/// Compares what the members have, once each has all up to `revision`.
+/// Waits until all members have reached `revision`, and compares their HashKV responses.
 async fn alike(mut members: Vec<Client>, revision: i64) -> Result<(), String> {
     let (begun, mut request) = (system::now_ms(), Request::Hash { revision });
     loop {
@@ -901,7 +911,7 @@ async fn alike(mut members: Vec<Client>, revision: i64) -> Result<(), String> {
             });
         }
         let known: Vec<(u32, i64)> = hashes.iter().filter_map(|hash| hash.clone().ok()).collect();
-        // Hashes can be compared that were made from the same compaction.
+        // Hashes are comparable only at the same compaction revision.
         let is_comparable = known.len() == members.len() && known.iter().all(|hash| hash.1 == known[0].1);
         if is_comparable && known.iter().all(|hash| hash.0 == known[0].0) {
             return Ok(());
@@ -910,7 +920,8 @@ async fn alike(mut members: Vec<Client>, revision: i64) -> Result<(), String> {
             return Err(format!("members differ at revision {revision}: {hashes:?}"));
         }
         if known.len() == members.len() && known.iter().any(|hash| hash.1 == revision) {
-            // As in etcd, a member may keep returning the hash from before the compaction to this revision; but not for the newest.
+            // As in etcd, a member may keep returning the hash from before the compaction to this revision.
+            // Requesting the current revision avoids that.
             request = Request::Hash { revision: 0 };
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -926,13 +937,13 @@ async fn comes_free(members: Vec<Client>) -> Result<(), String> {
     let mut ask = vec![Request::Put(put), Request::Delete(Delete { key, range_end, prev_kv: false })];
     while let Some(request) = ask.last() {
         match member.ask(request).await {
-            // Whoever compacts must name the revision after the deletion.
+            // Compact to the deletion's revision, so that the old versions are dropped.
             Ok(Answer::Delete(deleted)) => {
                 ask.pop();
                 ask.push(Request::Compact { revision: deleted.revision, physical: false });
             }
             Ok(_) => drop(ask.pop()),
-            // Compacted already by a try whose answer was lost, or by a client.
+            // A client, or an attempt whose response was lost, has already compacted this far.
             Err(refusal) if refusal == refuse::compacted() => drop(ask.pop()),
             Err(refusal) if system::now_ms() - begun > FREE_MS => {
                 let mut told = Vec::new();
@@ -947,7 +958,7 @@ async fn comes_free(members: Vec<Client>) -> Result<(), String> {
     Ok(())
 }
 
-/// A connection to `host`, made when it is needed and again after it broke.
+/// A channel to `host` that connects lazily and reconnects after failures.
 fn channel(network: &Network, host: Host) -> Channel {
     let (network, connect_timeout) = (network.clone(), network.connect_delay() + Duration::from_secs(1));
     let connector = tower::service_fn(move |_: http::Uri| {

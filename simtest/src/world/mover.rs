@@ -1,9 +1,10 @@
-//! Who moves ranges between raft groups all the time, as people do by hand: splits here, merges there, and adds and retires groups.
+//! A simulated administrator that keeps splitting, merging and moving ranges, and adds and retires raft
+//! groups.
 //!
-//! Now and then it has all clients write one key, and passes that key's range from group to group without a pause; or attach
-//! keys to a lease while it is revoked.
+//! Occasionally it makes all clients write one key while it moves that key's range rapidly from group to
+//! group, or makes them attach keys to a lease while it is revoked.
 //!
-//! It asks the cluster like any client. What is refused or not answered is given up: another change comes soon.
+//! It uses the client API, and does not retry failed requests: another change follows soon.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,29 +22,27 @@ use super::trace::Trace;
 use crate::client::Client;
 use crate::workload::{Bursts, HOT_KEY};
 
-/// How long it waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Groups that run at most, beyond the number that the cluster starts with.
+/// Maximum number of groups beyond those that the cluster starts with.
 const GROUPS_ADDED_MAX: usize = 2;
-/// How long it waits for a retirement. One that takes longer goes on beside its other changes.
+/// How long to wait for a retirement. A slower one continues concurrently with later changes.
 const RETIRE_WAIT: Duration = Duration::from_secs(1);
 
-/// Moves of the hot key's range in a row.
+/// Number of consecutive moves of the hot key's range.
 const HOT_MOVES: usize = 8;
-/// Puts of the hot key around each of them: two for each client.
+/// Number of puts to the hot key around each move: two for each client.
 const HOT_PUTS: u32 = 12;
-/// Pause before each of them, in which the new owner takes up writes.
+/// The pause before each move of the hot key, in which its new owner starts to take writes.
 const HOT_PAUSE: Duration = Duration::from_millis(20);
 
-/// See the module's text.
 pub(super) struct Mover {
     process: Process,
     done: Arc<Mutex<Coverage>>,
 }
 
 impl Mover {
-    /// Begins in a cluster with members on hosts 1 to `members`, and so many groups.
+    /// Starts the mover for a cluster on hosts 1 to `members` that has `groups` raft groups.
     pub(super) fn start(access: &Access, members: usize, groups: u32, dice: Dice, trace: Trace) -> Mover {
         let done = Arc::default();
         let changing = change(access.clone(), members, groups, dice, Arc::clone(&done), trace);
@@ -55,7 +54,7 @@ impl Mover {
         self.process.tick(now_ms);
     }
 
-    /// What was changed since this was asked last.
+    /// Returns and resets the counts of completed changes.
     pub(super) fn done(&self) -> Coverage {
         std::mem::take(&mut self.done.lock())
     }
@@ -73,7 +72,7 @@ async fn change(
     let mut ranges: Vec<OwnedRange> = Vec::new();
     let most = groups as usize + GROUPS_ADDED_MAX;
     let mut groups: Vec<u32> = (0..groups).collect();
-    // Those that it has asked to retire, and has not seen gone yet.
+    // The groups whose retirement was requested, and that are still listed.
     let mut retiring = BTreeSet::new();
     loop {
         tokio::time::sleep(Duration::from_millis(dice.pick(&[20, 100, 500, 1_500]))).await;
@@ -131,7 +130,8 @@ async fn change(
     }
 }
 
-/// Passes the range of the hot key round the groups while the clients write it; returns how many moves succeeded.
+/// Passes the range of the hot key round the groups while the clients write it; returns how many moves
+/// succeeded.
 async fn move_hot_key(client: &mut Client, bursts: &Bursts, groups: &[u32], dice: &mut Dice) -> u64 {
     let first = dice.between(0, groups.len() as u64 - 1) as usize;
     let mut moves = 0;
@@ -153,7 +153,7 @@ fn draw(dice: &mut Dice, ranges: &[OwnedRange], groups: &[u32]) -> Option<RangeC
     let range = &ranges[dice.between(0, last) as usize];
     let is_same = |pair: &&[OwnedRange]| pair[0].group == pair[1].group;
     Some(match dice.between(0, 9) {
-        // Between keys that clients use, and so within what one of them deletes or reads.
+        // Split among the workload's keys, so that reads and deletes span the new boundary.
         0 => {
             RangeChange::Split(Bytes::from([&range.start[..], &[b'0' + dice.between(0, 60) as u8]].concat()))
         }

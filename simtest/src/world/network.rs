@@ -1,11 +1,11 @@
-//! The network of the world: streams between hosts, as TCP gives them to a process.
+//! The simulated network: TCP-like byte streams between hosts.
 //!
-//! What is written travels as segments, each with a delay of its own; within one direction of a stream they arrive in
-//! order, whatever was lost or overtaken on the way, as TCP sees to it. So loss shows as delay. A direction between
-//! two hosts can be cut: what falls due then waits until it is healed.
+//! Data travels in segments, each with its own delay. As in TCP, each direction of a stream delivers in
+//! order, so packet loss shows up as delay. One direction between two hosts can be cut, which holds its
+//! segments until the link is restored.
 //!
-//! A process that is killed resets its streams. A machine that loses its power says nothing: its peers wait, until
-//! it is back and answers whatever they send with a reset.
+//! A killed process resets its streams. A machine that loses power sends nothing: its peers wait until it is
+//! back and responds to their data with a reset.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -22,26 +22,22 @@ use super::dice::Dice;
 use super::system;
 use super::trace::Trace;
 
-/// A host's number.
 pub(super) type Host = usize;
 
-/// What a host listens on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Port {
-    /// For clients.
     Client,
-    /// For other members.
     Peer,
 }
 
-/// Bytes of one direction that were sent and not yet read, at most.
+/// The flow control window: the maximum of sent but unread bytes in each direction.
 const WINDOW_BYTES: usize = 256 * 1024;
-/// Bytes of one segment at most.
+/// The maximum segment size.
 const SEGMENT_BYTES: usize = 16 * 1024;
-/// Delay of a segment that was lost on the way and sent again, milliseconds.
+/// The range of the extra delay for a lost and retransmitted segment.
 const RESENT_MS: (u64, u64) = (200, 600);
 
-/// Delays of the network.
+/// The latency and packet loss of the simulated network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Delays {
     /// Shortest delay of a segment, milliseconds; at least 1.
@@ -52,7 +48,7 @@ pub struct Delays {
     pub lost_one_in: u64,
 }
 
-/// See the module's text. Clones share it.
+/// A handle to the network. Clones share its state.
 #[derive(Debug, Clone)]
 pub(super) struct Network(Arc<Mutex<Inner>>);
 
@@ -60,21 +56,21 @@ pub(super) struct Network(Arc<Mutex<Inner>>);
 struct Inner {
     dice: Dice,
     delays: Delays,
-    /// What a new connection takes before its first segment, as with a slow resolver.
+    /// The delay before a new connection's first segment, as with a slow resolver.
     connect_delay: Duration,
     trace: Trace,
     streams: BTreeMap<u64, [End; 2]>,
     next_stream: u64,
-    /// Segments under way by when they are due.
+    /// The segments in flight, by arrival time and sequence number.
     flying: BTreeMap<(u64, u64), Segment>,
     next_segment: u64,
-    /// Directions that are cut, and what waits for them.
+    /// The cut links, as (from, to). Their segments are held in `waiting`.
     cut: BTreeSet<(Host, Host)>,
     waiting: Vec<Segment>,
     listeners: BTreeMap<(Host, Port), Backlog>,
     /// Hosts without power.
     dark: BTreeSet<Host>,
-    /// Where clients arrive that connect to a host which is gone.
+    /// Maps a removed host to the host that takes its client connections.
     redirects: BTreeMap<Host, Host>,
 }
 
@@ -84,7 +80,7 @@ struct Backlog {
     waker: Option<Waker>,
 }
 
-/// One end of a stream: what it has received, and who waits for it.
+/// One end of a stream, with its receive buffer and wakers.
 #[derive(Debug)]
 struct End {
     host: Host,
@@ -175,7 +171,7 @@ impl Network {
         })))
     }
 
-    /// Delivers what is due.
+    /// Delivers the segments whose arrival time has come.
     pub(super) fn deliver(&self) {
         let now = system::now_ms();
         let mut inner = self.0.lock();
@@ -202,7 +198,7 @@ impl Network {
         }
     }
 
-    /// The host's process is gone; with `dark`, so is its power.
+    /// Closes the host's listeners and streams. With `dark` the host loses power, so its peers get no reset.
     pub(super) fn kill(&self, host: Host, dark: bool) {
         let mut inner = self.0.lock();
         inner.listeners.retain(|(of, _), _| *of != host);
@@ -231,7 +227,8 @@ impl Network {
         self.0.lock().redirects.insert(gone, other);
     }
 
-    /// The host has power again. A peer that has filled its window meanwhile can send nothing new, but TCP retransmits, and gets the reset.
+    /// The host has power again. A peer that has filled its window meanwhile can send nothing new, but TCP
+    /// retransmits, and gets the reset.
     pub(super) fn light(&self, host: Host) {
         let mut inner = self.0.lock();
         if !inner.dark.remove(&host) {
@@ -268,7 +265,6 @@ impl Network {
         }
     }
 
-    /// Sends with other delays from now on.
     pub(super) fn set_delays(&self, delays: Delays) {
         self.0.lock().delays = delays;
     }
@@ -282,7 +278,6 @@ impl Network {
         self.0.lock().connect_delay
     }
 
-    /// Takes connections to a port of `host` from now on.
     pub(super) fn listen(&self, host: Host, port: Port) -> Listener {
         self.0.lock().listeners.insert((host, port), Backlog::default());
         Listener { network: self.clone(), at: (host, port) }
@@ -291,7 +286,7 @@ impl Network {
     /// Connects `from` to a port of `to`.
     ///
     /// # Errors
-    /// `ConnectionRefused` if nobody listens; it waits for as long as nobody answers.
+    /// `ConnectionRefused` if nothing listens on the port. There is no timeout.
     pub(super) async fn connect(&self, from: Host, to: Host, port: Port) -> io::Result<Stream> {
         let delay = self.connect_delay();
         if !delay.is_zero() {
@@ -382,7 +377,7 @@ impl Inner {
                 }
             }
             _ if end.state == State::Gone => {
-                // Nobody is there any more; only what asks for an answer gets one.
+                // This end is closed. Data gets a reset, and other segments are dropped.
                 if matches!(segment.what, What::Data(_)) {
                     self.send(stream, 1 - to, What::Reset);
                 } else {
@@ -406,7 +401,7 @@ impl Inner {
         }
     }
 
-    /// Forgets a stream that has nobody at either end.
+    /// Drops the stream if both its ends are closed.
     fn forget(&mut self, stream: u64) {
         if self.streams.get(&stream).is_some_and(|ends| ends.iter().all(|end| end.state == State::Gone)) {
             self.streams.remove(&stream);
@@ -414,7 +409,7 @@ impl Inner {
     }
 }
 
-/// Takes connections to a port. It hears of no more once its process is killed.
+/// Accepts connections on a port, until its process is killed.
 #[derive(Debug)]
 pub(super) struct Listener {
     network: Network,
@@ -422,7 +417,6 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// The next connection.
     pub(super) async fn accept(&self) -> Stream {
         let number = std::future::poll_fn(|context| {
             let mut inner = self.network.0.lock();
@@ -519,7 +513,7 @@ impl AsyncWrite for Stream {
 }
 
 impl Drop for Stream {
-    /// Closes both directions, as the system does with a socket that nobody has any more.
+    /// Closes both directions by resetting the connection.
     fn drop(&mut self) {
         let mut inner = self.network.0.lock();
         let Some(end) = inner.end(self.number, self.end) else { return };
@@ -541,7 +535,7 @@ mod tests {
 
     const DELAYS: Delays = Delays { min_ms: 1, max_ms: 5, lost_one_in: 4 };
 
-    /// Runs two hosts side by side until the second says that it is done.
+    /// Runs the network and `processes` through the period `ms`.
     fn run(network: &Network, processes: &[Process], ms: std::ops::Range<u64>) {
         for now in ms {
             system::set_ms(now);

@@ -1,8 +1,8 @@
-//! The world's side of a noisy world: the policy, the conditions of the storm, and what members report of their admission.
-//! The clients are in `workload::noise`.
+//! The world's side of a noisy world: the policy, the conditions of the storm, and what members report of
+//! their admission. The clients are in `workload::noise`.
 //!
-//! The policy is set until one member has acknowledged it, and not again before the faults are over: it must survive restarts
-//! and installs.
+//! The policy is set until one member has acknowledged it, and not again before the faults are over: it must
+//! survive restarts and installs.
 
 use std::collections::BTreeMap;
 use std::ops::Range as Span;
@@ -29,18 +29,20 @@ use crate::workload::noise::{
     FLOOD_PREFIX, HEARTBEAT_PREFIX, LIMITED_PREFIX, QUOTA_PREFIX, Stage, puts_under,
 };
 
-/// A disk step in the storm. It dwarfs all other delays, so a latency counts the syncs that a request has waited for.
+/// The disk latency during the storm. It dwarfs all other delays, so a latency counts the syncs that a
+/// request has waited for.
 pub(super) const STORM_DISK: Times = Times { min_ms: 100, max_ms: 100 };
-/// The network in the storm.
+/// The network latency during the storm, which is negligible.
 pub(super) const STORM_NETWORK: Delays = Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 };
 /// A further boundary between raft groups, in the middle of the hard quota's keys.
 pub(super) const BOUNDARY: &str = "noise/quota/5";
 
 /// The write window, and the queue of each class before the storm.
 const WINDOW_BYTES: u64 = 64 << 10;
-/// The queue in the storm. One of a single window is admitted all at once, so a write at its end would be no later than a heartbeat.
+/// The queue size during the storm. A queue of one window would be admitted all at once, so its last write
+/// would be no slower than a heartbeat.
 const STORM_QUEUE_BYTES: u64 = 4 * WINDOW_BYTES;
-/// What an operation costs in the window beside its key and value.
+/// The overhead of an operation in the write window, in addition to its key and value.
 const OPERATION_BYTES: u64 = 256;
 const HARD_BYTES: u64 = 12 << 10;
 const HARD_KEYS: u64 = 5;
@@ -62,7 +64,7 @@ struct Observed {
     recounts: Vec<Span<Duration>>,
     /// Whether a member had no policy after the faults.
     has_lost_policy: bool,
-    /// Empty until the storm is over.
+    /// The period of the storm; empty until it is over.
     storm: Span<Duration>,
     coverage: Coverage,
 }
@@ -93,7 +95,8 @@ impl Noise {
     /// Runs in a member's process until it stops: reports its quota usage and what it has rejected.
     pub(super) async fn report(self: Arc<Self>, store: Store, host: Host, mut stop: Flag) {
         let (mut last_report, mut counted) = (now(), (0, 0));
-        // A count lasts until the next report. That is recorded in advance, since the member may be killed before it.
+        // Assume that the initial recount lasts until the first report. Record that now, since the member may
+        // be killed before then.
         self.observed.lock().recounts.push(now()..now() + REPORT_PERIOD);
         let mut was_exact = false;
         while timeout(REPORT_PERIOD, stop.raised()).await.is_err() {
@@ -120,8 +123,8 @@ impl Noise {
         self.observed.lock().storm.end = now();
     }
 
-    /// Waits until every member's usage of every quota is exact and equals a full scan. Leases still expire, so a single
-    /// comparison may fail; a wrong count stays wrong.
+    /// Waits until every member's usage of every quota is exact and equals a full scan. Leases still expire,
+    /// so a single comparison may fail; a wrong count stays wrong.
     ///
     /// # Errors
     /// The last difference, if that takes too long; or that a member has lost the policy.
@@ -152,13 +155,13 @@ impl Noise {
     /// What the checkers need to know, once the world has ended.
     pub(super) fn facts(&self, plan: &Plan) -> checkers::Noise {
         let observed = self.observed.lock();
-        // The writes in flight in other groups.
+        // A quota may be exceeded by the writes in flight in other groups.
         let error_bytes = if plan.groups > 1 { plan.members as u64 * WINDOW_BYTES } else { 0 };
         let limits = (HARD_BYTES + error_bytes, HARD_KEYS + error_bytes / OPERATION_BYTES);
         checkers::Noise::new(observed.storm.clone(), heartbeat_max(plan), limits, observed.recounts.clone())
     }
 
-    /// What the members and the clients ran into.
+    /// Counts the overload conditions that the members and clients encountered.
     pub(super) fn coverage(&self, plan: &Plan, history: &History) -> Coverage {
         let observed = self.observed.lock();
         let mut coverage = observed.coverage.clone();
@@ -195,7 +198,8 @@ impl Noise {
     }
 }
 
-/// The default rules, with limits that a small flood reaches. The quotas without a limit count the keys of all clients.
+/// The default rules, with limits that a small flood reaches. The quotas without a limit count the keys of
+/// all clients.
 fn policy(queue_bytes: u64) -> Policy {
     let policy = serde_json::json!({
         "write_window_bytes": WINDOW_BYTES,
@@ -211,9 +215,9 @@ fn policy(queue_bytes: u64) -> Policy {
     serde_json::from_value(policy).expect("the fields of a policy")
 }
 
-/// How long a heartbeat may take in the storm: the disk steps of the commit under way and of its own, and half a step for the
-/// network. Followers do not sync in step with the leader, and several groups add a cut to each commit. Behind the flood it would
-/// take five commits.
+/// How long a heartbeat may take in the storm: the disk steps of the commit under way and of its own, and
+/// half a step for the network. Followers do not sync in step with the leader, and several groups add a cut
+/// to each commit. Behind the flood it would take five commits.
 fn heartbeat_max(plan: &Plan) -> Duration {
     let steps = match (plan.members, plan.groups) {
         (1, 1) => 2,

@@ -1,7 +1,7 @@
-//! Who replaces members, as people do: removes one, adds it again, and has it started with an empty disk.
+//! A simulated operator that replaces a member: removes it, adds it again, and starts it with an empty disk.
 //!
-//! It asks the cluster like any client, whichever member answers, again and again until it is done. What is to be done to
-//! machines is for the world ([`Order`]).
+//! It uses the client API, and retries on other members until each step succeeds. It returns actions on
+//! machines to the world as an [`Order`].
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,29 +17,28 @@ use super::process::Process;
 use super::trace::Trace;
 use crate::client::{Client, Cluster, MemberRequest};
 
-/// How long it waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause before it looks again.
+/// The pause between retries and polls.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What is to be done.
+/// The parameters of one member replacement.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Replacement {
     pub(super) host: Host,
-    /// How long until it is noticed that the member is to go.
+    /// The delay before the member is removed.
     pub(super) noticed: Duration,
-    /// Whether it comes back as a learner, and gets its vote later.
+    /// Whether the new member joins as a learner and is promoted later.
     pub(super) as_learner: bool,
-    /// How long the cluster is without it.
+    /// The delay between the removal and the addition.
     pub(super) away: Duration,
 }
 
-/// What machines are to do for it.
+/// A message from the operator to the world.
 #[derive(Debug)]
 pub(super) enum Order {
     /// The machine is to start with an empty disk, as this member.
     Begin(Box<Origin>),
-    /// The member is back, and decides with the others.
+    /// The new member has started and is a voter.
     Done,
 }
 
@@ -65,7 +64,7 @@ impl Operator {
         Operator { host: task.host, process, orders }
     }
 
-    /// Runs it for a tick; gives what it wants done.
+    /// Runs the operator for one tick, and returns its new orders.
     pub(super) fn tick(&self, now_ms: u64) -> Vec<Order> {
         self.process.tick(now_ms);
         std::mem::take(&mut self.orders.lock())
@@ -115,7 +114,8 @@ async fn replace(
             Some(member) if member.is_learner => {
                 cluster.ask(&MemberRequest::Promote { id: member_id }).await;
             }
-            // It tells its name when it has started; until it votes everywhere, none of the others may go.
+            // A member publishes its name once it has started. No other may be removed until it votes in all
+            // groups of its set.
             Some(member) if !member.name.is_empty() && cluster.votes(member_id, &others).await => break,
             _ => tokio::time::sleep(PAUSE).await,
         }
@@ -123,7 +123,7 @@ async fn replace(
     orders.lock().push(Order::Done);
 }
 
-/// Asks one member after the other.
+/// A client that switches to the next member after each failure.
 struct Asking {
     clients: Vec<Client>,
     next: usize,
@@ -131,7 +131,7 @@ struct Asking {
 }
 
 impl Asking {
-    /// Asks once. What is refused, or not answered, can be asked again after a pause.
+    /// Sends `request` once. On failure it switches members, pauses, and returns `None`.
     async fn ask(&mut self, request: &MemberRequest) -> Option<Cluster> {
         let client = &mut self.clients[self.next];
         match tokio::time::timeout(TIMEOUT, client.members(request)).await {
@@ -152,7 +152,7 @@ impl Asking {
         !groups.is_empty() && groups.iter().all(|voters| voters.contains(&member))
     }
 
-    /// Who is in the cluster now.
+    /// Lists the members, retrying until that succeeds.
     async fn list(&mut self) -> Cluster {
         loop {
             if let Some(answer) = self.ask(&MemberRequest::List).await {

@@ -1,11 +1,11 @@
-//! Panics of a run. tokio catches those of tasks, and a server may go on without one; a run may not.
+//! Records panics. tokio catches a task's panic and the server may survive it, but the run must still fail.
 
 use std::sync::OnceLock;
 
-/// The first, with its place.
+/// The message and location of the first panic.
 static FIRST: OnceLock<String> = OnceLock::new();
 
-/// Notes panics from now on, beside what is done about them already.
+/// Installs a hook that records panics and then calls the previous hook.
 pub(super) fn watch() {
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

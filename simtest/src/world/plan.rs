@@ -1,8 +1,8 @@
-//! A run as one value: what it is made from, plain data that can be written down, changed and run again.
+//! The description of a run, as plain data that can be saved, edited and replayed.
 //!
-//! Operations are numbers. A client makes its next request from the next number and from what the clients have learnt by
-//! then ("the revision that this key was last heard to have"), so a plan with an operation or a fault less still asks for
-//! what makes sense.
+//! Each operation is stored as a seed. A client generates its request from that seed and from the responses
+//! so far, such as a key's last seen revision. So the requests still make sense after an operation or a fault
+//! is removed from the plan.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,72 +14,76 @@ use super::dice::Dice;
 use super::network::Delays;
 use crate::workload::Profile;
 
-/// See the module's text.
+/// The cluster, workload and faults of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Where everything that is drawn in the run comes from.
+    /// The seed of all randomness in the run.
     pub seed: u64,
-    /// Members of the cluster.
+    /// Number of members, including `joiners`.
     #[serde(default = "one")]
     pub members: usize,
-    /// How many of them are added once the cluster is there; the last ones.
+    /// Number of members that join after the cluster has started. They are the last ones.
     #[serde(default)]
     pub joiners: usize,
-    /// Raft groups of the cluster.
+    /// The initial number of raft groups.
     #[serde(default = "one_group")]
     pub groups: u32,
-    /// Replica sets, each of three members. With `joiners`, all but the first are added.
+    /// Number of replica sets, each with three members. With `joiners`, all sets but the first join later.
     #[serde(default = "one_group", skip_serializing_if = "is_one")]
     pub sets: u32,
-    /// When the first of those is added, milliseconds from the beginning.
+    /// When the first additional set joins, in milliseconds from the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grows_at_ms: Option<u64>,
-    /// When the last set starts to drain, milliseconds from the beginning, if it does. It is removed afterwards.
+    /// When the last set starts to drain, milliseconds from the beginning, if it does. It is removed
+    /// afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shrinks_at_ms: Option<u64>,
-    /// Whether somebody moves ranges between them all the time.
+    /// Whether ranges are continually moved between raft groups.
     #[serde(default)]
     pub moves_ranges: bool,
-    /// Whether clients run the recovery workload instead of `profile`: serializable reads, backups and changes of permissions.
+    /// Whether clients run the recovery workload instead of `profile`: serializable reads, backups and
+    /// changes of permissions.
     #[serde(default)]
     pub recovers: bool,
-    /// Whether a small admission policy is set, and further clients flood the members and send heartbeats. Not with `recovers`.
+    /// Whether a small admission policy is set, and further clients flood the members and send heartbeats.
+    /// Not with `recovers`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub noisy: bool,
     /// Whether members compress values.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compresses: bool,
-    /// What clients ask.
+    /// The request mix of the clients.
     pub profile: Profile,
-    /// The operations of each client.
+    /// For each client, the seeds of its operations.
     pub clients: Vec<Vec<u64>>,
-    /// Clients that watch.
+    /// Number of watch clients.
     pub watchers: u32,
-    /// Clients that keep leases.
+    /// Number of clients that keep leases alive.
     #[serde(default)]
     pub keepers: u32,
     /// Longest pause of a client between two operations, milliseconds.
     pub pause_max_ms: u64,
-    /// When clients ask no more, whatever they have left, milliseconds from the beginning.
+    /// When clients stop, even with operations left, in milliseconds from the start.
     pub duration_ms: u64,
-    /// Delays of the network.
+    /// The network's latency outside of faults.
     pub network: Delays,
-    /// How long the disk takes for a step of the storage.
+    /// The disk latency of one storage step, outside of faults.
     pub disk: Times,
-    /// Sizes in the engine.
+    /// The sizes of the engine's segments, memtable and caches.
     pub sizes: Sizes,
-    /// Largest write that members take, bytes; without it, the program's own.
+    /// The request size limit in bytes; `None` for the server's default.
     #[serde(default)]
     pub request_bytes_max: Option<usize>,
-    /// Bytes that members may hold, if clients shall be able to use that up. It must come free then.
+    /// A storage quota in bytes that the clients can exhaust. Deleting and compacting all keys must free it.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
-    /// What goes wrong, by time.
+    /// The faults to inject, in order of time.
     pub faults: Vec<Timed>,
-    /// When all that is wrong is put right, milliseconds from the beginning. Afterwards everything must heal.
+    /// When all faults end, in milliseconds from the start. The cluster must then recover.
     pub calm_ms: u64,
-    /// From when on the disk only says that it syncs, milliseconds from the beginning, if it does that. Then the run ends
-    /// with a power cut, and the member must refuse what is left, or serve what was really synced at least.
+    /// When the disk starts to ignore syncs, if ever, in milliseconds from the start. The run then ends with
+    /// a power cut, after which the member must either refuse to start or serve at least what was really
+    /// synced.
     pub lies_from_ms: Option<u64>,
 }
 
@@ -95,154 +99,161 @@ fn is_one(count: &u32) -> bool {
     *count == 1
 }
 
-/// A fault, its time and its place.
+/// A fault scheduled for one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timed {
-    /// When it comes, milliseconds from the beginning.
+    /// When the fault begins, in milliseconds from the start.
     pub at_ms: u64,
-    /// Whom it hits: members count from 0.
+    /// The affected member, counted from 0.
     #[serde(default)]
     pub member: usize,
-    /// What it is.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
-/// What can go wrong with a member. A count of operations is of those that its disk is asked for from then on.
+/// A fault that can be injected at a member. `after` counts its disk operations from the fault's scheduled
+/// time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
-    /// The machine loses its power at an operation that changes something on its disk.
+    /// The machine loses power at a mutating disk operation.
     PowerCut {
-        /// Such operations before that one, at least: some cuts then wait for a frame that they can tear.
+        /// Minimum number of mutating operations before the cut. Some cuts then wait for a frame that they
+        /// can tear.
         after: u64,
-        /// Whether only those count that come while a table is made: the end is then inside a flush or a merge.
+        /// Whether to count only operations while a table is written, so that the cut interrupts a flush or
+        /// merge.
         in_table: bool,
-        /// How long it is down.
+        /// The downtime before the restart, in milliseconds.
         down_ms: u64,
     },
-    /// The process is killed at such an operation.
+    /// The process is killed at a mutating disk operation.
     Kill {
-        /// Such operations before that one.
+        /// Number of mutating operations before the kill.
         after: u64,
-        /// How long it is down.
+        /// The downtime before the restart, in milliseconds.
         down_ms: u64,
     },
     /// The process is stopped cleanly.
     Stop {
-        /// How long it is down.
+        /// The downtime before the restart, in milliseconds.
         down_ms: u64,
     },
-    /// The process stands still, and then finds that the clocks have jumped.
+    /// The process is suspended, and sees its clocks jump when it resumes.
     Pause {
-        /// For how long.
+        /// The length of the pause, in milliseconds.
         ms: u64,
     },
     /// A write fails after a part of it is done.
     FailWrite {
-        /// Writes before that one.
+        /// Number of writes that succeed before the failure.
         after: u64,
     },
-    /// A sync fails.
+    /// One sync of a file or of the directory returns an I/O error.
     FailSync {
-        /// Syncs before that one.
+        /// Number of syncs that succeed before the failure.
         after: u64,
     },
-    /// A read fails.
+    /// One read of a file returns an I/O error.
     FailRead {
-        /// Reads before that one.
+        /// Number of reads that succeed before the failure.
         after: u64,
     },
-    /// The disk is slow.
+    /// The disk's latency rises temporarily.
     SlowDisk {
-        /// For how long.
+        /// How long the disk stays slow, in milliseconds.
         ms: u64,
-        /// What a step of the storage takes then.
+        /// The latency of a storage step during the fault.
         times: Times,
     },
-    /// Others fill the disk, and clear it later.
+    /// The disk temporarily runs out of space, as if another program had filled it.
     FullDisk {
-        /// For how long.
+        /// How long the disk stays full, in milliseconds.
         ms: u64,
-        /// Bytes that they leave.
+        /// The free space that remains, in bytes.
         room_bytes: u64,
     },
-    /// Bits of a file change by themselves; later the disk is repaired while the machine is off.
+    /// Bits in a file flip. The world restores them later, while the machine is off.
     Rot {
-        /// How many.
+        /// Number of bits to flip.
         bits: u64,
-        /// Until the repair. Rot of 6 s or more hits a value that a peer can repair meanwhile.
+        /// Milliseconds until the bits are restored. Rot of 6 s or more hits a value that a peer can repair
+        /// meanwhile.
         ms: u64,
-        /// Whether the process is started anew at once, so that it looks at what it has.
+        /// Whether to restart the process at once, so that recovery may read the corrupt file.
         restart: bool,
     },
     /// The wall clock jumps, the monotonic one does not.
     WallClock {
-        /// By so much; back if below 0.
+        /// The size of the jump in milliseconds; negative for a jump back.
         by_ms: i64,
     },
-    /// Nothing arrives in one direction between clients and the member; it comes late.
+    /// Traffic between the clients and the member is held up in one direction, and delivered afterwards.
     Cut {
-        /// Whether it is the direction to the member.
+        /// Whether traffic to the member is blocked, rather than traffic from it.
         to_member: bool,
-        /// For how long.
+        /// How long the link is cut, in milliseconds.
         ms: u64,
     },
-    /// The member and the others do not hear each other, or one side does not hear the other.
+    /// The member is partitioned from its peers, in one direction or both.
     Apart {
-        /// Whether nothing comes to it.
+        /// Whether traffic from peers to the member is blocked.
         deaf: bool,
-        /// Whether nothing comes from it.
+        /// Whether traffic from the member to its peers is blocked.
         mute: bool,
-        /// For how long.
+        /// How long the partition lasts, in milliseconds.
         ms: u64,
     },
-    /// The network has other delays and losses.
+    /// The latency and packet loss of the whole network change temporarily.
     SlowNetwork {
-        /// For how long.
+        /// How long the network stays slow, in milliseconds.
         ms: u64,
-        /// Those.
+        /// The latency and packet loss during the fault.
         delays: Delays,
     },
     /// Every connection of the member breaks.
     Reset,
-    /// Somebody replaces the member: removes it, adds it again, and starts it with an empty disk. Passed over while another
-    /// one has no data.
+    /// The operator removes the member, adds it again, and starts it with an empty disk. Skipped while
+    /// another member has no data.
     Replace {
-        /// Whether that is because its disk was lost. It comes back without its data first, as the member that it was.
+        /// Whether the disk is lost first. The member then restarts empty under its old identity, before it
+        /// is removed.
         lost: bool,
         /// Whether it is added as a learner, and promoted later.
         learner: bool,
-        /// How long the cluster is without it.
+        /// Milliseconds between the removal and the addition.
         away_ms: u64,
     },
-    /// All members go down at once. This one comes back at once, with as many others as make a minority; the rest later.
+    /// All members go down at once. A minority that includes this member restarts immediately, and the rest
+    /// later.
     Blackout {
-        /// How they go down.
+        /// Whether the members are stopped, are killed, or lose power.
         outage: Outage,
         /// How long the majority is down.
         down_ms: u64,
     },
-    /// As `Apart`, for the member's whole replica set and the other sets.
+    /// The member's replica set is partitioned from the other sets, in one direction or both.
     SetApart {
-        /// Whether nothing comes to it.
+        /// Whether traffic into the set is blocked.
         deaf: bool,
-        /// Whether nothing comes from it.
+        /// Whether traffic out of the set is blocked.
         mute: bool,
-        /// For how long.
+        /// How long the partition lasts, in milliseconds.
         ms: u64,
     },
-    /// A crash as soon as a range moves between sets. In a set it hits the member with the same place as this one.
+    /// A crash as soon as a range moves between sets. Within the affected set, it hits the member at the same
+    /// position as this one.
     CrashInMove {
-        /// Whom it hits.
+        /// The victim's role in the move.
         role: MoveRole,
-        /// How.
+        /// Whether the victim is stopped, is killed, or loses power.
         outage: Outage,
         /// How long the victim is down.
         down_ms: u64,
     },
 }
 
-/// Who takes part in a move between replica sets.
+/// A participant in a move between replica sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveRole {
@@ -250,9 +261,9 @@ pub enum MoveRole {
     HomeLeader,
     /// A member of the set that releases the keys.
     Source,
-    /// A member of the set that adopts them.
+    /// A member of the set that adopts the keys.
     Target,
-    /// All members of that set.
+    /// All members of the set that adopts the keys.
     WholeTarget,
 }
 
@@ -260,20 +271,20 @@ pub enum MoveRole {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outage {
-    /// They are stopped cleanly.
+    /// The processes shut down cleanly.
     Stop,
-    /// They are killed.
+    /// The processes are killed. Unsynced writes survive.
     Kill,
-    /// Their machines lose power.
+    /// The machines lose power, and may lose unsynced writes.
     Power,
 }
 
-/// A span of time that is drawn anew each time.
+/// The range from which a latency is drawn for each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
-    /// At least, milliseconds.
+    /// The minimum latency in milliseconds.
     pub min_ms: u64,
-    /// At most, milliseconds.
+    /// The maximum latency in milliseconds, inclusive.
     pub max_ms: u64,
 }
 
@@ -287,17 +298,17 @@ pub struct Sizes {
     pub block_cache_bytes: u64,
 }
 
-/// Simulated time in which clients ask, milliseconds.
+/// How long the clients send requests, in simulated time.
 const DURATION_MS: u64 = 60_000;
 /// When faults end in a plan that has some, milliseconds.
 const CALM_MS: u64 = 40_000;
-/// Clients that ask.
+/// Number of closed-loop clients.
 const CLIENTS: u64 = 6;
-/// More operations than a client gets done.
+/// The operations planned for each client, more than it usually has time for.
 const OPERATIONS: u64 = 1_500;
 
 impl Plan {
-    /// The plan that `seed` draws for a cluster of so many members.
+    /// Generates a plan with faults from `seed`, for a cluster of `members` members.
     #[must_use]
     pub fn new(seed: u64, members: usize) -> Plan {
         let mut dice = Dice::new(seed).apart(4);
@@ -319,7 +330,7 @@ impl Plan {
                 fault: apart(&mut dice),
             }));
             if dice.one_in(2) {
-                // Long enough for the others to let go of the log that it lacks.
+                // Long enough for the peers to purge log entries that this member needs.
                 faults.push(Timed {
                     at_ms: dice.between(1_000, 10_000),
                     member: dice.between(0, last) as usize,
@@ -338,7 +349,7 @@ impl Plan {
                 });
             }
         }
-        // One that leads alone, and then does not.
+        // Sometimes start with a single member, to cover a leader that gains followers during its term.
         let joiners = if members > 1 && dice.one_in(4) { members - 1 } else { 0 };
         if members > 1 && seed.is_multiple_of(2) {
             // Long enough for the minority to give up waiting for a quorum, and to take clients.
@@ -360,12 +371,13 @@ impl Plan {
             });
         }
         faults.sort_by_key(|timed| timed.at_ms);
-        // What a lone member loses so nobody can give back to it.
+        // Only a single member's disk ignores syncs. No peer can restore what it loses.
         let lies = members == 1 && dice.one_in(8);
         let lies_from_ms = lies.then(|| DURATION_MS - dice.pick(&[1, 30, 1_000, 10_000]));
         let mut plan = Plan { joiners, faults, calm_ms: CALM_MS, lies_from_ms, ..Plan::calm(seed, members) };
         if plan.has_readers() && joiners == 2 {
-            // Isolates the founder once both have joined, in the term in which it led alone. An earlier fault could end that term.
+            // Isolates the founder once both have joined, in the term in which it led alone. An earlier fault
+            // could end that term.
             let (at_ms, ms) = (9_000, 8_000);
             plan.faults.retain(|timed| timed.at_ms > at_ms + ms);
             let fault = Fault::Apart { deaf: true, mute: true, ms };
@@ -386,11 +398,12 @@ impl Plan {
         plan
     }
 
-    /// The same world with so many raft groups, and ranges that move between them.
+    /// Gives the plan `groups` raft groups, with ranges that move between them.
     ///
-    /// In every fourth world of a cluster one member is absent for long, and another one is killed when it returns. The third keeps the
-    /// log of the groups that it leads, so the absent one catches up in those, and is one of the two members that have their last entries
-    /// when it learns that it is too far behind in another.
+    /// In every fourth world of a cluster one member is absent for long, and another one is killed when it
+    /// returns. The third keeps the log of the groups that it leads, so the absent one catches up in those,
+    /// and is one of the two members that have their last entries when it learns that it is too far behind in
+    /// another.
     #[must_use]
     pub fn with_groups(self, groups: u32) -> Plan {
         let mut plan = Plan { groups, moves_ranges: groups > 1, ..self };
@@ -411,23 +424,26 @@ impl Plan {
         plan
     }
 
-    /// The member, counted from 0, that never abandons another one as leader; see [`Plan::with_groups`].
+    /// The member, counted from 0, that as leader keeps its log for lagging followers without limit; see
+    /// [`Plan::with_groups`].
     pub(super) fn keeps_whole_log(&self) -> Option<usize> {
         let has_one = self.groups > 1 && self.sets == 1 && self.members > 2 && self.seed % 4 == 1;
         has_one.then(|| (self.seed / 2 % self.members as u64) as usize)
     }
 
-    /// Whether a reader stays at each member. Most worlds have none, because its leadership confirmations keep a member from idling.
+    /// Whether a reader stays at each member. Most worlds have none, because its leadership confirmations
+    /// keep a member from idling.
     pub(super) fn has_readers(&self) -> bool {
         self.members > 1 && self.sets == 1 && !self.noisy && self.seed % 4 == 3
     }
 
-    /// The same world with noisy clients. A recovery world gets the usual clients back, and keeps its faults.
+    /// Adds noisy clients to the plan. A recovery world gets the usual clients back, and keeps its faults.
     #[must_use]
     pub fn with_noise(self) -> Plan {
         let Plan { clients, watchers, keepers, quota_bytes, .. } =
             if self.recovers { Plan::calm(self.seed, self.members) } else { self.clone() };
-        // A write window fits into a segment and into the log's tail; otherwise a commit would take a varying number of disk steps.
+        // A write window fits into a segment and into the log's tail; otherwise a commit would take a varying
+        // number of disk steps.
         let sizes = Sizes {
             segment_bytes: self.sizes.segment_bytes.max(256 << 10),
             tail_bytes: 1 << 20,
@@ -436,13 +452,14 @@ impl Plan {
         Plan { noisy: true, recovers: false, sizes, clients, watchers, keepers, quota_bytes, ..self }
     }
 
-    /// Whether `seed` draws a recovery world. Every second world of a cluster has blackouts, and half of those are recovery worlds.
+    /// Whether `seed` draws a recovery world. Every second world of a cluster has blackouts, and half of
+    /// those are recovery worlds.
     #[must_use]
     pub fn is_recovery(seed: u64, members: usize) -> bool {
         members > 1 && seed.is_multiple_of(4)
     }
 
-    /// The same without faults.
+    /// Generates a plan without faults from `seed`.
     #[must_use]
     pub fn calm(seed: u64, members: usize) -> Plan {
         let root = Dice::new(seed);
@@ -474,7 +491,7 @@ impl Plan {
             disk: Times { min_ms: 0, max_ms: dice.pick(&[0, 2, 8]) },
             sizes: Sizes {
                 segment_bytes: dice.pick(&[64, 256, 1024]) << 10,
-                // Most values are then read from the disk, or none.
+                // With the smallest tail most values are read from disk, and with the largest none are.
                 tail_bytes: dice.pick(&[4 << 10, 64 << 10, 1 << 20]),
                 memtable_bytes: dice.pick(&[16 << 10, 64 << 10, 1 << 20]),
                 block_cache_bytes: dice.pick(&[0, 256 << 10]),
@@ -489,7 +506,7 @@ impl Plan {
 }
 
 impl Plan {
-    /// How much there is in it.
+    /// The measure that `shrink` minimizes. A fault weighs as much as 1,000 operations.
     #[must_use]
     pub fn size(&self) -> usize {
         let operations: usize = self.clients.iter().map(Vec::len).sum();
@@ -503,7 +520,7 @@ impl Plan {
         1_000 * faults + operations + others + self.clients.len()
     }
 
-    /// What there is in it, in a line.
+    /// A line with the numbers of faults, operations, clients and watchers.
     #[must_use]
     pub fn summary(&self) -> String {
         let operations: usize = self.clients.iter().map(Vec::len).sum();
@@ -515,13 +532,13 @@ impl Plan {
         )
     }
 
-    /// Members that found the cluster.
+    /// Number of members in the initial cluster.
     #[must_use]
     pub fn founders(&self) -> usize {
         self.members - self.joiners.min(self.members - 1)
     }
 
-    /// Whether members come and go.
+    /// Whether the plan adds or removes members.
     #[must_use]
     pub fn changes_members(&self) -> bool {
         let replaces = |timed: &Timed| matches!(timed.fault, Fault::Replace { .. });
@@ -533,7 +550,7 @@ impl Plan {
         self.moves_ranges && (self.groups > 1 || self.sets > 1)
     }
 
-    /// When others filled the disk, from the beginning.
+    /// The periods in which a disk is full, measured from the start of the run.
     #[must_use]
     pub fn full(&self) -> Vec<Range<Duration>> {
         let full = self.faults.iter().filter_map(|timed| match timed.fault {
@@ -543,14 +560,15 @@ impl Plan {
         full.map(|full| Duration::from_millis(full.start)..Duration::from_millis(full.end)).collect()
     }
 
-    /// How many ways there are to leave something out.
+    /// The number of reductions that `reduced` offers.
     #[must_use]
     pub fn reductions(&self) -> usize {
         self.faults.len() + self.clients.len() * CUTS.len() + 7
     }
 
-    /// The plan without a part of it: a fault, then some of a client's operations, then a watcher, a keeper, the quota, the
-    /// moves of ranges, the noise, the removal of a set, the lies.
+    /// Applies reduction number `way`. In order, the reductions remove a fault, some of a client's
+    /// operations, a watcher, a keeper, the quota, range moves, the noise, the removal of a set, and ignored
+    /// syncs.
     #[must_use]
     pub fn reduced(&self, way: usize) -> Option<Plan> {
         let mut plan = self.clone();
@@ -578,16 +596,17 @@ impl Plan {
     }
 }
 
-/// Stretches of a client's operations that are left out, in eighths: all, either half, each quarter, the ends.
+/// Stretches of a client's operations that are left out, in eighths: all, either half, each quarter, the
+/// ends.
 const CUTS: [(usize, usize); 9] = [(0, 8), (4, 8), (0, 4), (6, 8), (4, 6), (2, 4), (0, 2), (7, 8), (0, 1)];
 
-/// A member that loses the others.
+/// Draws a partition of one member from its peers.
 fn apart(dice: &mut Dice) -> Fault {
     let (deaf, mute) = dice.pick(&[(true, true), (true, false), (false, true)]);
     Fault::Apart { deaf, mute, ms: dice.between(100, 8_000) }
 }
 
-/// One fault. Crashes are what a store is most likely to get wrong, so they come most often.
+/// Draws a random fault. Crashes are what a store is most likely to get wrong, so they come most often.
 fn fault(dice: &mut Dice) -> Fault {
     // Most operations of the disk belong to the log; a flush or a merge comes after many of them.
     let after = |dice: &mut Dice| {

@@ -1,8 +1,7 @@
-//! A process of the world: a runtime of its own with paused time, run a tick at a time.
+//! A simulated process: a tokio runtime with paused time, which the world advances one tick at a time.
 //!
-//! Within a tick all that can run runs, in the order in which it was woken, and timers fire at their millisecond. A
-//! process that is killed is dropped as it stands, with all of its tasks; one that is paused gets no ticks, and
-//! afterwards finds that the clock has jumped.
+//! Within a tick, all runnable tasks run in the order in which they were woken, and due timers fire. Killing
+//! a process drops all its tasks. A paused process gets no ticks, and sees its clock jump when it resumes.
 
 use std::time::Duration;
 
@@ -12,11 +11,10 @@ use tokio::time::Instant;
 /// Length of a tick, milliseconds: tokio's timers are no finer.
 pub(super) const TICK_MS: u64 = 1;
 
-/// See the module's text.
 #[derive(Debug)]
 pub(super) struct Process {
     runtime: Runtime,
-    /// When it began: by its own clock, and by the world's.
+    /// The start time on the runtime's clock, and in the world's milliseconds.
     began: (Instant, u64),
 }
 
@@ -46,7 +44,7 @@ impl Process {
         });
     }
 
-    /// Ends it as it stands.
+    /// Drops all tasks without letting them finish.
     pub(super) fn kill(self) {
         self.runtime.shutdown_background();
     }

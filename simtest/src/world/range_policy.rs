@@ -1,5 +1,5 @@
-//! The range policy of worlds with several groups. Its thresholds are tiny and its periods short, so that the reconciler splits, merges
-//! and moves ranges all the time, beside the [`super::mover`].
+//! The range policy of worlds with several groups. Its thresholds are tiny and its periods short, so that the
+//! reconciler splits, merges and moves ranges all the time, beside the [`super::mover`].
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ pub(super) const COVERAGE: [&str; 4] = ["auto_splits", "auto_merges", "auto_move
 /// How often a leader checks that the cluster has a policy.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-/// Runs in a member's process until it stops: sets a policy if the member leads and the cluster has none. With replica sets the home
-/// group owns no keys, so nothing is pinned to it.
+/// Runs in a member's process until it stops: sets a policy if the member leads and the cluster has none.
+/// With replica sets the home group owns no keys, so nothing is pinned to it.
 pub(super) async fn set(store: Store, mut dice: Dice, has_sets: bool, mut stop: Flag) {
     let mut policy = draw(&mut dice);
     policy.pins.retain(|_| !has_sets);

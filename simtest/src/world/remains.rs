@@ -1,8 +1,8 @@
-//! What is left by a disk that said that it had synced, and had not.
+//! Checks recovery from a power cut on a disk that ignored syncs.
 //!
-//! A lone member can't get back what its disk has lost. It may refuse to start, naming what is damaged. If it starts, it
-//! must have all that was really synced, and at every revision what was there at that revision: a beginning of the
-//! history, with nothing out of it.
+//! A single member cannot get the lost data back. It may refuse to start, naming the corrupt file. If it
+//! starts, it must have a prefix of the history, without gaps, that includes everything that was really
+//! synced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +16,15 @@ use crate::client::Client;
 use crate::history::{History, Outcome};
 use crate::op::{Answer, KeyValue, Range, Refusal, Request};
 
-/// How the member took it.
+/// The outcome of the member's restart.
 #[derive(Debug)]
 pub(super) enum Found {
-    /// It ended by itself, for this reason.
+    /// The member exited with this error.
     Refused(String),
-    /// It served.
+    /// The member started and served this data.
     Served(Read),
 }
 
-/// See the module's text.
 #[derive(Debug)]
 pub(super) struct Remains {
     /// What was acknowledged before this time was synced.
@@ -33,19 +32,19 @@ pub(super) struct Remains {
     pub(super) found: Found,
 }
 
-/// Everything at revision after revision, the newest first.
+/// The store's contents at consecutive revisions, newest first.
 #[derive(Debug, Default)]
 pub(super) struct Read {
     states: Vec<(i64, Vec<KeyValue>)>,
-    /// Why older ones could not be read.
+    /// The error that stopped the reading of older revisions.
     end: Option<Refusal>,
 }
 
-/// Revisions that are read at most.
+/// Maximum number of revisions to read.
 const REVISIONS_MAX: usize = 300;
-/// Pause between two tries while nobody answers.
+/// The pause between retries while the member is down.
 const PAUSE: Duration = Duration::from_millis(50);
-/// gRPC's code for data that is damaged.
+/// The gRPC status code for corrupt data.
 const DATA_LOSS: i32 = 15;
 
 /// Reads what the member has, once it serves.
@@ -74,10 +73,11 @@ pub(super) async fn read(network: Network, read: Arc<Mutex<Option<Read>>>) {
 }
 
 impl Remains {
-    /// Judges it by the `history` before.
+    /// Checks the recovered store against the `history` before the power cut.
     ///
     /// # Errors
-    /// What is wrong.
+    /// If synced data is lost, the store has a state that never existed, or the member exited without naming
+    /// corrupt data.
     pub(super) fn judge(
         self,
         history: &History,
@@ -106,7 +106,7 @@ impl Remains {
         if newest < synced && read.end.as_ref().is_none_or(|end| end.code != DATA_LOSS) {
             return Err(format!("revision {synced} was synced, and is lost: the newest is {newest}"));
         }
-        // Leases go on to end, and make revisions of their own.
+        // Leases keep expiring after the restart, which creates revisions that are not in the history.
         let mut own: Option<&Vec<KeyValue>> = None;
         for (revision, pairs) in read.states.iter().rev() {
             if own.is_none() && judge.pairs(*revision).as_ref() == Some(pairs) {

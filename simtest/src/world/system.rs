@@ -1,7 +1,7 @@
-//! What the system answers in a world: the time, which the world alone moves, and random bytes, from the seed.
+//! The simulated clocks, which only the world advances, and random bytes derived from the seed.
 //!
-//! It is global, because the program's replacements of the system's functions must find it without being told where. All
-//! hosts have the same monotonic clock; the wall clock can be made to jump.
+//! The state is global because the binary's overrides of libc functions take no context argument. All hosts
+//! share one monotonic clock; the wall clock can be made to jump.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -9,9 +9,9 @@ use super::dice;
 
 /// Nanoseconds since the world began.
 static NOW_NANOS: AtomicU64 = AtomicU64::new(0);
-/// How far the wall clock is from where it should be, nanoseconds.
+/// The sum of all injected wall clock jumps.
 static WALL_OFFSET_NANOS: AtomicI64 = AtomicI64::new(0);
-/// Where random bytes come from.
+/// The state of the random number generator.
 static RANDOM: AtomicU64 = AtomicU64::new(0);
 /// Whether there is a world in this process.
 static RUNNING: AtomicBool = AtomicBool::new(false);
@@ -27,13 +27,13 @@ pub fn now_ms() -> u64 {
     NOW_NANOS.load(Ordering::Relaxed) / 1_000_000
 }
 
-/// Begins a world in this process.
+/// Seeds the generator, and switches this process to simulated time and randomness.
 pub fn begin(seed: u64) {
     RANDOM.store(seed, Ordering::Relaxed);
     RUNNING.store(true, Ordering::Relaxed);
 }
 
-/// Whether the system's functions are to answer for the world.
+/// Whether a world has begun, so that the libc overrides must return simulated values.
 #[must_use]
 pub fn is_running() -> bool {
     RUNNING.load(Ordering::Relaxed)
@@ -49,13 +49,13 @@ pub(super) fn jump_wall(ms: i64) {
     WALL_OFFSET_NANOS.fetch_add(ms * 1_000_000, Ordering::Relaxed);
 }
 
-/// What a monotonic clock shows, nanoseconds.
+/// The simulated monotonic clock, in nanoseconds.
 #[must_use]
 pub fn monotonic_nanos() -> u64 {
     MONOTONIC_BASE_NANOS + NOW_NANOS.load(Ordering::Relaxed)
 }
 
-/// What the wall clock shows, nanoseconds since 1970.
+/// The simulated wall clock, in nanoseconds since the Unix epoch.
 #[must_use]
 pub fn wall_nanos() -> i64 {
     let now = i64::try_from(NOW_NANOS.load(Ordering::Relaxed)).unwrap_or(i64::MAX);

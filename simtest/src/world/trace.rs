@@ -1,7 +1,7 @@
-//! What happens in a world, line by line: hashed as it runs, and kept as text if somebody wants to read it.
+//! The event log of a world. It is always hashed, and optionally written out as text.
 //!
-//! Two runs of one seed have the same lines. A line begins with the time in milliseconds and the part of the world
-//! that speaks: `net`, `disk`, `member`, `fault`, `world`.
+//! Two runs of one seed produce the same lines. Each line starts with the time in milliseconds and its
+//! source: `net`, `disk`, `member`, `client`, `fault` or `world`.
 
 use std::fmt::{Arguments, Write as _};
 use std::io::Write;
@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::system;
 
-/// See the module's text. Clones write to the same trace.
+/// A handle to a world's event log. Clones write to the same log.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<Inner>>);
 
@@ -21,11 +21,11 @@ struct Inner {
     lines: u64,
     line: String,
     text: Option<Box<dyn Write + Send>>,
-    /// The last lines, oldest first, for whoever reads a failure.
+    /// The last events, oldest first, for failure reports.
     recent: std::collections::VecDeque<String>,
 }
 
-/// Lines of events kept for the reading of a failure.
+/// Number of events kept for failure reports.
 const RECENT_MAX: usize = 60;
 
 impl std::fmt::Debug for Trace {
@@ -47,12 +47,12 @@ impl Trace {
         })))
     }
 
-    /// Adds a line that is one of very many.
+    /// Logs a frequent operation, such as a packet or a disk write.
     pub fn line(&self, part: &str, what: Arguments<'_>) {
         self.0.lock().add(part, what);
     }
 
-    /// Adds a line that tells what happened to the world: few, and shown with a failure.
+    /// Logs a notable event, and also keeps it for failure reports.
     pub fn event(&self, part: &str, what: Arguments<'_>) {
         let mut inner = self.0.lock();
         inner.add(part, what);
@@ -76,10 +76,10 @@ impl Trace {
         self.0.lock().recent.iter().cloned().collect()
     }
 
-    /// Writes out the text.
+    /// Flushes the text output, if there is one.
     ///
     /// # Errors
-    /// What the system says.
+    /// The writer's I/O error.
     pub fn flush(&self) -> std::io::Result<()> {
         self.0.lock().text.as_mut().map_or(Ok(()), |text| text.flush())
     }
@@ -88,7 +88,7 @@ impl Trace {
 impl Inner {
     fn add(&mut self, part: &str, what: Arguments<'_>) {
         self.line.clear();
-        // Memory takes what is written.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.line, "{} {part} {what}", system::now_ms());
         self.hash.update(self.line.as_bytes());
         self.lines += 1;

@@ -1,16 +1,21 @@
-//! An exhaustive model of read confirmation, restored followers and deferred commit notices (`docs/internals/replication.md`).
+//! An exhaustive model of read confirmation, restored followers and deferred commit notices
+//! (`docs/internals/replication.md`).
 //!
-//! A leader replicates its log to two followers while one linearizable read runs, at the leader or at a follower. The followers may elect
-//! one of themselves and commit a write, unnoticed by the leader, and may be restored from older copies of their directories.
+//! A leader replicates its log to two followers while one linearizable read runs, at the leader or at a
+//! follower. The followers may elect one of themselves and commit a write, unnoticed by the leader, and may
+//! be restored from older copies of their directories.
 //!
-//! A request arrives in the step that sends it, at any time or never. Acknowledgements of entries, the end of a round and both messages of
-//! a follower's read may be late. Timeouts, changes of membership, state transfer and the durability of writes are left out.
+//! A request arrives in the step that sends it, at any time or never. Acknowledgements of entries, the end of
+//! a round and both messages of a follower's read may be late. Timeouts, changes of membership, state
+//! transfer and the durability of writes are left out.
 //!
 //! INVARIANTS
-//! * A read sees all that any member had applied when it began, unless it counts a follower whose restore is undetectable.
+//! * A read sees all that any member had applied when it began, unless it counts a follower whose restore is
+//!   undetectable.
 //! * A confirmed read never waits for the timer of a commit notice.
 //!
-//! READING ORDER: `world`: the state and the faults. `replication`: appends, notices and quarantines. `read`: the read.
+//! READING ORDER: `world`: the state and the faults. `replication`: appends, notices and quarantines. `read`:
+//! the read.
 
 mod read;
 mod replication;
@@ -26,7 +31,7 @@ use world::World;
 enum Bug {
     /// A read's round accepts openraft's time of a follower's last response.
     ReadByHeartbeatTime,
-    /// So does the round that ends a quarantine.
+    /// The round that ends a quarantine accepts openraft's time of a follower's last response.
     ReadmitByHeartbeatTime,
     /// A quarantine ends without a round if both followers are in it.
     ReadmitWithoutQuorum,
@@ -47,7 +52,7 @@ enum Bug {
     NoticeNotReleased,
 }
 
-/// What may happen in a history. All of it at once has too many states for a test.
+/// The faults that a history may contain. All of them together would have too many states for a test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scenario {
     /// No faults. Notices are deferred, and each member applies at its own pace.
@@ -76,7 +81,7 @@ enum Violation {
     ReadWaitsForTimer,
 }
 
-/// Takes one possible change of the current state.
+/// A callback that receives each possible transition from the current state.
 type Step<'a> = dyn FnMut(&dyn Fn(&mut World)) + 'a;
 
 /// Visits every reachable state. Returns them, or the first violation.

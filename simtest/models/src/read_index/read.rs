@@ -12,7 +12,8 @@ pub(super) struct Request {
     is_at_follower: bool,
     /// The read index, once the leader has chosen it.
     index: u8,
-    /// For the checker alone: what it must see, and whether it has counted a follower whose restore is undetectable.
+    /// Used only by the checker: the index that the read must see, and whether it counted a follower whose
+    /// restore is undetectable.
     visible: u8,
     is_excused: bool,
 }

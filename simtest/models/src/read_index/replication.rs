@@ -1,4 +1,5 @@
-//! Appends, commit notices, heartbeats and quarantines: `network`, `notices` and `reversions` of `raft/src/consensus/`, and openraft.
+//! Appends, commit notices, heartbeats and quarantines: `network`, `notices` and `reversions` of
+//! `raft/src/consensus/`, and openraft.
 
 use super::read::Read;
 use super::world::{LAST, OWN, Readmission, Round, World};
@@ -65,7 +66,8 @@ impl World {
         is_match
     }
 
-    /// Sends the entries up to `last`, if any, and the commit index. Returns whether the follower accepts them.
+    /// Sends the entries up to `last`, if any, and the commit index. Returns whether the follower accepts
+    /// them.
     fn send(&mut self, n: usize, last: u8, rules: Rules) -> bool {
         if !self.deliver(n, self.progress[n].sent) {
             return false;
@@ -103,7 +105,8 @@ impl World {
         let (sent, is_undetectable) =
             (self.progress.map(|progress| progress.sent), self.followers[n].is_undetectable);
         if let Some(round) = self.round_by_heartbeat_time(rules) {
-            // openraft's `drain_acked` dates a response by the last queued request that ends at or before its log id.
+            // openraft's `drain_acked` dates a response by the last queued request that ends at or before its
+            // log id.
             round.has_quorum |= round.notice_after[n] == index && !is_undetectable;
             if commits {
                 round.notice_after = sent;

@@ -3,7 +3,8 @@
 use super::read::{READER, Read};
 use super::{Rules, Scenario, Step};
 
-/// The index of a write that the previous leader applied. All members have it, and none knows yet that it is committed.
+/// The index of a write that the previous leader applied. All members have it, and none knows yet that it is
+/// committed.
 const INHERITED: u8 = 1;
 /// The leader's first entry.
 pub(super) const OWN: u8 = 2;
@@ -14,15 +15,16 @@ pub(super) const NEW: u8 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Follower {
-    /// How much of the leader's log it has.
+    /// The last index of the leader's log that this follower has.
     pub(super) log: u8,
     pub(super) applied: u8,
     pub(super) is_in_next_term: bool,
     /// No request of the leader has matched its log since it started.
     pub(super) is_unmatched: bool,
     is_restored: bool,
-    /// For the checker alone: it forgot a vote, but no entry whose acknowledgement the leader had received, and was not quarantined since.
-    /// All that it and the leader know is then the same as after a restart with the third member down, when they must serve.
+    /// Used only by the checker. The follower forgot a vote, but no entry whose acknowledgement the leader
+    /// had received, and was not quarantined since. It and the leader cannot distinguish that from a restart
+    /// with the third member down, after which they must serve.
     pub(super) is_undetectable: bool,
 }
 
@@ -32,13 +34,13 @@ pub(super) struct Progress {
     /// openraft's matching index. The acknowledgements of `matching + 1..=sent` are in flight.
     pub(super) matching: u8,
     pub(super) sent: u8,
-    /// The highest index that it acknowledged since its readmission.
+    /// The highest index that the follower has acknowledged since its readmission.
     pub(super) acknowledged: u8,
     pub(super) is_quarantined: bool,
     pub(super) is_readmitted: bool,
     /// The commit index in the last append or notice. A notice is held while the leader's is higher.
     pub(super) sent_commit: u8,
-    /// The highest read index that it was given.
+    /// The highest read index that the follower was given.
     pub(super) awaited: u8,
 }
 
@@ -47,7 +49,8 @@ pub(super) struct Progress {
 pub(super) struct Round {
     /// A follower that counts has responded: with the leader, that is a quorum.
     pub(super) has_quorum: bool,
-    /// Only for the bugs that use openraft's times: the index that a notice follows, if it was queued during the round.
+    /// Only for the bugs that use openraft's times: the index that a notice follows, if it was queued during
+    /// the round.
     pub(super) notice_after: [u8; 2],
 }
 
@@ -102,7 +105,7 @@ impl World {
             Scenario::TwoRestores => 2,
         };
         if !self.is_deposed() {
-            // The one with the longer log wins, and commits its write.
+            // The follower with the longer log wins, and commits its write.
             step(&|world| world.followers.iter_mut().for_each(|follower| follower.is_in_next_term = true));
         }
         for (n, follower) in self.followers.iter().enumerate().take(restorable) {
@@ -113,7 +116,8 @@ impl World {
         }
     }
 
-    /// Restarts a follower on a copy from the leader's term. Acknowledgements that it has sent may still arrive.
+    /// Restarts a follower on a copy from the leader's term. Acknowledgements that it has sent may still
+    /// arrive.
     fn restore(&mut self, n: usize, log: u8) {
         let is_undetectable = self.followers[n].is_in_next_term && log >= self.progress[n].acknowledged;
         self.followers[n] =

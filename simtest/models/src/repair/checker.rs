@@ -1,4 +1,5 @@
-//! The invariants. Those of elections and commits fail as soon as a majority could break them, whether or not it goes on to do so.
+//! The invariants. Those of elections and commits fail as soon as a majority could break them, whether or not
+//! it goes on to do so.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ pub(super) enum Violation {
     TwoLeaders,
     /// Two entries have the same term and index.
     EntryIdReused,
-    /// A committed entry binds no majority, so a leader without it can be elected.
+    /// A committed entry is no longer on a majority, so a leader without it can be elected.
     CommitLost,
     LastCopyDeleted,
     /// Two members are without a store, each by the consent of a majority.
@@ -21,16 +22,18 @@ pub(super) enum Violation {
     ServesDiverged,
 }
 
-/// The facts of a history, which no member reads.
+/// The checker's record of a history. Members cannot read it.
 #[derive(Debug, Default)]
 pub(super) struct Checker {
-    /// The leader of each term of which some member knows an entry. A term that has left no trace may be used again.
+    /// The leader of each term of which some member knows an entry. A term that has left no trace may be used
+    /// again.
     pub(super) leaders: Vec<(Term, usize)>,
     /// The log up to each entry that a leader has committed in its own term.
     pub(super) commits: Vec<Vec<Term>>,
     /// Entries that were taken for torn writes. Their loss is the stated exception.
     pub(super) torn: Vec<EntryId>,
-    /// Members with the consent or promise of a peer that became corrupt after its scrub. No rule can prevent that.
+    /// Members with the consent or promise of a peer that became corrupt after its scrub. No rule can prevent
+    /// that.
     pub(super) outdated_consents: BTreeSet<usize>,
     /// The causes of the completed rebuilds.
     pub(super) rebuilds: BTreeSet<&'static str>,
@@ -71,7 +74,8 @@ impl World {
         require(holders.count() == 1, Violation::EntryIdReused)
     }
 
-    /// Some member must still supply each committed entry that the deleted store `old` did. A torn one counts after a divergence.
+    /// Some member must still supply each committed entry that the deleted store `old` did. A torn one counts
+    /// after a divergence.
     pub(super) fn check_deletion(&self, old: &Member) -> Result<(), Violation> {
         let is_protected =
             |commit: &&Vec<Term>| old.log.starts_with(commit) && (old.has_diverged || !self.is_torn(commit));

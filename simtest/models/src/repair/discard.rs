@@ -1,7 +1,7 @@
 //! The discard of a store on a disk without room for two. The member has stopped raft, so its reach is final.
 //!
-//! It needs the consent of a majority, or one peer's promise to keep its store. The model allows a promise at any time, and not only
-//! when no majority consents.
+//! It needs the consent of a majority, or one peer's promise to keep its store. The model allows a promise at
+//! any time, and not only when no majority consents.
 
 use super::Bug;
 use super::checker::Violation;
@@ -49,7 +49,7 @@ impl World {
         Ok(())
     }
 
-    /// Leaves only the vote and the reach.
+    /// Deletes the member's data. It still knows its vote and its reach, the id of its last entry.
     pub(super) fn delete_store(&mut self, n: usize) -> Result<(), Violation> {
         let old = self.members[n].clone();
         self.members[n].corrupt = (1..=old.log.len()).collect();

@@ -1,13 +1,17 @@
-//! A seeded model of rebuilding a store (`docs/internals/repair.md`), in one raft group of three or five members.
+//! A seeded model of rebuilding a store (`docs/internals/repair.md`), in one raft group of three or five
+//! members.
 //!
-//! Entries rot, and members forget their vote or the end of their log. A survey reaches one member at a time, while raft and the faults go
-//! on. A rebuild may choose any image and any last entry that the rules allow, not only the newest.
+//! Entries rot, and members forget their vote or the end of their log. A survey reaches one member at a time,
+//! while raft and the faults go on. A rebuild may choose any image and any last entry that the rules allow,
+//! not only the newest.
 //!
-//! A request arrives in the step that sends it, at any time or never. Votes and acknowledgements count for as long as their receiver runs.
-//! Copy and swap are one step. Changes of membership, purges and the parsing of corrupt files are left out.
+//! A request arrives in the step that sends it, at any time or never. Votes and acknowledgements count for as
+//! long as their receiver runs. Copy and swap are one step. Changes of membership, purges and the parsing of
+//! corrupt files are left out.
 //!
-//! READING ORDER: `world`: the state and the faults. `raft`: elections and replication. `rebuild`, `discard`: the rules.
-//! `checker`: the invariants. `run`: seeded histories. `tests`: those, and scripts of the races that seeds seldom draw.
+//! READING ORDER: `world`: the state and the faults. `raft`: elections and replication. `rebuild`, `discard`:
+//! the rules. `checker`: the invariants. `run`: seeded histories. `tests`: those, and scripts of the races
+//! that seeds seldom draw.
 
 mod checker;
 mod discard;
@@ -29,7 +33,7 @@ enum Bug {
     ImageOverridesReach,
     /// A majority's responses replace an unknown reach or vote.
     MajorityResponds,
-    /// One round of responses does.
+    /// A single round of responses is enough to replace an unknown reach or vote.
     SingleRound,
     /// Responses from before the member stopped count.
     SurveyBeforeStop,
@@ -47,7 +51,7 @@ enum Bug {
     ConsentToSeveral,
     /// Peers need not have applied the reach.
     ConsentBeforeApply,
-    /// Nor is the reach saved.
+    /// Like `ConsentBeforeApply`, and the member also forgets its reach when it discards its store.
     DiscardForgetsReach,
     /// A member discards a store that it has promised to keep.
     PromiseIgnored,

@@ -19,8 +19,8 @@ struct Inventory {
 
 /// Two rounds of responses, by peer. The second starts when the first is complete.
 ///
-/// Within one round, a leader or candidate may add a peer that has responded to the forgotten acknowledgement or vote, and stop before
-/// it responds itself. The second round sees that peer again.
+/// Within one round, a leader or candidate may add a peer that has responded to the forgotten acknowledgement
+/// or vote, and stop before it responds itself. The second round sees that peer again.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Survey([BTreeMap<usize, Inventory>; 2]);
 

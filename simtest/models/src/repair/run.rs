@@ -7,7 +7,7 @@ use super::checker::Violation;
 use super::world::{Role, Step, World};
 
 const STEPS_PER_MEMBER: usize = 120;
-/// Beside the bits of the faults: members also request promises.
+/// An extra bit in the fault mask, which lets members request promises.
 const PROMISES: u8 = 1 << 7;
 
 /// Returns the final state, or the first violation with the steps up to it.
@@ -30,7 +30,7 @@ pub(super) fn run(seed: u64, members: usize, bug: Option<Bug>) -> Result<World, 
     Ok(world)
 }
 
-/// `enabled` has a bit for each fault.
+/// Draws a fault for member `n`. `enabled` has a bit for each kind.
 fn fault(world: &World, n: usize, enabled: u8, rng: &mut Rng) -> Option<Step> {
     let index = world.members[n].log.len().saturating_sub(rng.usize(..3));
     let faults = [

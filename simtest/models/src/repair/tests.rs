@@ -1,4 +1,4 @@
-//! The rules keep the invariants, and each is needed.
+//! Tests that the rules preserve the invariants, and that each rule is needed.
 
 use std::collections::BTreeSet;
 

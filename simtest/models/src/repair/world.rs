@@ -35,7 +35,8 @@ pub(super) enum Role {
     Stopped,
 }
 
-/// `term`, `vote` and `log` are what the member has promised. Only the checker reads the parts that it has forgotten.
+/// `term`, `vote` and `log` are what the member has promised. Only the checker reads the parts that it has
+/// forgotten.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Member {
     pub(super) role: Role,
@@ -55,7 +56,7 @@ pub(super) struct Member {
     pub(super) consents: Vec<usize>,
     /// The peer that has promised to keep its store for this member.
     pub(super) keeper: Option<usize>,
-    /// The members to which this one has promised that. Durable, and no part of the store.
+    /// The members for which this one has promised to keep its store. It is persisted outside the store.
     pub(super) keeps_for: BTreeSet<usize>,
     pub(super) survey: Survey,
 }

@@ -1,9 +1,12 @@
-//! What the home leader coordinates with locks: transactions over sets, revocations, permission changes and the slices of a move.
+//! What the home leader coordinates with locks: transactions over sets, revocations, permission changes and
+//! the slices of a move.
 //!
-//! Each waits for earlier ones that conflict, locks, fetches rows, and is decided. A slice first sends its rows to the target. A
-//! revocation starts over with more locks until the attachments that it fetched cannot change.
+//! Each waits for earlier ones that conflict, locks, fetches rows, and is decided. A slice first sends its
+//! rows to the target. A revocation starts over with more locks until the attachments that it fetched cannot
+//! change.
 //!
-//! One that needs a set without a quorum is stalled: it releases its locks, takes none, and no other waits for it.
+//! One that needs a set without a quorum is stalled: it releases its locks, takes none, and no other waits
+//! for it.
 
 use super::cluster::Cluster;
 use super::entry::{Entry, Item, Lock, Move, Rows, SET_OF, TxnId, sets_of};
@@ -15,14 +18,14 @@ use crate::entry::{Group, Index, KEYS, LEASES, Lease};
 use crate::request::{Command, Request, Write};
 use crate::set::Set;
 
-/// Keys of a slice at most.
+/// Maximum number of keys in one slice of a move.
 const SLICE_KEYS_MAX: usize = 2;
 
 pub(super) struct Transaction {
     request: Request,
-    /// Of all its phases.
+    /// The keys of all phases so far.
     keys: Set,
-    /// Once it has started.
+    /// Assigned when the first phase starts.
     id: Option<TxnId>,
     locks: Vec<Lock>,
     /// The last batch that was proposed when its phase started.
@@ -142,7 +145,7 @@ impl HomeLeader {
         }
     }
 
-    /// Sends what a transaction waits for, again if it was sent before.
+    /// Sends or resends the requests that a transaction is waiting on.
     pub(super) fn pursue(&mut self, cluster: &mut Cluster, at: usize) {
         let txn = &self.across[at];
         let applied = self.applied(cluster);
@@ -172,7 +175,7 @@ impl HomeLeader {
         }
     }
 
-    /// Goes on with each transaction that has all its rows.
+    /// Advances each transaction that has all its rows.
     pub(super) fn decide_ready(&mut self, cluster: &mut Cluster) {
         let is_ready =
             |txn: &Transaction| matches!(&txn.stage, Stage::Fetching(fetch) if fetch.sets.is_empty());
@@ -209,7 +212,8 @@ impl HomeLeader {
         }
     }
 
-    /// A cut of the next batch passes rows. If their slice still runs, that batch assigns it, after all its cuts.
+    /// A cut of the next batch passes rows. If their slice still runs, that batch assigns it, after all its
+    /// cuts.
     pub(super) fn rows_passed(&mut self, cluster: &mut Cluster, group: Group, index: Index, id: TxnId) {
         let takes_any = cluster.probe.has(Bug::LateRowsAdopted);
         let slice = self.across.iter().enumerate().find_map(|(at, txn)| match &txn.stage {
@@ -305,7 +309,7 @@ impl HomeLeader {
             cluster.probe.count(if has_group { Event::FurtherGroup } else { Event::FurtherPhase });
             let mut txn = self.across.remove(at);
             txn.keys = txn.keys | attached;
-            // Ahead of all that wait, since they may wait for its locks.
+            // Queue it first, since the waiting transactions may be blocked by its locks.
             return self.across.insert(0, txn);
         }
         let request = self.end(cluster, at);
@@ -320,7 +324,8 @@ impl HomeLeader {
         }
     }
 
-    /// The server fetches no rows for this, so it opens every lease that the keys can have.
+    /// Moves keys within a set. The server fetches no rows for that, so it opens every lease that the keys
+    /// may have.
     fn move_within(&mut self, cluster: &mut Cluster, at: usize, keys: Set, group: Group) {
         cluster.probe.count(Event::MoveWithinSet);
         self.end(cluster, at);

@@ -1,4 +1,5 @@
-//! The single store that the cluster must behave as. It executes each request in the order of the committed home log.
+//! The single store that the cluster must behave as. It executes each request in the order of the committed
+//! home log.
 //!
 //! PROMISES
 //! * Every request has the effects that it has on the single store, so no key outlives its lease.
@@ -14,7 +15,7 @@ use crate::request::{Op, Request, Row};
 use crate::set::Set;
 
 pub(super) struct Checker {
-    /// After the last committed batch.
+    /// The state after the last committed batch.
     pub(super) state: State,
     pub(super) plain: Plain,
     pub(super) removed: Set,

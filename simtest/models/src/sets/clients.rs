@@ -12,7 +12,7 @@ use crate::set::Set;
 /// Clients send no more while this many writes, reads or transactions are pending.
 const PENDING_MAX: usize = 4;
 
-/// The kind of a run. Rates are in 10,000 steps.
+/// The mix of requests and faults in a run. Rates are per 10,000 steps.
 #[derive(Default)]
 pub(super) struct Mix {
     pub(super) writes: u32,
@@ -20,9 +20,9 @@ pub(super) struct Mix {
     pub(super) moves: u32,
     pub(super) compactions: u32,
     pub(super) faults: u32,
-    /// Of the puts, those with a lease.
+    /// The percentage of puts that have a lease.
     pub(super) leased_percent: u32,
-    /// Of the steps of reads, watches and revocations, those that are put off.
+    /// The percentage of steps that reads, watches and revocations skip.
     pub(super) delayed_percent: u32,
     /// For each member, the share of its steps that it misses.
     pub(super) slow_percent: [u32; SETS * REPLICAS],
@@ -49,7 +49,7 @@ impl Mix {
 
 #[derive(Default)]
 pub(super) struct Clients {
-    /// Those that no evaluator has taken.
+    /// The writes that no evaluator has accepted yet.
     pub(super) writes: Vec<Request>,
     pub(super) reads: Vec<Read>,
     pub(super) stream: Stream,

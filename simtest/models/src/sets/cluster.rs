@@ -1,4 +1,5 @@
-//! What leaders and clients act on: the logs, the members and the messages between them. It knows no leader and no client.
+//! What leaders and clients act on: the logs, the members and the messages between them. It knows no leader
+//! and no client.
 
 use super::Probe;
 use super::checker::Checker;
@@ -11,7 +12,7 @@ use crate::entry::{Group, Index, KEYS, MemberId};
 use crate::request::{Command, Request};
 use crate::set::Set;
 
-/// Messages under way at most; a further one is lost.
+/// Maximum number of messages in flight. Further ones are dropped.
 const MESSAGES_MAX: usize = 8;
 
 pub(super) struct Cluster {
@@ -48,7 +49,7 @@ impl Cluster {
         (0..KEYS).collect()
     }
 
-    /// At least one.
+    /// A random non-empty set of keys.
     pub(super) fn some_keys(&mut self) -> Set {
         (0..self.probe.rng.usize(1..=KEYS)).map(|_| self.probe.rng.usize(..KEYS)).collect()
     }

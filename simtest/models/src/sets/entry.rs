@@ -7,11 +7,11 @@ use crate::set::Set;
 pub(super) type SetId = usize;
 
 pub(super) const SETS: usize = 3;
-/// Members of each set. Member `id` is in set `id / REPLICAS`.
+/// Number of members in each set. Member `id` is in set `id / REPLICAS`.
 pub(super) const REPLICAS: usize = 3;
-/// The groups that own keys; the home group is not among them.
+/// Number of groups that own keys, which excludes the home group.
 pub(super) const GROUPS: usize = 4;
-/// Set 1 has two groups, so that keys also move within a set.
+/// The set of each group. Set 1 has two groups, so that keys also move within a set.
 pub(super) const SET_OF: [SetId; GROUPS] = [0, 1, 2, 1];
 
 pub(super) fn groups_of(set: SetId) -> Set {
@@ -60,12 +60,12 @@ pub(super) struct Prefix {
 /// A move between sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Move {
-    /// How many came before it.
+    /// The number of earlier moves between sets.
     pub(super) number: u32,
     /// The cluster's revision when it happened.
     pub(super) revision: Revision,
     pub(super) keys: Set,
-    /// Those that exist, so the source releases them without reading.
+    /// The moved keys that exist. Listing them lets the source release them without a read.
     pub(super) live: Set,
     pub(super) from: SetId,
     pub(super) to: SetId,
@@ -94,7 +94,8 @@ pub(super) enum Item {
     Permit(Set),
     /// Replaces the job of moving keys to a group.
     Job(Set, Group),
-    /// Between sets it has the move, and the index of the rows in the group's log.
+    /// Assigns keys to a group. For a move between sets, `transfer` has the move and the index of its rows in
+    /// the group's log.
     Assign {
         keys: Set,
         group: Group,
@@ -117,17 +118,17 @@ pub(super) struct Batch {
     pub(super) items: Vec<Item>,
 }
 
-/// What is committed.
+/// The committed entries of all logs.
 pub(super) struct Logs {
-    /// Batch 0 is empty.
+    /// The home log. Batch 0 is an empty placeholder.
     pub(super) home: Vec<Batch>,
     pub(super) groups: [Vec<Entry>; GROUPS],
 }
 
-/// What an item means for an index.
+/// An item's effect on a member's key index.
 pub(super) enum Change<'a> {
     Txn(Revision, &'a [Op]),
-    /// With the group and the index of the entry that has its rows.
+    /// A move between sets, with the group and log index of the entry that has its rows.
     Move(Move, Group, Index),
 }
 

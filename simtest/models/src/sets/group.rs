@@ -1,4 +1,5 @@
-//! The leader of a group that owns keys: it evaluates writes, appends locks and rows, and reports its commits.
+//! The leader of a group that owns keys: it evaluates writes, appends locks and rows, and reports its
+//! commits.
 
 use super::cluster::Cluster;
 use super::entry::{Entry, GROUPS, Lock, Prefix, SET_OF, TxnId};
@@ -11,7 +12,7 @@ use crate::set::Set;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GroupLeader {
     pub(super) member: MemberId,
-    /// The index of its fence.
+    /// The log index of this leader's fence.
     fence: Index,
     /// The number of entries at its last report.
     reported: Index,
@@ -25,12 +26,12 @@ pub(super) struct Report {
     pub(super) rows: Vec<(Index, TxnId)>,
 }
 
-/// It may be lost, late or out of order.
+/// A message between leaders. It may be lost, delayed or reordered.
 #[derive(Debug)]
 pub(super) enum Message {
-    /// From the home leader.
+    /// The home leader's request that a group append an entry.
     Append(Group, Entry),
-    /// To the home leader.
+    /// A group leader's commit report to the home leader.
     Report(Group, Report),
 }
 

@@ -12,18 +12,18 @@ use crate::entry::{Group, Index, MemberId};
 use crate::request::{Command, Request};
 use crate::set::Set;
 
-/// Batches in flight at most.
+/// Maximum number of proposed but uncommitted batches.
 const IN_FLIGHT_MAX: usize = 2;
 
-/// All of it ends with the leader.
+/// The home leader's in-memory state, which is lost when the leader changes.
 pub(super) struct HomeLeader {
     pub(super) member: MemberId,
-    /// Otherwise it has crashed, and only its batches in flight matter.
+    /// False after a crash, when only the batches in flight still matter.
     pub(super) is_leading: bool,
     /// The state after all that it has proposed.
     pub(super) ahead: State,
     pub(super) in_flight: VecDeque<Batch>,
-    /// The next batch.
+    /// The batch that is being built.
     batch: Batch,
     pub(super) requests: Vec<Request>,
     /// Sets to add (`true`) or remove.
@@ -31,7 +31,7 @@ pub(super) struct HomeLeader {
     pub(super) across: Vec<Transaction>,
     /// The next transaction's number.
     pub(super) next: u32,
-    /// The highest of each group.
+    /// The most advanced report from each group.
     reports: [Report; GROUPS],
 }
 
@@ -155,7 +155,7 @@ impl HomeLeader {
                     self.push(cluster, Item::Compact { revision, history: point.max(self.ahead.history) });
                 }
             }
-            // Rejected.
+            // The lease already exists or the target group does not, so the request is rejected.
             Command::Grant(_) | Command::Move(..) => {}
             other => unreachable!("no client sends {other:?}"),
         }

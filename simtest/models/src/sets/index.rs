@@ -8,7 +8,7 @@ use crate::entry::{KEYS, Key, Revision};
 use crate::request::Row;
 use crate::set::Set;
 
-/// Where a version sorts: by revision, and there the change before the transfers.
+/// The sort key of a version. Within a revision, the write sorts before the transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position(Revision, u32);
 
@@ -23,7 +23,7 @@ impl Position {
         Position(revision, u32::MAX)
     }
 
-    /// Before the transfers, unless `is_after`.
+    /// The position before the transfers of `revision`, or after them if `is_after` is set.
     pub(super) fn of(revision: Revision, is_after: bool) -> Position {
         if is_after { Position::after_transfers(revision) } else { Position::before_transfers(revision) }
     }
@@ -35,7 +35,7 @@ impl Position {
     }
 }
 
-/// For each key in ascending order; `None` is a tombstone.
+/// The versions of each key, oldest first. `None` is a tombstone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions([Vec<(Position, Option<Row>)>; KEYS]);
 
@@ -48,7 +48,7 @@ impl Versions {
         keys.iter().filter_map(|key| Some((key, self.get(key, at)?))).collect()
     }
 
-    /// The keys that take space.
+    /// The keys that have any stored version, including tombstones.
     pub(super) fn stored(&self) -> Set {
         (0..KEYS).filter(|key| !self.0[*key].is_empty()).collect()
     }
@@ -67,7 +67,8 @@ impl Versions {
         }
     }
 
-    /// Indexes a change for a member of `set`. `holds` says if the set gets the effect on a key at a revision.
+    /// Indexes a change for a member of `set`. `holds` says if the set gets the effect on a key at a
+    /// revision.
     pub(super) fn take(
         &mut self,
         change: &Change<'_>,

@@ -1,9 +1,10 @@
 //! One member: it receives the home log, applies it, flushes and crashes.
 //!
-//! Requests read the index while a batch is applied, so applying has three steps: the batch's moves are announced, its versions are
-//! indexed, and its state is published.
+//! Requests read the index while a batch is applied, so applying has three steps: the batch's moves are
+//! announced, its versions are indexed, and its state is published.
 //!
-//! PROMISES: a cut has the count and the locks of its entries, and a member's index has exactly the keys that its set holds.
+//! PROMISES: a cut has the count and the locks of its entries, and a member's index has exactly the keys that
+//! its set holds.
 
 use super::cluster::Cluster;
 use super::entry::{Entry, Item, Logs, REPLICAS, SET_OF, SetId, groups_of};
@@ -32,12 +33,12 @@ pub(super) struct Member {
     pub(super) flushed: Store,
     /// The state after the batch that is being applied, and its versions until they are indexed.
     pub(super) applying: Option<(State, Option<Versions>)>,
-    /// The end of its home log.
+    /// The last index of the home log that the member has received.
     pub(super) received: Index,
-    /// It has not joined yet, or was replaced. The other fields mean nothing.
+    /// Whether the member has not joined yet, or was replaced. The other fields are then meaningless.
     pub(super) is_empty: bool,
     pub(super) is_unavailable: bool,
-    /// It runs a binary that does not know sets.
+    /// Whether the member runs a binary without support for sets.
     pub(super) is_old: bool,
 }
 
@@ -102,7 +103,7 @@ impl Member {
 }
 
 impl Cluster {
-    /// One step of applying.
+    /// Performs the next of the three steps of applying a batch: announce, index, publish.
     pub(super) fn apply(&mut self, id: MemberId) {
         let member = &mut self.members[id];
         match member.applying.take() {

@@ -10,7 +10,7 @@ macro_rules! bugs {
         }
 
         impl Bug {
-            /// All of them.
+            /// Every bug that can be planted in this model.
             pub const ALL: &[Bug] = &[$(Bug::$name,)+];
         }
     };

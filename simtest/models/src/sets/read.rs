@@ -1,6 +1,8 @@
-//! Reads at a gateway. A list goes page by page, each routed anew. A count goes to all holders, with one epoch.
+//! Reads at a gateway. A list goes page by page, each routed separately. A count goes to all holders, with
+//! one epoch.
 //!
-//! PROMISES: a read returns what the single store had at its revision, and fails only if that revision is compacted.
+//! PROMISES: a read returns what the single store had at its revision, and fails only if that revision is
+//! compacted.
 
 use super::cluster::Cluster;
 use super::entry::{REPLICAS, Rows};

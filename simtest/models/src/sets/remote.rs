@@ -1,7 +1,7 @@
 //! Requests for rows, and how a holder serves them.
 //!
-//! A holder reads and checks in one step here. In the server time passes between them, so it must check for a compaction after
-//! reading too: one may have dropped the move that the read saw.
+//! A holder reads and checks in one step here. In the server time passes between them, so it must check for a
+//! compaction after reading too: one may have dropped the move that the read saw.
 //!
 //! PROMISES: unless the revision is compacted, a holder lists every move after the request's epoch.
 
@@ -16,7 +16,7 @@ use crate::set::Set;
 pub(super) enum At {
     /// Under a lock: the newest rows, once this batch is applied.
     Newest(Index),
-    /// With the number of moves that the gateway has applied.
+    /// The rows at `revision`. `epoch` is the number of moves that the gateway has applied.
     Revision { revision: Revision, epoch: u32 },
 }
 
@@ -25,7 +25,7 @@ pub(super) enum At {
 pub(super) struct Fetch {
     pub(super) at: At,
     pub(super) keys: Set,
-    /// Those that have not responded.
+    /// The sets that have not responded yet.
     pub(super) sets: Set,
     pub(super) rows: Rows,
 }

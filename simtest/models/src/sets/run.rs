@@ -1,7 +1,9 @@
-//! One run: a seed decides the mix of requests and faults, and what happens next. Then faults end, and everything must finish.
+//! One run: a seed decides the mix of requests and faults, and what happens next. Then faults end, and
+//! everything must finish.
 //!
 //! PROMISES
-//! * Without faults all requests and moves finish, no lock remains, the watchers catch up, and all members apply the whole log.
+//! * Without faults all requests and moves finish, no lock remains, the watchers catch up, and all members
+//!   apply the whole log.
 //! * After a write and a compaction, no set stores anything of another set's keys.
 //! * While a set other than set 0 is dead, the writes, reads and revocations that do not need it finish.
 
@@ -22,7 +24,7 @@ pub type Plan = runner::Plan<Bug>;
 /// The result of a run.
 pub type Outcome = runner::Outcome<Tally>;
 
-/// Runs a plan.
+/// Runs the model of replica sets for one seed, and checks its promises.
 pub fn run(plan: Plan) -> Outcome {
     runner::run::<World>(plan)
 }
@@ -72,7 +74,7 @@ struct World {
 }
 
 impl World {
-    /// One thing that a healthy cluster does.
+    /// Performs one random step of normal operation.
     fn step(&mut self) {
         let World { cluster, home, groups, clients, mix } = self;
         let (id, group) =
@@ -186,7 +188,8 @@ impl World {
         }
     }
 
-    /// A compaction passes a move only after a later write.
+    /// Checks that a compaction frees the keys that have moved away. It writes first, since a compaction
+    /// passes a move only after a later write.
     fn free_space(&mut self) {
         self.clients.send_put(&mut self.cluster, Set::of(0));
         self.settle("a write", World::is_at_rest);
@@ -207,7 +210,7 @@ impl World {
     /// Kills a set, sends requests that need it, and requires that the others finish.
     fn outlive(&mut self, set: SetId) {
         let World { cluster, home, groups, clients, .. } = self;
-        // One of these is under way when the set dies.
+        // Start a move and perhaps a write, so that one is in progress when the set dies.
         let healthy = Cluster::all_keys() - cluster.checker.state.keys_of(groups_of(set));
         if let Some(target) = groups_of(set).first().filter(|_| !healthy.is_empty()) {
             home.submit(cluster, Command::Move(healthy, target));
@@ -292,7 +295,7 @@ impl World {
         }
     }
 
-    /// Ends what lived in a member's memory.
+    /// Drops a member's volatile state: its leaderships and its client connections.
     fn forget(&mut self, id: MemberId) {
         self.home.is_leading &= self.home.member != id;
         self.groups.depose(id);

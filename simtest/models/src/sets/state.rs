@@ -56,7 +56,8 @@ impl State {
         }
     }
 
-    /// The set that has `key` after the known moves at `revision`. Valid from the revision before the compaction revision on.
+    /// The set that has `key` after the known moves at `revision`. Valid from the revision before the
+    /// compaction revision on.
     pub(super) fn holder(&self, key: Key, revision: Revision) -> SetId {
         let next = self.moves.iter().find(|moved| moved.revision > revision && moved.keys.has(key));
         next.map_or(SET_OF[self.owners[key]], |moved| moved.from)

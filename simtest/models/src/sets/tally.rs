@@ -1,8 +1,8 @@
-//! How often what a run is about really happened.
+//! The coverage counters of the model of replica sets.
 
 use super::Probe;
 
-// Each with how often it must happen in a thousand runs.
+// Each event is followed by its minimum count per 1,000 runs.
 crate::tally::events! {
     Revision 10_000,
     HomeElection 3_000,

@@ -1,8 +1,11 @@
-//! The home log floor, and everything that reads a whole store without an epoch: state transfer, comparison and restore.
+//! The home log floor, and everything that reads a whole store without an epoch: state transfer, comparison
+//! and restore.
 //!
-//! Two members at one revision can be on either side of a move, so all three read before the transfers of their revision.
+//! Two members at one revision can be on either side of a move, so all three read before the transfers of
+//! their revision.
 //!
-//! PROMISES: members of a set agree at every revision that both can read, and one member of each set together have every key once.
+//! PROMISES: members of a set agree at every revision that both can read, and one member of each set together
+//! have every key once.
 
 use super::cluster::Cluster;
 use super::entry::{Change, REPLICAS, SET_OF, SetId, groups_of};
@@ -26,7 +29,8 @@ impl Cluster {
         self.floor = sets.map(of_set).fold(state.index, Index::min).max(self.floor);
     }
 
-    /// Gives a member the home log, or a copy of `source` if it has no store or needs purged entries. Returns whether it copied.
+    /// Gives a member the home log, or a copy of `source` if it has no store or needs purged entries. Returns
+    /// whether it copied.
     pub(super) fn catch_up(&mut self, id: MemberId, source: MemberId) -> bool {
         let member = &mut self.members[id];
         if !member.is_empty && member.received >= self.floor {
@@ -91,7 +95,8 @@ impl Cluster {
         states.map(|state| state.compacted).all(|compacted| compacted <= revision).then_some(revision)
     }
 
-    /// The keys as of the compaction revision, and a replay of the history.
+    /// Copies the store of `source`: takes its keys as of the compaction revision, and replays the history
+    /// after that.
     fn copy(&mut self, source: MemberId) -> Store {
         let Cluster { members, logs, probe, .. } = self;
         let (store, set) = (&members[source].store, source / REPLICAS);

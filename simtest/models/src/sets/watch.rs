@@ -1,7 +1,9 @@
-//! A watch stream with two watchers. Each is a cursor at the gateway; its sources are stateless requests to the holders.
+//! A watch stream with two watchers. Each is a cursor at the gateway; its sources are stateless requests to
+//! the holders.
 //!
 //! PROMISES
-//! * A watcher gets the single store's events, in order and in whole revisions, and ends only if its cursor is compacted.
+//! * A watcher gets the single store's events, in order and in whole revisions, and ends only if its cursor
+//!   is compacted.
 //! * At a progress notification every watcher has all events up to its revision, and none above.
 
 use super::cluster::Cluster;
@@ -16,11 +18,11 @@ use crate::set::Set;
 #[derive(Clone, Copy, Debug)]
 struct KeyEvent {
     revision: Revision,
-    /// Its place among all effects of the revision.
+    /// The event's index among all changes of its revision.
     sub: usize,
     key: Key,
     row: Option<Row>,
-    /// Unless it is compacted.
+    /// The key's previous row; the outer `None` if that is compacted.
     previous: Option<Option<Row>>,
 }
 
@@ -70,7 +72,7 @@ impl Stream {
         self.progress.is_none()
     }
 
-    /// One step of the stream.
+    /// Advances one of the watchers, or reconnects if the gateway is down.
     pub(super) fn step(&mut self, cluster: &mut Cluster) {
         if cluster.is_up(self.gateway) {
             self.notify_progress(cluster);

@@ -1,6 +1,7 @@
-//! Every answer is the model's, at the revision that it names; every refusal is the model's, at some revision and in
-//! some view that there can have been.
-//! Whether it may name that revision is a matter of real time.
+//! Checks that each response equals the model's at the revision in its header, and that the model returns
+//! each error at some revision and in some view that were possible during the request.
+//!
+//! `real_time` checks whether the header's revision itself is allowed.
 
 use crate::checkers::facts::{is_serializable, written};
 use crate::checkers::replay::Replayed;
@@ -10,13 +11,13 @@ use crate::model::{Model, agree, refuse};
 use crate::op::{Answer, Refusal, Request};
 
 const GUARANTEE: &str = "answers";
-/// What is refused for two reasons is refused for the one that etcd looks at first.
+/// A request that is invalid for two reasons must get the error that etcd checks for first.
 const REASON: &str = "reason";
 
-/// Most revisions that are tried for a refusal, which names none.
+/// An error carries no revision, so the checker tries up to this many candidates.
 const REVISIONS_MAX: i64 = 2_000;
 
-/// Judges every operation of `case` but acknowledged writes, which the replay has judged.
+/// Checks every operation of `case` except acknowledged writes, which `replay` checks.
 pub(crate) fn answers(case: &Case<'_>, model: &Model, replayed: &Replayed) -> Vec<Violation> {
     let mut violations = Vec::new();
     for operation in &case.history.operations {
@@ -42,7 +43,7 @@ fn answered(
     let low = case.bounds.low(operation.invoked.order);
     let high = case.bounds.high(operation.completed.order);
     if named > replayed.last {
-        // The witness was not told so far; that is judged elsewhere.
+        // The replay did not reach this revision. Other checkers report that.
         return None;
     }
     let judged_elsewhere = matches!(
@@ -57,7 +58,7 @@ fn answered(
     let mut expectations = Vec::new();
     let revisions = match (&operation.request, answer) {
         (Request::Revoke { .. }, _) if replayed.revokes.contains(&operation.invoked.order) => return None,
-        // The keys are looked up at a moment of its own.
+        // The lease's keys may be read at a different revision than the header's.
         (Request::TimeToLive { keys: true, .. }, _) => {
             low.min(named)..=high.min(low.min(named) + REVISIONS_MAX).min(model.revision())
         }
@@ -67,7 +68,7 @@ fn answered(
         for revision in revisions.clone() {
             view.revision = revision;
             match model.ask(&view, &operation.request) {
-                // A write that is answered as if it had changed nothing must have nothing to change.
+                // If the response shows no change, the model must produce no events either.
                 Ok((expected, events)) if events.is_empty() && agree::answers(&expected, answer) => {
                     return None;
                 }
@@ -86,12 +87,12 @@ fn answered(
 
 fn refused(case: &Case<'_>, model: &Model, operation: &Operation, refusal: &Refusal) -> Option<Violation> {
     if [refuse::no_space(), refuse::too_large(), refuse::too_many_requests()].contains(refusal) {
-        // Judged by itself.
+        // These errors have their own checkers.
         return None;
     }
     let low = case.bounds.low(operation.invoked.order);
     let high = case.bounds.high(operation.completed.order).min(model.revision());
-    // A stale read may be refused by an older state.
+    // A serializable read may fail against stale state.
     let low = if is_serializable(&operation.request) { low.min(case.history.first_revision) } else { low };
     let low = low.min(high).max(high - REVISIONS_MAX);
     case.judged(REASON, 1);

@@ -1,5 +1,5 @@
-//! Compaction is exact: what is below it is refused, everything else is not, and a compaction that is not newer than
-//! the last is refused.
+//! Checks that a read fails as compacted exactly if it is below the compaction revision, and that a
+//! compaction fails unless it is newer than the previous one.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation, describe};
@@ -9,12 +9,12 @@ use crate::op::Request;
 
 const GUARANTEE: &str = "compaction";
 
-/// Requests that were answered below a compaction, or refused without one.
+/// Reports requests that succeeded below the compaction revision, or wrongly failed as compacted.
 pub(crate) fn requests(case: &Case<'_>) -> Vec<Violation> {
     let refusal = refuse::compacted();
     let mut violations = Vec::new();
     for operation in &case.history.operations {
-        // The oldest revision that the request needs to be above the compaction, or at it.
+        // The highest compaction revision at which the request still succeeds.
         let needs = match &operation.request {
             Request::Range(range) | Request::RangeStream(range) if range.revision > 0 => range.revision,
             Request::Compact { revision, .. } => revision - 1,
@@ -45,11 +45,11 @@ fn violation(case: &Case<'_>, message: String, operation: &Operation) -> Violati
     case.violation(GUARANTEE, message, None, window)
 }
 
-/// What `watch` was told although its first revision was compacted before it was asked for.
+/// Reports a watch that received events or stayed open although its start revision was already compacted.
 pub(crate) fn watched(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     let first = watch.create.start_revision;
     let low = case.compactions.low(watch.asked.order);
-    // A member that is behind knows less of compactions.
+    // A lagging member may not have applied the compaction yet.
     if case.options.several_members || first <= 0 || first >= low || watch.id().is_none() {
         return None;
     }

@@ -1,10 +1,10 @@
-//! Counts equal lists: an answer's count, its pairs and whether there are more agree with each other.
+//! Checks that `count`, `kvs` and `more` of a range response are consistent with each other.
 
 use crate::checkers::{Case, Violation, describe};
 use crate::history::Outcome;
 use crate::op::{Answer, OpAnswer, Range, RangeAnswer, Request, Txn, TxnAnswer, TxnOp};
 
-/// Answers to ranges that do not agree with themselves.
+/// Reports inconsistent range responses, including those inside transactions.
 pub(crate) fn counts(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for operation in &case.history.operations {

@@ -1,18 +1,17 @@
-//! Lines of a history, for people.
+//! Formats parts of a history for violation reports.
 
 use crate::history::{History, Operation, Outcome, Stamp};
 use crate::op::{Event, WatchMessage};
 
-/// Longest line, bytes; what is longer is cut.
+/// Lines are truncated to this many bytes.
 const LINE_MAX: usize = 4000;
 
-/// The same of what was only near.
+/// Context lines, which show concurrent operations, are truncated to this many bytes.
 const NEAR_MAX: usize = 240;
 
-/// Most lines of what was near.
+/// Maximum number of context lines.
 const LINES_MAX: usize = 12;
 
-/// One operation.
 pub(crate) fn operation(operation: &Operation) -> String {
     let outcome = match &operation.outcome {
         Outcome::Answered(answer) => format!("{answer:?}"),
@@ -31,12 +30,10 @@ pub(crate) fn operation(operation: &Operation) -> String {
     )
 }
 
-/// One message of a watch stream.
 pub(crate) fn message(stamp: &Stamp, message: &WatchMessage) -> String {
     cut(format!("[{}] {:.6}s {message:?}", stamp.order, stamp.time.as_secs_f64()), LINE_MAX)
 }
 
-/// Events of a revision.
 pub(crate) fn events(revision: i64, events: &[Event]) -> String {
     let names: Vec<String> = events
         .iter()
@@ -45,8 +42,7 @@ pub(crate) fn events(revision: i64, events: &[Event]) -> String {
     cut(format!("revision {revision}: {}", names.join(", ")), LINE_MAX)
 }
 
-/// The operations of `history` that were under way between two moments, but for one that is made at the first and
-/// answered at the second.
+/// Formats the operations that overlap `from..=to`, except the one that spans exactly that interval.
 pub(crate) fn window(history: &History, from: u64, to: u64) -> Vec<String> {
     let overlaps = |operation: &&Operation| {
         let (invoked, completed) = (operation.invoked.order, operation.completed.order);
@@ -56,7 +52,7 @@ pub(crate) fn window(history: &History, from: u64, to: u64) -> Vec<String> {
     near.map(|near| cut(format!("near it: {}", operation(near)), NEAR_MAX)).collect()
 }
 
-/// `line`, at most `most` bytes of it.
+/// Truncates `line` to `most` bytes, and appends an ellipsis if it was longer.
 pub(crate) fn cut(mut line: String, most: usize) -> String {
     if line.len() > most {
         line.truncate(line.floor_char_boundary(most));

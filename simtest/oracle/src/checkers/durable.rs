@@ -1,4 +1,4 @@
-//! Acknowledged data is there at the end: the last read of everything is the model's state.
+//! Checks that acknowledged writes are durable: the final read of all keys must equal the model's state.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use crate::checkers::{Case, Violation};
 use crate::model::Model;
 use crate::op::KeyValue;
 
-/// Pairs that are missing, wrong or too many in the last read.
+/// Reports keys that are missing, wrong or unexpected in the final read.
 pub(crate) fn durable(case: &Case<'_>, model: &Model) -> Vec<Violation> {
     let Some(revision) = case.history.final_revision.filter(|revision| *revision <= model.revision()) else {
         return Vec::new();

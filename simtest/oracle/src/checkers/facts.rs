@@ -1,5 +1,5 @@
-//! What a history says about order: how new the store was known to be when something began, how new it can have
-//! been when something ended, and which compactions can have happened.
+//! Derives from a history the bounds on the store's revision and compaction revision at each moment. A moment
+//! is a `Stamp::order`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::op::{Answer, Request};
 /// Bounds of the store's revision at moments of a history.
 #[derive(Debug, Default)]
 pub(crate) struct Bounds {
-    /// By moment: the newest revision that had been told by then.
+    /// For each moment, the highest revision that a client had seen by then.
     told: BTreeMap<u64, i64>,
     /// By moment: the oldest revision that was written by a request made at that moment or later.
     written: BTreeMap<u64, i64>,
@@ -21,7 +21,7 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// Bounds by what `history` was told. What was written is still to be [noted](Bounds::note_writes).
+    /// Takes the lower bounds from the responses in `history`. [`Bounds::note_writes`] adds the upper bounds.
     pub(crate) fn new(history: &History) -> Bounds {
         let mut at: Vec<(u64, i64)> = Vec::new();
         for operation in &history.operations {
@@ -44,7 +44,7 @@ impl Bounds {
         Bounds { told, written: BTreeMap::new(), first: history.first_revision, last: newest }
     }
 
-    /// Notes when each revision was asked for.
+    /// Records when the write of each revision was sent. `writes` holds (moment, revision) pairs.
     pub(crate) fn note_writes(&mut self, last: i64, mut writes: Vec<(u64, i64)>) {
         self.last = self.last.max(last);
         writes.sort_unstable();
@@ -57,33 +57,34 @@ impl Bounds {
         }
     }
 
-    /// The newest revision that somebody had been told before the moment `order`.
+    /// The highest revision that any client had seen before the moment `order`.
     pub(crate) fn low(&self, order: u64) -> i64 {
         self.told.range(..order).next_back().map_or(self.first, |(_, revision)| *revision)
     }
 
-    /// The moment at which somebody was first told of `revision` or a newer one.
+    /// The moment at which a client first saw `revision` or a higher one.
     pub(crate) fn told_at(&self, revision: i64) -> Option<u64> {
         self.told.iter().find(|(_, told)| **told >= revision).map(|(order, _)| *order)
     }
 
-    /// The newest revision that there can have been at the moment `order`: what was asked for only later is newer.
+    /// The highest revision that the store can have had at the moment `order`. It is below that of every
+    /// write sent later.
     pub(crate) fn high(&self, order: u64) -> i64 {
         let later = self.written.range(order..).next().map_or(i64::MAX, |(_, revision)| *revision);
         self.last.min(later.saturating_sub(1))
     }
 }
 
-/// A compaction that was done, or may have been.
+/// A compaction that succeeded, or whose outcome is unknown.
 #[derive(Debug, Clone, Copy)]
 struct Compaction {
     revision: i64,
     invoked: u64,
-    /// When it was acknowledged.
+    /// The moment of the response; `None` if the outcome is unknown.
     acknowledged: Option<u64>,
 }
 
-/// Compactions of a run.
+/// Tracks which compactions may have taken effect at each moment.
 #[derive(Debug)]
 pub(crate) struct Compactions {
     /// Compaction revision before all of `all`.
@@ -92,12 +93,12 @@ pub(crate) struct Compactions {
 }
 
 impl Compactions {
-    /// Before a history.
+    /// Starts at the compaction revision `first`.
     pub(crate) fn new(first: i64) -> Compactions {
         Compactions { first, all: Vec::new() }
     }
 
-    /// Takes in those of `history`.
+    /// Records the compactions in `history` that were not rejected.
     pub(crate) fn note(&mut self, history: &History) {
         for operation in &history.operations {
             let Request::Compact { revision, .. } = operation.request else { continue };
@@ -110,26 +111,26 @@ impl Compactions {
         }
     }
 
-    /// The newest that was surely done before the moment `order`.
+    /// The highest compaction revision acknowledged before the moment `order`.
     pub(crate) fn low(&self, order: u64) -> i64 {
         let done = |compaction: &&Compaction| compaction.acknowledged.is_some_and(|at| at < order);
         self.all.iter().filter(done).map(|compaction| compaction.revision).fold(self.first, i64::max)
     }
 
-    /// The newest that can have been done before the moment `order`.
+    /// The highest compaction revision requested before the moment `order`.
     pub(crate) fn high(&self, order: u64) -> i64 {
         let begun = |compaction: &&Compaction| compaction.invoked < order;
         self.all.iter().filter(begun).map(|compaction| compaction.revision).fold(self.first, i64::max)
     }
 
-    /// The newest that the member which answered `operation` must have known.
+    /// The highest compaction revision that the member serving `operation` must have applied.
     pub(crate) fn known(&self, operation: &Operation, options: &Options) -> i64 {
         let may_be_old = options.several_members && is_serializable(&operation.request);
         if may_be_old { self.first } else { self.low(operation.invoked.order) }
     }
 
-    /// Every compaction revision that can have held for `operation`, the surest first. Its own, if it is a compaction, is
-    /// not among them.
+    /// The compaction revisions that may have been in effect during `operation`, in ascending order. If
+    /// `operation` is itself a compaction, it is left out.
     pub(crate) fn during(&self, operation: &Operation, options: &Options) -> Vec<i64> {
         let (invoked, completed) = (operation.invoked.order, operation.completed.order);
         let low = self.known(operation, options);
@@ -143,7 +144,7 @@ impl Compactions {
         revisions
     }
 
-    /// Forgets what no operation after the moment `order` needs.
+    /// Drops the compactions that no operation after the moment `order` can observe.
     pub(crate) fn forget(&mut self, order: u64) {
         self.first = self.low(order);
         let first = self.first;
@@ -151,7 +152,7 @@ impl Compactions {
     }
 }
 
-/// The revision that an answered request wrote, if it can be told from the answer. A revoke's can't.
+/// The revision that a request wrote, if its response shows a write. A revoke's response never does.
 pub fn written(answer: &Answer) -> Option<i64> {
     let wrote = match answer {
         Answer::Put(_) => true,
@@ -172,21 +173,21 @@ fn wrote(responses: &[crate::op::OpAnswer]) -> bool {
     })
 }
 
-/// Whether `request` may be answered from an old state.
+/// Whether `request` may be served from stale state.
 pub(crate) fn is_serializable(request: &Request) -> bool {
     use crate::op::TxnOp;
     let stale = |operation: &TxnOp| matches!(operation, TxnOp::Range(range) if range.serializable);
     match request {
         Request::Range(range) | Request::RangeStream(range) => range.serializable,
         Request::Txn(txn) => txn.success.iter().chain(&txn.failure).all(stale),
-        // Answered by the member asked, from what it has.
+        // A member may serve these from its local state.
         Request::KeepAlive { .. } | Request::TimeToLive { .. } | Request::Leases => true,
         Request::Hash { .. } | Request::Status | Request::Alarms | Request::Members { .. } => true,
         _ => false,
     }
 }
 
-/// Leases that `request` names for what it puts.
+/// The lease ids that `request` refers to, sorted and without duplicates.
 pub(crate) fn leases_named(request: &Request) -> Vec<i64> {
     use crate::op::TxnOp;
     fn of(operations: &[TxnOp], named: &mut Vec<i64>) {

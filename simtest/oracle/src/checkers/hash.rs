@@ -1,4 +1,5 @@
-//! A hash of the history is the one that etcd makes of it: so every version is there, and none that a compaction has taken.
+//! Checks that HashKV returns the hash that etcd would. A match shows that the store has every version except
+//! the compacted ones.
 
 use crate::checkers::{Case, Violation, describe};
 use crate::history::{Operation, Outcome};
@@ -7,7 +8,7 @@ use crate::op::{Answer, HashAnswer, Request};
 
 const GUARANTEE: &str = "hash";
 
-/// Hashes of something else than what happened.
+/// Reports HashKV responses that differ from the model's.
 pub(crate) fn hashes(case: &Case<'_>, model: &Model) -> Vec<Violation> {
     let mut violations = Vec::new();
     for operation in &case.history.operations {
@@ -29,7 +30,7 @@ fn hash(
     answer: HashAnswer,
 ) -> Option<Violation> {
     let HashAnswer { revision, hash, hash_revision, compacted } = answer;
-    // Once a store was compacted to revision 0, etcd gives the hash of that whenever none is named.
+    // After a compaction at revision 0, etcd hashes revision 0 if the request specifies none.
     if hash_revision == 0 || hash_revision > model.revision() {
         return None;
     }

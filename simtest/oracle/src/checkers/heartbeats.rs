@@ -1,5 +1,6 @@
-//! The first class stays live in a noisy world: a heartbeat or a lease request is never shed, and in the storm heartbeats do not wait
-//! behind the flood. `space` checks that they may use the reserve.
+//! Checks that the first priority class stays available in a noisy world: heartbeats and lease requests are
+//! never shed, and during the storm heartbeats do not queue behind the flood. `space` checks that they may
+//! use the space reserve.
 
 use std::time::Duration;
 
@@ -11,16 +12,18 @@ use crate::op::Request;
 
 const GUARANTEE: &str = "heartbeats";
 
-/// One in so many timed puts of the storm may be late: the log also spends disk steps on new segments, and leaders move.
+/// One in so many timed puts of the storm may be late: the log also spends disk steps on new segments, and
+/// leaders move.
 const LATE_ONE_IN: usize = 4;
 
-/// Whether the default rules put `request` into the first class, as far as the noisy clients send such requests.
+/// Whether the default rules put `request` into the first class, as far as the noisy clients send such
+/// requests.
 fn is_first_class(request: &Request) -> bool {
     matches!(request, Request::Grant { .. } | Request::KeepAlive { .. })
         || puts_under(request, HEARTBEAT_PREFIX)
 }
 
-/// Requests of the first class that were shed, and a storm in which too many heartbeats were late.
+/// Reports first-class requests that were shed, and a storm in which too many heartbeats were late.
 pub(crate) fn heartbeats(case: &Case<'_>) -> Vec<Violation> {
     let Some(noise) = case.noise else { return Vec::new() };
     let mut violations = Vec::new();
@@ -36,7 +39,8 @@ pub(crate) fn heartbeats(case: &Case<'_>) -> Vec<Violation> {
     violations
 }
 
-/// A violation if too many of the storm's puts under `prefix` took longer than `bound`, or had an outcome that is not `is_expected`.
+/// A violation if too many of the storm's puts under `prefix` took longer than `bound`, or had an outcome
+/// that is not `is_expected`.
 pub(super) fn late_in_storm(
     case: &Case<'_>,
     guarantee: &'static str,

@@ -1,12 +1,11 @@
-//! Liveness: once faults have ended, requests are answered, the last reads succeed, and every watch is told what is
-//! due.
+//! Checks liveness: once faults have ended, requests get responses, the final read succeeds, and every watch
+//! catches up.
 
 use std::time::Duration;
 
 use crate::checkers::{Case, Violation, describe};
 use crate::history::Outcome;
 
-/// What did not come although no fault was left.
 pub(crate) fn liveness(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let wrong = |message: String, window| case.violation("liveness", message, None, window);

@@ -1,14 +1,17 @@
-//! What must hold of a history, one file a guarantee.
+//! The checkers of a history, one file for each guarantee.
 //!
-//! The order of everything is given: writes carry revisions, and the witness tells what each revision changed. So
-//! [`replay`](self) puts the model into that order first, and every other checker asks the model.
+//! No search for a linearization is needed: responses to writes carry revisions, and the witness, a watch on
+//! all keys, shows what each revision changed. [`replay`](self) first applies the writes to the model in that
+//! order, and the other checkers then query the model.
 //!
 //! READING ORDER
-//! 1. `facts`: what a history says about order. `leases::book`: the same of leases. `views`: what is possible.
-//! 2. `replay`, `answers`. 3. Everything else, in any order.
+//! 1. `facts`: bounds on revisions. `leases::book`: bounds on lease lifetimes. `views`: the states that a
+//!    request may have seen.
+//! 2. `replay`, `answers`.
+//! 3. Everything else, in any order.
 //!
-//! A [`Judge`] takes a run in windows and keeps between them only the model above the compaction, the leases that
-//! may be there, and writes of unknown outcome.
+//! A [`Judge`] checks a run in windows. Between them it keeps only the model above the compaction revision,
+//! the leases that may still exist, and the writes with an unknown outcome.
 
 mod answers;
 mod compaction;
@@ -47,28 +50,28 @@ use facts::{Bounds, Compactions};
 use leases::book::Book;
 pub(crate) use quota::HardQuota;
 
-/// What the checkers take for granted.
+/// The conditions of a run, which determine what the checkers tolerate.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// When faults ended, in the history's time; zero if there were none. Nothing that depends on time is due
-    /// before.
+    /// When faults ended, on the history's clock; zero if there were none. Deadlines are not enforced before
+    /// then.
     pub faults_end: Duration,
     /// How long after the faults' end a request may still fail.
     pub recovery: Duration,
-    /// How far a lease's end may come after its time ran out, without faults.
+    /// How late a lease may expire when there are no faults.
     pub lease_grace: Duration,
-    /// Whether several members were asked. One that is behind may answer from its own past whatever need not be
-    /// linearizable, and a watch from now on begins at its own newest revision.
+    /// Whether clients used several members. A lagging member may serve non-linearizable requests from stale
+    /// state, and starts a watch without a start revision at its own current revision.
     pub several_members: bool,
     /// When the disk was full, in the history's time.
     pub full: Vec<Range<Duration>>,
     /// Whether there is a quota that the clients can use up.
     pub has_quota: bool,
-    /// Whether members come and go.
+    /// Whether members are added or removed during the run.
     pub members_change: bool,
-    /// Largest write that the server takes, bytes; `None` if nobody knows.
+    /// The server's request size limit in bytes; `None` if unknown.
     pub request_bytes_max: Option<usize>,
-    /// Most violations reported of each guarantee.
+    /// Maximum number of violations reported for each guarantee.
     pub violations_max: usize,
 }
 
@@ -93,13 +96,14 @@ impl Default for Options {
 pub struct Noise {
     /// When the flood was continuous and nothing else went on, in the history's time.
     pub(crate) storm: Range<Duration>,
-    /// How long a heartbeat may take then.
+    /// The latency bound for a heartbeat during the storm.
     pub(crate) heartbeat_max: Duration,
     pub(crate) quota: HardQuota,
 }
 
 impl Noise {
-    /// The limits are those on [`noise::QUOTA_PREFIX`], with their allowed error. During `recounts`, a member's usage may be too low.
+    /// The limits are those on [`noise::QUOTA_PREFIX`], with their allowed error. During `recounts`, a
+    /// member's usage may be too low.
     pub fn new(
         storm: Range<Duration>,
         heartbeat_max: Duration,
@@ -114,24 +118,24 @@ impl Noise {
 /// A guarantee that did not hold.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Violation {
-    /// The guarantee's name: that of its checker.
+    /// The name of the violated guarantee.
     pub guarantee: &'static str,
-    /// What happened and what had to.
+    /// Describes the observed and the expected behaviour.
     pub message: String,
-    /// The revision that it is about, if it is about one.
+    /// The affected revision, if any.
     pub revision: Option<i64>,
-    /// Lines of the history around it.
+    /// The surrounding operations and messages, formatted for the report.
     pub window: Vec<String>,
 }
 
-/// Every guarantee that `history` violates; none is well.
+/// Runs all checkers on `history` and returns the violations.
 #[must_use]
 pub fn check_all(history: &History, options: &Options) -> Vec<Violation> {
     Judge::new(options.clone()).window(history)
 }
 
-/// Checks only that the KV requests of `history` are linearizable, in a store that had the pairs `before` at its first revision.
-/// Also returns how many writes with an unknown outcome took effect.
+/// Checks only that the KV requests of `history` are linearizable, in a store that had the pairs `before` at
+/// its first revision. Also returns how many writes with an unknown outcome took effect.
 #[must_use]
 pub fn check_linearizable(history: &History, before: Vec<KeyValue>) -> (Vec<Violation>, usize) {
     let mut model = Model::with_pairs(history.first_revision, before);
@@ -153,7 +157,7 @@ pub fn check_linearizable(history: &History, before: Vec<KeyValue>) -> (Vec<Viol
     (few_of_each(violations, case.options.violations_max), replayed.found.len())
 }
 
-/// A history to judge, with what is known of it.
+/// The input of the checkers: one window's history and the facts derived from it.
 pub(crate) struct Case<'a> {
     pub(crate) history: &'a History,
     pub(crate) options: &'a Options,
@@ -161,29 +165,29 @@ pub(crate) struct Case<'a> {
     pub(crate) bounds: Bounds,
     pub(crate) compactions: Compactions,
     pub(crate) book: Book,
-    /// How much was judged by each guarantee.
     judged: RefCell<Judged>,
 }
 
-/// How often each guarantee could have been found broken, by its name.
+/// The number of checks performed, by guarantee name.
 pub type Judged = BTreeMap<&'static str, u64>;
 
-/// Guarantees that several members do not give: one that is behind knows less.
+/// Guarantees that are checked only with a single member, because a lagging member may not meet them.
 pub const OF_ONE_MEMBER: [&str; 1] = ["lease_left"];
 
-/// Guarantees that recovery worlds judge, which only clusters have.
+/// Guarantees that only recovery worlds check. These worlds need several members.
 pub const OF_RECOVERY: [&str; 3] = ["member_backups", "member_denials", "member_reads"];
 
 /// Guarantees that only noisy worlds check.
 pub const OF_NOISE: [&str; 2] = ["heartbeats", "quota"];
 
-/// The guarantee that noisy worlds check beside [`OF_NOISE`]: admission control does not harm a modest client.
+/// The guarantee that noisy worlds check beside [`OF_NOISE`]: admission control does not harm a modest
+/// client.
 pub const MODEST_CLIENT: &str = "modest_client";
 
 /// Guarantees that the availability phase checks.
 pub const OF_AVAILABILITY: [&str; 2] = ["availability", "watch_availability"];
 
-/// Every guarantee that is judged of a history.
+/// The guarantees that are checked on an ordinary history.
 pub const GUARANTEES: [&str; 29] = [
     "answers",
     "compaction",
@@ -217,7 +221,7 @@ pub const GUARANTEES: [&str; 29] = [
 ];
 
 impl Case<'_> {
-    /// Notes that `guarantee` was held against so many things.
+    /// Adds `things` to the number of checks performed for `guarantee`.
     pub(crate) fn judged(&self, guarantee: &'static str, things: usize) {
         *self.judged.borrow_mut().entry(guarantee).or_default() += things as u64;
     }
@@ -233,7 +237,7 @@ impl Case<'_> {
     }
 }
 
-/// Judges a run, window by window.
+/// Checks a run one window at a time.
 #[derive(Debug)]
 pub struct Judge {
     options: Options,
@@ -249,31 +253,31 @@ struct Carried {
     model: Model,
     compactions: Compactions,
     book: Book,
-    /// Writes of unknown outcome that were not found to be done.
+    /// Writes with an unknown outcome that have not been matched to a revision.
     pending: Vec<Operation>,
-    /// When the window ended. What nothing later can ask for is forgotten once there is something later.
+    /// When the window ended. Older state is pruned when the next window is checked.
     end: u64,
 }
 
 impl Judge {
-    /// Before the first window.
+    /// Creates a checker that has seen no window yet.
     #[must_use]
     pub fn new(options: Options) -> Judge {
         Judge { options, noise: None, checks_headers: false, carried: None, judged: Judged::new() }
     }
 
-    /// The same for a noisy world, which has one window.
+    /// Enables the checks for a noisy world, which has a single window.
     pub fn with_noise(self, noise: Option<Noise>) -> Judge {
         Judge { noise, ..self }
     }
 
-    /// The same, also checking that a watch can resume after the header of any complete event response.
+    /// Also checks that a watch can resume after the header revision of any complete event response.
     #[must_use]
     pub fn with_watch_headers(self) -> Judge {
         Judge { checks_headers: true, ..self }
     }
 
-    /// Every guarantee that the next window violates.
+    /// Checks the next window and returns its violations.
     pub fn window(&mut self, history: &History) -> Vec<Violation> {
         let Carried { mut model, mut compactions, mut book, mut pending, end } =
             self.carried.take().unwrap_or_else(|| Carried {
@@ -329,20 +333,21 @@ impl Judge {
 }
 
 impl Judge {
-    /// How much each guarantee was held against so far. One that judged nothing proves nothing.
+    /// The number of checks so far for each guarantee. A guarantee with none was not exercised.
     #[must_use]
     pub fn judged(&self) -> &Judged {
         &self.judged
     }
 
-    /// Every pair at `revision`, by key, as the last window had them; `None` if it did not come so far.
+    /// The model's key-value pairs at `revision`, in key order; `None` if the model has not reached it.
     #[must_use]
     pub fn pairs(&self, revision: i64) -> Option<Vec<KeyValue>> {
         let model = &self.carried.as_ref()?.model;
         (revision <= model.revision()).then(|| model.all(revision))
     }
 
-    /// Whether the next window can't be judged, as `history`, the last, was not told to its end.
+    /// Whether the model failed to reach the final revision of `history`, the last window. If so, no further
+    /// window can be checked.
     #[must_use]
     pub fn has_lost_track(&self, history: &History) -> bool {
         let known = self.carried.as_ref().map(|carried| carried.model.revision());

@@ -1,5 +1,5 @@
-//! Admission control does no harm in a noisy world: a modest client is never shed, and in the storm its latency stays bounded, whatever the
-//! other connection sends.
+//! Admission control does no harm in a noisy world: a modest client is never shed, and in the storm its
+//! latency stays bounded, whatever the other connection sends.
 
 use crate::checkers::heartbeats::late_in_storm;
 use crate::checkers::noise::{MODEST_PREFIX, puts_under};
@@ -15,7 +15,8 @@ pub(crate) fn modest_client(case: &Case<'_>) -> Vec<Violation> {
         let message = "a put of the modest client was shed".to_owned();
         case.violation(GUARANTEE, message, None, vec![describe::operation(put)])
     });
-    // Unlike a heartbeat it first waits for room in the window, until the commit under way ends. Nor may it use the reserve.
+    // Unlike a heartbeat, this put first waits for room in the write window, until the current commit ends.
+    // It may not use the space reserve either.
     let is_expected = |outcome: &Outcome| {
         matches!(outcome, Outcome::Answered(_)) || *outcome == Outcome::Refused(refuse::no_space())
     };

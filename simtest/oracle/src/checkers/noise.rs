@@ -2,9 +2,9 @@
 
 use crate::op::Request;
 
-/// Has a hard quota. Its keys continue with two digits.
+/// The prefix with a hard quota. Its keys continue with two digits.
 pub const QUOTA_PREFIX: &str = "noise/quota/";
-/// Belongs to the first class by the default rules.
+/// The prefix of heartbeats, which the default rules put into the first priority class.
 pub const HEARTBEAT_PREFIX: &str = "/registry/leases/noise/";
 
 /// The key of the modest client, which has a connection of its own and one small put in flight.

@@ -1,4 +1,5 @@
-//! The keys under a hard quota never grow beyond its limits, but for writes that met a member while it recounted them.
+//! Checks that a prefix never grows beyond its hard quota, except by writes that a member evaluated while it
+//! was recounting the usage.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +19,7 @@ pub(crate) struct HardQuota {
     pub(crate) prefix: &'static str,
     /// The limit on keys and their values, plus the error that several raft groups allow.
     pub(crate) bytes_max: u64,
-    /// The same for the number of keys.
+    /// The limit on the number of keys, including the same tolerance.
     pub(crate) keys_max: u64,
     /// When a member's count may have been too low, in the history's time.
     pub(crate) recounts: Vec<Range<Duration>>,

@@ -1,12 +1,14 @@
-//! Real time is respected: a linearizable answer names no revision older than one that somebody had been told before
-//! it was asked for, a write's is newer than all of those, and no answer names one that was asked for only later.
+//! Checks real-time order:
+//! * A linearizable response has at least the highest revision that any client saw before the request was
+//!   sent.
+//! * A write gets a revision above that one.
+//! * No response has the revision of a write that was sent after the response arrived.
 
 use crate::checkers::facts::{is_serializable, written};
 use crate::checkers::replay::Replayed;
 use crate::checkers::{Case, Violation, describe};
 use crate::history::{Operation, Outcome};
 
-/// Operations out of their time.
 pub(crate) fn real_time(case: &Case<'_>, replayed: &Replayed) -> Vec<Violation> {
     let mut violations = Vec::new();
     for operation in &case.history.operations {
@@ -51,7 +53,7 @@ mod tests {
     #[test]
     fn operations_out_of_their_time() {
         found("real_time", "a write was told revision 3 before the one at 2 was asked for", |history| {
-            // The put at revision 3 now comes, as a whole, before that at 2.
+            // The put at revision 3 now completes before the put at revision 2 is sent.
             let (first, second) = (history.operations[1].clone(), history.operations[2].clone());
             (history.operations[1].invoked, history.operations[1].completed) =
                 (second.invoked, second.completed);
@@ -66,7 +68,7 @@ mod tests {
             }
         });
         found("real_time", "a read of the past", |history| {
-            // Asked for at the end, answered as in the middle.
+            // Move the read to the end of the history, but keep its old response.
             let (invoked, completed) = (history.operations[13].invoked, history.operations[13].completed);
             (history.operations[3].invoked, history.operations[3].completed) = (invoked, completed);
         });

@@ -1,8 +1,8 @@
-//! Every revision is one write that somebody asked for, and did what the model says.
+//! Checks that every revision has a cause, and made the changes that the model predicts.
 //!
-//! Writes carry their revisions, and the witness tells what each revision changed, so the order is given: the model
-//! is replayed in it. A revision that no acknowledged write claims is explained by a request whose outcome is
-//! unknown, by a revoke, or by a lease that came to its end.
+//! Responses to writes carry revisions, and the witness shows what each revision changed, so the writes can
+//! be replayed on the model in order. A revision without an acknowledged write must be explained by a request
+//! with an unknown outcome, a revoke, or a lease expiry.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,17 @@ use crate::history::{Operation, Outcome, Stamp};
 use crate::model::{Model, View, agree};
 use crate::op::{Answer, Event, Request};
 
-/// What became of a history's revisions.
+/// The causes that the replay found for a history's revisions.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
-    /// Revisions and the moments at which they were asked for, as far as known.
+    /// For each revision with a known request: when that request was sent, and the revision.
     pub(crate) asked: Vec<(u64, i64)>,
-    /// Writes of unknown outcome that were done, and the revision that each made.
+    /// Writes with an unknown outcome that took effect, each with its revision.
     pub(crate) found: Vec<(Operation, i64)>,
-    /// Acknowledged revokes, by when they were made, that took their answer's revision for themselves.
+    /// The acknowledged revokes that created the revision in their response, identified by when they were
+    /// sent.
     pub(crate) revokes: Vec<u64>,
-    /// Leases whose keys went although nobody had asked: the lease, the revision, and when the witness saw it.
+    /// Expiries that deleted keys: the lease, the revision, and when the witness saw it.
     pub(crate) ended: Vec<(i64, i64, Stamp)>,
     /// The last revision replayed.
     pub(crate) last: i64,
@@ -29,8 +30,8 @@ pub(crate) struct Replayed {
 
 const GUARANTEE: &str = "order";
 
-/// Replays `case` on `model`. `pending` are writes of unknown outcome from before; those of the history are added
-/// and those that were found to be done are taken out.
+/// Replays `case` on `model`. `pending` holds earlier writes with an unknown outcome: this window's are
+/// added, and those that took effect are removed.
 pub(crate) fn replay(
     case: &Case<'_>,
     model: &mut Model,
@@ -83,7 +84,7 @@ pub(crate) fn replay(
             (None, Some((stamp, events))) => {
                 let view = View { revision: revision - 1, compacted: -1, leases: BTreeMap::new() };
                 let revokes = revokes.get(&revision).map_or(&[][..], Vec::as_slice);
-                // Others may have been told of the revision before the witness was told what it did.
+                // Another client may have seen the revision before the witness received its events.
                 let moments = (case.bounds.told_at(revision).unwrap_or(stamp.order), stamp.order);
                 let found = explain(model, &view, events, revokes, pending, moments);
                 match found {
@@ -110,7 +111,7 @@ pub(crate) fn replay(
                 }
                 with_previous(model, events)
             }
-            // A gap, which is judged elsewhere; what comes after it can't be replayed.
+            // The replay cannot continue past a gap. `revisions::dense` reports it.
             (None, None) => break,
         };
         if events.is_empty() {
@@ -128,7 +129,7 @@ pub(crate) fn replay(
     (replayed, violations)
 }
 
-/// What the witness saw of each revision, and when first.
+/// The events that the witness received for each revision, and when they first arrived.
 fn witnessed(case: &Case<'_>) -> BTreeMap<i64, (Stamp, Vec<Event>)> {
     let mut witnessed: BTreeMap<i64, (Stamp, Vec<Event>)> = BTreeMap::new();
     let mut newest = case.history.first_revision;
@@ -136,7 +137,7 @@ fn witnessed(case: &Case<'_>) -> BTreeMap<i64, (Stamp, Vec<Event>)> {
         for (stamp, message) in &stream.messages {
             for event in &message.events {
                 let revision = event.kv.mod_revision;
-                // What comes again is judged as any watch; here the first time counts.
+                // Only the first delivery counts here. The watch checkers report duplicates.
                 if revision > newest || witnessed.get(&revision).is_some_and(|(first, _)| first == stamp) {
                     newest = newest.max(revision);
                     witnessed.entry(revision).or_insert((*stamp, Vec::new())).1.push(event.clone());
@@ -147,7 +148,7 @@ fn witnessed(case: &Case<'_>) -> BTreeMap<i64, (Stamp, Vec<Event>)> {
     witnessed
 }
 
-/// The events of an acknowledged write, and what is wrong with it.
+/// Checks an acknowledged write against the model. Returns its events and any violations.
 fn acknowledged(
     case: &Case<'_>,
     model: &Model,
@@ -183,7 +184,7 @@ fn acknowledged(
         Some(revision),
         window,
     ));
-    // What was seen is what is there from now on.
+    // Continue from the observed events, so that the model follows the store.
     let events = match seen {
         Some(seen) => with_previous(model, seen),
         None => nearest.map(|(_, events)| events).unwrap_or_default(),
@@ -191,17 +192,18 @@ fn acknowledged(
     (events, violations)
 }
 
-/// Why a revision is there that no acknowledged write claims.
+/// The cause of a revision that has no acknowledged write.
 enum Cause {
-    /// An acknowledged revoke, by when it was made.
+    /// An acknowledged revoke, identified by when it was sent.
     Revoke(u64),
-    /// A pending write, by its place.
+    /// A write with an unknown outcome, identified by its index in `pending`.
     Pending(usize),
-    /// A lease's end.
+    /// The expiry of this lease.
     Lease(i64),
 }
 
-/// Why `events` happened, which somebody `known` to be done and the witness had `seen` at these moments.
+/// Finds the cause of `events`. `known` is when any client first saw their revision, and `seen` is when the
+/// witness received them.
 fn explain(
     model: &Model,
     view: &View,
@@ -213,7 +215,8 @@ fn explain(
     for operation in revokes {
         let Request::Revoke { id } = operation.request else { continue };
         if ends_lease(model, view, id, events) {
-            // A revoke that was sent after the revision was known found no keys, if a write may have deleted them.
+            // A revoke that was sent after the revision was known found no keys, if a write may have deleted
+            // them.
             let deleted_them = |write: &Operation| {
                 (write.invoked.order..operation.invoked.order).contains(&known)
                     && !matches!(write.request, Request::Revoke { .. })
@@ -232,17 +235,17 @@ fn explain(
         let lease = model.pair(&events.first()?.kv.key, view.revision)?.lease;
         (lease != 0 && ends_lease(model, view, lease, events)).then_some(Cause::Lease(lease))
     };
-    // What was asked for only when the revision was known is the worst explanation, and will be judged.
+    // A write sent after the revision was seen is the last resort, and `real_time` will report it.
     pending_before(known.min(seen)).or_else(lease_end).or_else(|| pending_before(seen))
 }
 
-/// Whether `events` are those of the end of `lease`.
+/// Whether revoking `lease` would produce `events`.
 fn ends_lease(model: &Model, view: &View, lease: i64, events: &[Event]) -> bool {
     let view = View { leases: BTreeMap::from([(lease, 0)]), ..view.clone() };
     matches!(model.ask(&view, &Request::Revoke { id: lease }), Ok((_, made)) if same_events(&made, events))
 }
 
-/// Whether `operation`, done in `view`, makes `events`. The leases that it names are taken to be there.
+/// Whether `operation` produces `events` in `view`, assuming that its leases exist.
 fn makes(model: &Model, view: &View, operation: &Operation, events: &[Event]) -> bool {
     let named = crate::checkers::facts::leases_named(&operation.request);
     let view = View { leases: named.into_iter().map(|lease| (lease, 0)).collect(), ..view.clone() };
@@ -253,13 +256,13 @@ fn may_write(request: &Request) -> bool {
     matches!(request, Request::Put(_) | Request::Delete(_) | Request::Txn(_) | Request::Revoke { .. })
 }
 
-/// Whether both are the same changes in the same order. What was before is not compared.
+/// Whether both lists have the same changes in the same order, ignoring `prev_kv`.
 fn same_events(made: &[Event], seen: &[Event]) -> bool {
     made.len() == seen.len()
         && made.iter().zip(seen).all(|(made, seen)| made.deleted == seen.deleted && made.kv == seen.kv)
 }
 
-/// `events` with the pairs as the model had them.
+/// Copies `events`, filling in `prev_kv` from the model.
 fn with_previous(model: &Model, events: &[Event]) -> Vec<Event> {
     let revision = model.revision();
     let previous = |event: &Event| model.pair(&event.kv.key, revision).cloned();

@@ -1,4 +1,4 @@
-//! Revisions are unique, dense, and never go back.
+//! Checks that revisions are unique, have no gaps, and never decrease.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use crate::checkers::facts::{is_serializable, written};
 use crate::checkers::{Case, Violation, describe};
 use crate::history::{Operation, Outcome};
 
-/// Writes that were told the same revision.
+/// Reports writes that were acknowledged with the same revision.
 pub(crate) fn unique(case: &Case<'_>) -> Vec<Violation> {
     let mut claims: BTreeMap<i64, &Operation> = BTreeMap::new();
     let mut violations = Vec::new();
@@ -23,7 +23,7 @@ pub(crate) fn unique(case: &Case<'_>) -> Vec<Violation> {
     violations
 }
 
-/// The first revision, up to the last that anybody was told of, that neither a write nor the witness has.
+/// Reports the first gap in the revisions of acknowledged writes and of the witness's events.
 pub(crate) fn dense(case: &Case<'_>) -> Option<Violation> {
     let mut known: BTreeMap<i64, String> = BTreeMap::new();
     for operation in &case.history.operations {
@@ -53,7 +53,7 @@ pub(crate) fn dense(case: &Case<'_>) -> Option<Violation> {
     None
 }
 
-/// Answers of one client after the other that name ever smaller revisions.
+/// Reports linearizable responses with a lower revision than the same client's previous one.
 pub(crate) fn never_back(case: &Case<'_>) -> Vec<Violation> {
     let mut newest: BTreeMap<u32, (i64, &Operation)> = BTreeMap::new();
     let mut violations = Vec::new();

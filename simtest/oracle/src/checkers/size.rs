@@ -1,4 +1,4 @@
-//! A write that is larger than the server takes is refused, and no other for its size.
+//! Checks that a write is rejected as too large exactly if it exceeds the request size limit.
 
 use crate::checkers::{Case, Violation, describe};
 use crate::encode;
@@ -6,10 +6,9 @@ use crate::history::Outcome;
 use crate::model::refuse;
 use crate::op::{Request, TxnOp};
 
-/// Bytes that etcd's log has of a request beside itself: at least and at most.
+/// Minimum and maximum overhead that etcd adds to a request in its raft log, in bytes.
 const LOG_BYTES: (usize, usize) = (8, 40);
 
-/// Refusals for a size that is none too large, and writes that are too large and were taken.
 pub(crate) fn sizes(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let Some(most) = case.options.request_bytes_max else { return violations };
@@ -33,7 +32,7 @@ pub(crate) fn sizes(case: &Case<'_>) -> Vec<Violation> {
     violations
 }
 
-/// Whether `request` is one that is logged, whatever it finds.
+/// Whether `request` contains a put or delete in any branch, so that etcd appends it to the log.
 fn writes(request: &Request) -> bool {
     fn any(operation: &TxnOp) -> bool {
         match operation {

@@ -1,7 +1,8 @@
-//! A full disk refuses what needs space, and nothing else; not before it is full, and not for long once there is room.
+//! Checks that only requests that need space fail with NOSPACE, and only while the disk is full or shortly
+//! afterwards.
 //!
-//! No request has to be rejected under the NOSPACE alarm, so both etcd and the reserve of the first class pass. Only a noisy world
-//! requires the reserve.
+//! No request has to be rejected under the NOSPACE alarm, so both etcd and the reserve of the first class
+//! pass. Only a noisy world requires the reserve.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::history::{Operation, Outcome};
 use crate::model::refuse;
 use crate::op::{Answer, Request, TxnOp};
 
-/// Refusals for want of space that have no reason.
+/// Reports unjustified alarms and NOSPACE errors.
 pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let full = full(case);
@@ -49,8 +50,9 @@ pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
     violations
 }
 
-/// When the disk was full, up to when it must have been noticed that it is not: a while after somebody was answered again, since
-/// a member that is down notices nothing. An alarm ends only after seconds with room, which each outage starts again.
+/// The periods of a full disk, each extended by the time that the alarm may take to clear. That time counts
+/// from the next response, since a member that is down cannot notice free space. An alarm clears only after
+/// several seconds with free space, and each outage restarts that wait.
 fn full(case: &Case<'_>) -> Vec<Range<Duration>> {
     let answered = |operation: &&Operation| matches!(operation.outcome, Outcome::Answered(_));
     let noticed = |full: &Range<Duration>| {
@@ -69,7 +71,7 @@ fn full(case: &Case<'_>) -> Vec<Range<Duration>> {
     case.options.full.iter().map(noticed).collect()
 }
 
-/// Whether the quota can be used up, or the disk be `full`, for all that is known, while `operation` was under way.
+/// Whether the quota may have been exhausted, or the disk full, during `operation`.
 fn may_be_full(case: &Case<'_>, full: &[Range<Duration>], operation: &Operation) -> bool {
     case.options.has_quota || meets(full, operation)
 }
@@ -107,7 +109,7 @@ mod tests {
     use crate::model::refuse;
     use crate::op::{Answer, Request};
 
-    /// Refuses the first operation of the history that is `wanted` for want of space.
+    /// Makes the first operation that matches `wanted` fail with NOSPACE. Returns when it was sent.
     fn deny(history: &mut History, wanted: fn(&Request) -> bool) -> Duration {
         let operation = history.operations.iter_mut().find(|operation| wanted(&operation.request));
         let operation = operation.expect("there is one");
@@ -146,7 +148,7 @@ mod tests {
             Answer::Alarms { alarms, .. } => alarms.push((1, true)),
             other => panic!("{other:?} is no list of alarms"),
         });
-        // Others filled the disk for a moment, so many seconds before.
+        // The disk was briefly full, `before` seconds before the request.
         let judge = |wanted: fn(&Request) -> bool, before: u64| {
             let mut history = good();
             let at = deny(&mut history, wanted) - Duration::from_secs(before);

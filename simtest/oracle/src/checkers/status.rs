@@ -1,4 +1,5 @@
-//! What members say of themselves: sizes that can be, a leader or that there is none, and the same members unless they change.
+//! Checks Status and MemberList responses: sizes are plausible, a missing leader is reported as an error, and
+//! the member list is constant unless the run changes it.
 
 use crate::checkers::{Case, Violation, describe};
 use crate::history::{Operation, Outcome};
@@ -6,7 +7,6 @@ use crate::op::{Answer, StatusAnswer};
 
 const GUARANTEE: &str = "status";
 
-/// What can't be true.
 pub(crate) fn status(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut members: Option<(&Operation, &Vec<u64>)> = None;

@@ -1,4 +1,4 @@
-//! A small history that is good, for the checkers' tests to spoil.
+//! A small valid history, which the checkers' tests corrupt.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ pub(crate) fn rejected_put(key: &'static str, reason: Refusal) -> Operation {
     }
 }
 
-/// The lost answer was the last fault.
+/// Faults end right after the history's one lost response.
 fn options() -> Options {
     Options {
         faults_end: at(12).time,
@@ -81,7 +81,7 @@ fn the_good_history_is_good() {
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
-/// The answer of the operation at `at`.
+/// The response to the operation at index `at`.
 pub(crate) fn answer_of(history: &mut History, at: usize) -> &mut Answer {
     match &mut history.operations[at].outcome {
         Outcome::Answered(answer) => answer,
@@ -97,7 +97,7 @@ pub(crate) fn watch_create(history: &mut History, stream: usize) -> &mut WatchCr
     }
 }
 
-/// A second, and ten places in the order, for each step, with room between.
+/// The stamp of `step`. Steps are one second and ten order numbers apart, so other stamps fit between them.
 pub(crate) fn at(step: u64) -> Stamp {
     Stamp { order: step * 10, time: Duration::from_secs(step) }
 }
@@ -110,7 +110,7 @@ fn bytes(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
 }
 
-/// A pair by key, value, create revision, mod revision, version and lease.
+/// `revisions` holds the create revision, the mod revision and the version.
 pub(crate) fn pair(
     key: &'static str,
     value: &'static str,
@@ -130,7 +130,7 @@ fn gone(mod_revision: i64, prev_kv: KeyValue) -> Event {
     Event { deleted: true, kv, prev_kv: Some(prev_kv) }
 }
 
-/// What happened, by revision from 2 on.
+/// The events of each revision, starting at 2.
 fn events() -> [Vec<Event>; 6] {
     let (a, b) = (pair("a", "1", (2, 2, 1), 0), pair("b", "1", (3, 3, 1), 7));
     let again = pair("a", "2", (2, 4, 2), 0);
@@ -144,7 +144,7 @@ fn events() -> [Vec<Event>; 6] {
     ]
 }
 
-/// The step at which each revision from 2 on was asked for; the last came by itself.
+/// The step at which each revision was written, starting at revision 2. The last one is a lease expiry.
 const STEPS: [u64; 6] = [2, 3, 5, 7, 11, 17];
 
 fn operations() -> Vec<(u64, Request, Outcome)> {
@@ -215,7 +215,7 @@ fn operations() -> Vec<(u64, Request, Outcome)> {
     ]
 }
 
-/// The hash of all that happened, after the compaction.
+/// The HashKV response at the last revision, after the compaction.
 fn hash() -> HashAnswer {
     let mut model = Model::new(1);
     events().into_iter().for_each(|events| model.apply(events));
@@ -227,8 +227,8 @@ fn final_pairs() -> Vec<KeyValue> {
     vec![pair("c", "1", (4, 4, 1), 0), pair("d", "1", (6, 6, 1), 0)]
 }
 
-/// A stream of one watch over all keys, that brings the pairs as they were, from `first` up to `last`, and then
-/// says how far it is.
+/// A stream with one `prev_kv` watch on all keys. It delivers revisions `first..=last` and then a progress
+/// notification.
 fn stream(client: u32, step: u64, first: i64, last: i64) -> Stream {
     let create = WatchCreate {
         key: bytes("\0"),
@@ -253,8 +253,8 @@ fn stream(client: u32, step: u64, first: i64, last: i64) -> Stream {
     Stream { client, requests, messages, end: (end, StreamEnd::Left), drained: last == 7 }
 }
 
-/// Two keys on a lease and three others, a compaction, a write whose answer was lost, a lease that ends, and a watch
-/// that goes on twice.
+/// A valid history with a leased key and three others, a compaction, a write whose response is lost, a lease
+/// expiry, and a watch that resumes twice.
 pub(crate) fn good() -> History {
     let operations = operations().into_iter().map(|(step, request, outcome)| Operation {
         client: 0,

@@ -1,4 +1,4 @@
-//! The views in which a request can have taken effect, for the model to be asked in.
+//! Enumerates the views in which a request may have taken effect, so that the model can evaluate it in each.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use crate::history::Operation;
 use crate::model::View;
 use crate::op::Request;
 
-/// Every combination of compaction and leases that can have held while `operation` was under way, the likely ones
-/// first; at revision 0, which is to be filled in.
+/// The combinations of compaction revision and leases that were possible during `operation`, likeliest first.
+/// The caller must set each view's revision.
 pub(crate) fn possible(case: &Case<'_>, operation: &Operation) -> Vec<View> {
     let Case { compactions, book, options, .. } = case;
     let mut sure = BTreeMap::new();
@@ -21,11 +21,13 @@ pub(crate) fn possible(case: &Case<'_>, operation: &Operation) -> Vec<View> {
             (true, false) => {
                 sure.insert(lease, ttl);
             }
-            // Neither can only be if something is wrong; then the answer will not fit.
+            // If the lease can be neither present nor absent, the history is invalid and the response will
+            // not match.
             (false, _) => {}
         }
     }
-    // All of the open ones there; none there; all but one. Which of several is missing does not change a refusal.
+    // Try the uncertain leases all present, all absent, and with one absent. The error is the same whichever
+    // of them are missing.
     let mut choices = vec![with(&sure, &open, None)];
     if !open.is_empty() {
         choices.push(sure.clone());

@@ -1,7 +1,7 @@
-//! Whether an answer is the model's: equal, but where etcd leaves something open.
+//! Compares a response with the model's, allowing for what etcd leaves unspecified.
 //!
-//! Open is the order of pairs that an order asked for does not tell apart, and with it which of them a limit
-//! cuts off; the order of a lease's keys, and of leases; and how much of a TTL is left.
+//! That is the order of pairs that sort as equal, and thus which of them a limit cuts off; the order of
+//! leases and of a lease's keys; and the remaining TTL.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::op::{Answer, OpAnswer, RangeAnswer, TxnAnswer};
 
-/// Whether `seen` is a right answer where the model answers `expected`.
+/// Whether `seen` is a valid response when the model returns `expected`.
 #[must_use]
 pub fn answers(expected: &Answer, seen: &Answer) -> bool {
     match (expected, seen) {
@@ -19,14 +19,14 @@ pub fn answers(expected: &Answer, seen: &Answer) -> bool {
             Answer::TimeToLive { ttl, granted_ttl, keys, .. },
             Answer::TimeToLive { ttl: seen_ttl, granted_ttl: seen_granted, keys: seen_keys, .. },
         ) => {
-            // A lease whose time is over, and which is not revoked yet, has less than nothing left.
+            // A lease that has expired but is not yet revoked has a negative remaining TTL.
             let left = if *ttl < 0 { seen_ttl == ttl } else { seen_ttl <= ttl };
             left && granted_ttl == seen_granted && same_set(keys, seen_keys)
         }
         (Answer::Leases { ids, .. }, Answer::Leases { ids: seen, .. }) => same_set(ids, seen),
         (Answer::KeepAlive { ttl, .. }, Answer::KeepAlive { ttl: seen, .. }) => ttl == seen,
         (Answer::Grant { id, ttl, .. }, Answer::Grant { id: seen_id, ttl: seen_ttl, .. }) => {
-            // With 0 the server chooses.
+            // If the request has id 0, the server chooses the id.
             ttl == seen_ttl && (id == seen_id || (*id == 0 && *seen_id > 0))
         }
         _ => expected == seen,
@@ -55,7 +55,7 @@ fn ranges(expected: &RangeAnswer, seen: &RangeAnswer) -> bool {
     if expected.ties.is_empty() || expected.kvs == seen.kvs {
         return expected.kvs == seen.kvs;
     }
-    // The n-th pair must be one of the class that the n-th pair of the right order is in, and none may come twice.
+    // Each pair must have the rank that is expected at its position, and may appear only once.
     let mut used: BTreeSet<&Bytes> = BTreeSet::new();
     expected.kvs.len() == seen.kvs.len()
         && expected.ties.iter().zip(&seen.kvs).all(|(place, pair)| {
@@ -78,7 +78,7 @@ mod tests {
         RangeAnswer { revision: 5, count: 3, more: true, kvs, ties: Vec::new() }
     }
 
-    /// The first two of a, b and c, by version: a and b share the first place.
+    /// The first two of the keys a, b and c, sorted by version. `ranks` gives their versions.
     fn sorted(ranks: [usize; 3]) -> RangeAnswer {
         let ties = ["a", "b", "c"].into_iter().zip(ranks);
         let ties = ties.map(|(key, rank)| Tie { rank, pair: pair(key, rank as i64) }).collect();

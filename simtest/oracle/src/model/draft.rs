@@ -1,4 +1,4 @@
-//! The effects of one request, while it is worked on: its operations see what those before them wrote.
+//! Buffers the writes of one request, so that each of its operations sees those before it.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,6 @@ pub(crate) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Nothing written yet.
     pub(crate) fn new(model: &'a Model, view: &'a View) -> Draft<'a> {
         Draft { model, view, written: BTreeMap::new(), events: Vec::new() }
     }
@@ -27,12 +26,12 @@ impl<'a> Draft<'a> {
         self.view.revision + i64::from(!self.events.is_empty())
     }
 
-    /// What was written.
     pub(crate) fn into_events(self) -> Vec<Event> {
         self.events
     }
 
-    /// The revision that `wanted` stands for.
+    /// Resolves the requested revision, where 0 or less means the current one, and checks that it is
+    /// readable.
     fn readable(&self, wanted: i64) -> Result<i64, Refusal> {
         if wanted > self.revision() {
             return Err(refuse::future_revision());
@@ -44,8 +43,8 @@ impl<'a> Draft<'a> {
         Ok(revision)
     }
 
-    /// Whether a range of a transaction may be read; asked before anything is written. Here a negative revision
-    /// is one before the first, and not the newest.
+    /// Validates the revision of a range in a transaction, before any write. Here a negative revision does
+    /// not mean the current one, so it can fail as compacted.
     pub(crate) fn admit_range(&self, range: &Range) -> Result<(), Refusal> {
         if range.revision == 0 {
             return Ok(());
@@ -59,7 +58,6 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Reads.
     pub(crate) fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
         let revision = self.readable(range.revision)?;
         let pairs = self.pairs(&range.key, &range.range_end, revision);
@@ -93,7 +91,7 @@ impl<'a> Draft<'a> {
         Ok(versions.any(|version| since < version.revision && version.revision <= self.view.revision))
     }
 
-    /// The pair of `key` now.
+    /// The current version of `key`, including this request's writes.
     fn pair(&self, key: &Bytes) -> Option<KeyValue> {
         match self.written.get(key) {
             Some(pair) => pair.clone(),
@@ -101,7 +99,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether a put may be done; asked before anything is written.
+    /// Checks, before any write, that the lease and the key that `put` depends on exist.
     pub(crate) fn admit_put(&self, put: &Put) -> Result<(), Refusal> {
         if put.lease != 0 && !self.view.leases.contains_key(&put.lease) {
             return Err(refuse::lease_not_found());
@@ -112,7 +110,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Writes a pair. What it keeps of the pair before is taken from there; if that is gone by now, nothing is kept.
+    /// Writes a key. `ignore_value` and `ignore_lease` copy from the previous version, if it still exists.
     pub(crate) fn put(&mut self, put: &Put) -> PutAnswer {
         let before = self.pair(&put.key);
         let revision = self.view.revision + 1;
@@ -136,7 +134,6 @@ impl<'a> Draft<'a> {
         PutAnswer { revision, prev_kv: before.filter(|_| put.prev_kv) }
     }
 
-    /// Deletes an interval.
     pub(crate) fn delete(&mut self, delete: &Delete) -> DeleteAnswer {
         let pairs = self.pairs(&delete.key, &delete.range_end, self.revision());
         for pair in &pairs {
@@ -149,7 +146,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Deletes what hangs on a lease.
+    /// Deletes the keys attached to `lease`.
     pub(crate) fn revoke(&mut self, lease: i64) {
         for key in self.model.attached(lease, self.view.revision) {
             if let Some(pair) = self.pair(&key) {

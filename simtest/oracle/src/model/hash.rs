@@ -1,6 +1,6 @@
-//! etcd's HashKV of the model: CRC-32C over the name of a bucket and, for each version in the order of revisions, the key
-//! and the value under which etcd stores it. Of what lies at or below the compaction revision only what is visible at the
-//! hashed revision counts.
+//! Computes etcd's HashKV on the model: CRC-32C over the bucket name, and then over the bbolt key and value
+//! of each version in revision order. A version at or below the compaction revision is included only if it is
+//! visible at the hashed revision.
 
 use keelson_proto::mvccpb;
 use prost::Message as _;
@@ -11,10 +11,10 @@ use crate::model::Model;
 const BUCKET: &[u8] = b"key";
 
 impl Model {
-    /// The hash of everything up to `revision`, made from the compaction at `compacted`.
+    /// The hash of all versions up to `revision`, given the compaction revision `compacted`.
     ///
-    /// `None` if it can't be told: the model has forgotten what is needed; or there is no key at `revision`, where etcd
-    /// hashes what its compaction has not come to yet.
+    /// Returns `None` if the model has already dropped versions that it needs, or if no key exists at
+    /// `revision`. In the latter case etcd's hash depends on how far its compaction has progressed.
     #[must_use]
     pub fn hash(&self, revision: i64, compacted: i64) -> Option<u32> {
         if compacted < self.forgotten {

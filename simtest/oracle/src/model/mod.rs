@@ -1,14 +1,17 @@
 //! etcd's semantics in plain maps.
 //!
-//! The model holds every version of every key and the events of every revision. It is asked with a [`View`]:
-//! the revision at which the request takes effect, the compaction revision then, and the leases then. A caller
-//! that knows all three gets the one right answer; a checker that does not tries those that are possible.
+//! The model holds every version of every key and the events of every revision. Each query takes a [`View`]:
+//! the revision at which the request takes effect, the compaction revision then, and the leases then. A
+//! caller that knows all three gets the one correct response; a checker that does not tries those that are
+//! possible.
 //!
-//! It knows no time: a lease is there or not as the view says, and what a TimeToLive says is at most the TTL.
+//! The model has no clock: the view says which leases exist, and TimeToLive returns the granted TTL as an
+//! upper bound.
 //!
 //! LAYOUT
-//! * here: versions, views, and asking; [`range`]: reads; [`txn`]: transactions and what is refused of them;
-//!   [`draft`]: the effects of one request; [`refuse`]: codes and texts; [`agree`]: equality of answers; [`hash`]: HashKV.
+//! * here: versions, views, and evaluation; [`range`]: reads; [`txn`]: transactions and their validation;
+//!   [`draft`]: the effects of one request; [`refuse`]: errors; [`agree`]: comparison of responses; [`hash`]:
+//!   HashKV.
 //!
 //! INVARIANTS
 //! * Revisions are dense: `apply` adds exactly one.
@@ -28,30 +31,30 @@ use bytes::Bytes;
 use crate::op::{Answer, Event, HashAnswer, KeyValue, Put, Refusal, Request, StatusAnswer};
 use draft::Draft;
 
-/// Smallest TTL that is granted, seconds: etcd's with an election timeout of one second.
+/// Minimum granted TTL in seconds, as in etcd with an election timeout of one second.
 pub const LEASE_TTL_MIN: i64 = 2;
 
-/// Largest TTL that may be asked for, seconds.
+/// Maximum TTL that a grant may request, in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 
-/// What a request is judged by, beside the pairs.
+/// The state, other than the keys, against which a request is evaluated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
     /// The store's revision when the request takes effect; what it writes gets the next.
     pub revision: i64,
-    /// The compaction revision then; -1 before the first compaction.
+    /// The compaction revision; -1 before the first compaction.
     pub compacted: i64,
-    /// The leases then, with the TTL granted.
+    /// The granted TTL of each existing lease, by id.
     pub leases: BTreeMap<i64, i64>,
 }
 
-/// What a key was from a revision on.
+/// One version of a key, or its tombstone.
 #[derive(Debug, Clone)]
 struct Version {
     revision: i64,
-    /// Its place among the changes of its revision.
+    /// The index of the change within its revision.
     sub: i64,
-    /// `None` if it was deleted.
+    /// `None` for a tombstone.
     pair: Option<KeyValue>,
 }
 
@@ -60,13 +63,13 @@ struct Version {
 pub struct Model {
     /// Versions of each key, oldest first. No key has an empty list.
     keys: BTreeMap<Bytes, Vec<Version>>,
-    /// Events of each revision above `floor`, in their order, with the pairs as they were.
+    /// The events of each revision above `floor`, in order and with `prev_kv`.
     log: BTreeMap<i64, Vec<Event>>,
     /// The newest revision.
     revision: i64,
     /// Oldest revision that can be read.
     floor: i64,
-    /// The newest compaction revision up to which something was forgotten; `i64::MIN` for none.
+    /// The compaction revision up to which `forget` has dropped versions; `i64::MIN` if it has not.
     forgotten: i64,
 }
 
@@ -91,7 +94,7 @@ impl Model {
         self.revision
     }
 
-    /// Events of `revision`; none if it is not known any more, or not yet.
+    /// The events of `revision`; empty if it is compacted or in the future.
     #[must_use]
     pub fn events(&self, revision: i64) -> &[Event] {
         self.log.get(&revision).map_or(&[], Vec::as_slice)
@@ -130,7 +133,7 @@ impl Model {
         self.pairs(&all, &all, revision).cloned().collect()
     }
 
-    /// Keys that hang on `lease` at `revision`, in order.
+    /// The keys attached to `lease` at `revision`, in order.
     #[must_use]
     pub fn attached(&self, lease: i64, revision: i64) -> Vec<Bytes> {
         let all = Bytes::from_static(b"\0");
@@ -138,10 +141,11 @@ impl Model {
         pairs.map(|pair| pair.key.clone()).collect()
     }
 
-    /// What `request` is answered in `view`, and the events that it makes. Nothing changes; see [`Model::apply`].
+    /// Evaluates `request` in `view`, and returns its response and events. The model changes only in
+    /// [`Model::apply`].
     ///
     /// # Errors
-    /// The refusal that etcd gives.
+    /// The error that etcd would return.
     pub fn ask(&self, view: &View, request: &Request) -> Result<(Answer, Vec<Event>), Refusal> {
         let mut draft = Draft::new(self, view);
         let revision = view.revision;
@@ -213,7 +217,7 @@ impl Model {
                 let hash = self.hash(hash_revision, view.compacted).unwrap_or_default();
                 Answer::Hash(HashAnswer { revision, hash, hash_revision, compacted: view.compacted })
             }
-            // What members say of themselves is no matter of the store.
+            // Member state is not modelled, so these responses are placeholders.
             Request::Status => Answer::Status(StatusAnswer { revision, ..StatusAnswer::default() }),
             Request::Alarms => Answer::Alarms { revision, alarms: Vec::new() },
             Request::Members { .. } => Answer::Members { ids: Vec::new() },
@@ -221,7 +225,7 @@ impl Model {
         Ok((answer, draft.into_events()))
     }
 
-    /// Takes `events` in as one revision.
+    /// Applies `events` as the next revision.
     ///
     /// # Panics
     /// If there are none, or they are not of the next revision.
@@ -238,7 +242,7 @@ impl Model {
         self.revision = revision;
     }
 
-    /// Forgets what a compaction at `compacted` hides.
+    /// Drops the versions and events that a compaction at `compacted` makes unreadable.
     pub fn forget(&mut self, compacted: i64) {
         if compacted <= self.floor {
             return;
@@ -254,7 +258,7 @@ impl Model {
     }
 }
 
-/// What is refused of a put before the store is looked at.
+/// Validates a put without reading the store.
 fn check_put(put: &Put) -> Result<(), Refusal> {
     if put.key.is_empty() {
         return Err(refuse::empty_key());

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::model::refuse;
 use crate::op::{KeyValue, Range, RangeAnswer, Refusal, Tie};
 
-/// Keys of a map within the API's interval: `range_end` is empty for `key` alone, one zero byte for all from `key`
-/// on, else the first key not wanted. One at or below `key` makes the interval empty.
+/// The entries of `map` in an etcd key range. An empty `range_end` selects only `key`, and a single zero byte
+/// all keys from `key` on. Any other value is the exclusive end.
 pub(crate) fn keys_within<'a, V>(
     map: &'a BTreeMap<Bytes, V>,
     key: &'a Bytes,
@@ -35,7 +35,7 @@ pub fn contains(start: &[u8], range_end: &[u8], key: &[u8]) -> bool {
     }
 }
 
-/// What is refused of a range before the store is looked at.
+/// Validates a range request without reading the store.
 pub(crate) fn check(range: &Range) -> Result<(), Refusal> {
     if range.key.is_empty() {
         return Err(refuse::empty_key());
@@ -67,7 +67,7 @@ const TARGET_CREATE: i32 = 2;
 const TARGET_MOD: i32 = 3;
 const TARGET_VALUE: i32 = 4;
 
-/// An order of none counts as the stored one, whatever the target.
+/// Sort order NONE counts as key order, whatever the sort target.
 fn is_default_order(range: &Range) -> bool {
     range.sort_order == ORDER_NONE || (range.sort_target == TARGET_KEY && range.sort_order == ORDER_ASCEND)
 }
@@ -79,7 +79,7 @@ fn has_filters(range: &Range) -> bool {
         || range.max_create_revision != 0
 }
 
-/// The answer to `range` over `pairs`, which are all pairs of its interval, by key.
+/// Builds the response to `range` from `pairs`, which must be all pairs of its interval in key order.
 pub(crate) fn answer(range: &Range, revision: i64, mut pairs: Vec<KeyValue>) -> RangeAnswer {
     let count = i64::try_from(pairs.len()).expect("a test's keys fit in memory");
     let mut answer = RangeAnswer { revision, count, ..RangeAnswer::default() };
@@ -87,7 +87,7 @@ pub(crate) fn answer(range: &Range, revision: i64, mut pairs: Vec<KeyValue>) -> 
         return answer;
     }
     let limit = usize::try_from(range.limit).unwrap_or(0);
-    // The scan stops one past the limit, also if what it found is sorted afterwards.
+    // As in etcd, the scan stops one past the limit, even if the result is sorted afterwards.
     if limit > 0 && is_default_order(range) && !has_filters(range) {
         pairs.truncate(limit.saturating_add(1));
     }
@@ -122,8 +122,7 @@ pub(crate) fn answer(range: &Range, revision: i64, mut pairs: Vec<KeyValue>) -> 
     answer
 }
 
-/// Sorts `pairs` as asked. If that leaves the order of some open, says for each pair how many classes of equals
-/// come before its own.
+/// Sorts `pairs` as requested. If there are ties, returns each pair's rank; tied pairs share a rank.
 fn sort(range: &Range, pairs: &mut [KeyValue]) -> Option<Vec<usize>> {
     let compare = |a: &KeyValue, b: &KeyValue| match range.sort_target {
         TARGET_VERSION => a.version.cmp(&b.version),

@@ -1,4 +1,4 @@
-//! The refusals of the store that the model gives, with etcd's codes and texts.
+//! The errors that the model returns, with etcd's gRPC codes and messages.
 
 use crate::op::Refusal;
 
@@ -14,103 +14,104 @@ fn refusal(code: i32, text: &str) -> Refusal {
     Refusal { code, text: text.to_owned() }
 }
 
-/// A request without a key.
+/// The request has an empty key.
 #[must_use]
 pub fn empty_key() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: key is not provided")
 }
 
-/// A put that keeps what is not there; and an operation of a transaction that is none.
+/// A put has `ignore_value` or `ignore_lease` but its key does not exist, or a transaction has an empty
+/// operation.
 #[must_use]
 pub fn key_not_found() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: key not found")
 }
 
-/// A put that keeps the value and brings one.
+/// A put has both `ignore_value` and a value.
 #[must_use]
 pub fn value_provided() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: value is provided")
 }
 
-/// A put that keeps the lease and brings one.
+/// A put has both `ignore_lease` and a lease.
 #[must_use]
 pub fn lease_provided() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: lease is provided")
 }
 
-/// More operations in a transaction than 128.
+/// A transaction has more than 128 operations.
 #[must_use]
 pub fn too_many_operations() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: too many operations in txn request")
 }
 
-/// A transaction that writes a key twice.
+/// A transaction writes a key twice.
 #[must_use]
 pub fn duplicate_key() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request")
 }
 
-/// A sort order or target that there is not.
+/// The sort order or sort target is unknown.
 #[must_use]
 pub fn invalid_sort_option() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: invalid sort option")
 }
 
-/// A revision that was compacted.
+/// The requested revision has been compacted.
 #[must_use]
 pub fn compacted() -> Refusal {
     refusal(OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted")
 }
 
-/// A revision that there is not yet.
+/// The requested revision is above the current one.
 #[must_use]
 pub fn future_revision() -> Refusal {
     refusal(OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision")
 }
 
-/// A lease longer than the longest.
+/// The requested TTL exceeds the maximum.
 #[must_use]
 pub fn lease_ttl_too_large() -> Refusal {
     refusal(OUT_OF_RANGE, "etcdserver: too large lease TTL")
 }
 
-/// A lease that there is not.
+/// The lease does not exist.
 #[must_use]
 pub fn lease_not_found() -> Refusal {
     refusal(NOT_FOUND, "etcdserver: requested lease not found")
 }
 
-/// A lease that there is already.
+/// A grant specifies an id that is in use.
 #[must_use]
 pub fn lease_exists() -> Refusal {
     refusal(FAILED_PRECONDITION, "etcdserver: lease already exists")
 }
 
-/// A streamed range in an order of its own.
+/// A RangeStream request has a custom sort order.
 #[must_use]
 pub fn stream_sort_order() -> Refusal {
     refusal(UNIMPLEMENTED, "RangeStream does not support custom sort orders")
 }
 
-/// A streamed range with bounds of revisions.
+/// A RangeStream request has revision filters.
 #[must_use]
 pub fn stream_revision_filters() -> Refusal {
     refusal(UNIMPLEMENTED, "RangeStream does not support revision filters")
 }
 
-/// A request that is larger than the server takes.
+/// The request exceeds the server's size limit.
 #[must_use]
 pub fn too_large() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: request is too large")
 }
 
-/// A request that was shed, or is over a rate limit.
+/// The request was shed, or exceeds a rate limit.
 #[must_use]
 pub fn too_many_requests() -> Refusal {
     refusal(UNKNOWN, "etcdserver: too many requests")
 }
 
-/// What needs space when there is none.
+/// The request needs space, but the disk is full or the quota is exhausted.
 #[must_use]
 pub fn no_space() -> Refusal {
     refusal(RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")

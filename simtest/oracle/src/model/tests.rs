@@ -1,4 +1,4 @@
-//! The model against facts that were seen on etcd 3.7.3.
+//! Tests the model against behaviour observed on etcd 3.7.3.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ fn delete(key: &str, range_end: &str) -> Delete {
     Delete { key: bytes(key), range_end: bytes(range_end), prev_kv: false }
 }
 
-/// A store that does what it is asked, one request after the other.
+/// Applies requests to the model sequentially.
 struct Store {
     model: Model,
     compacted: i64,
@@ -397,7 +397,7 @@ fn a_history_has_the_hash_that_etcd_gives_it() {
     assert_eq!(store.model.hash(1, -1), None, "without a key etcd's depends on what it has removed");
 }
 
-/// Keelson's own condition: etcd takes its target for an unknown one.
+/// This compare is a Keelson extension. etcd treats its target as unknown.
 #[test]
 fn a_range_is_unchanged_until_a_put_or_deletion() {
     let mut store = Store::new();

@@ -1,7 +1,8 @@
-//! Transactions: what is refused of them, which way they go, and what they do.
-//!
-//! In this order: the request's form; keys written twice; every compare, also of transactions inside, against the
-//! state before; what the chosen operations need; then the operations, each seeing those before it.
+//! Validates and executes transactions, in these steps:
+//! 1. Validate the request, and reject duplicate keys.
+//! 2. Evaluate all compares, including nested ones, against the state before the transaction.
+//! 3. Check the preconditions of the chosen operations.
+//! 4. Execute the operations, each of which sees the writes before it.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,10 @@ use crate::model::draft::Draft;
 use crate::model::{check_put, range, refuse};
 use crate::op::{Compare, Delete, KeyValue, OpAnswer, Operand, Refusal, Txn, TxnAnswer, TxnOp};
 
-/// Most compares, and most operations of a branch; what is inside shares with what is around it.
+/// Maximum number of compares, or of operations in a branch. Nested transactions share their parent's limit.
 pub const OPERATIONS_MAX: usize = 128;
 
-/// Answers `txn`, writing to `draft`.
+/// Executes `txn`, writing to `draft`.
 pub(crate) fn run(draft: &mut Draft<'_>, txn: &Txn) -> Result<TxnAnswer, Refusal> {
     check(txn, OPERATIONS_MAX)?;
     check_intervals(&txn.success)?;
@@ -26,7 +27,7 @@ pub(crate) fn run(draft: &mut Draft<'_>, txn: &Txn) -> Result<TxnAnswer, Refusal
     Ok(answer)
 }
 
-/// What is refused of a transaction by its form alone. `budget` is how many operations it may have.
+/// Validates a transaction without reading the store. `budget` is how many operations it may have.
 fn check(txn: &Txn, budget: usize) -> Result<(), Refusal> {
     let most = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let Some(left) = budget.checked_sub(most) else { return Err(refuse::too_many_operations()) };
@@ -46,8 +47,9 @@ fn check(txn: &Txn, budget: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a branch that puts a key twice, or puts one that it deletes at the same level or above. Both branches
-/// of a transaction inside may put a key, as only one is done. Gives the keys put and the intervals deleted.
+/// Rejects a branch that puts a key twice, or puts one that it deletes at the same level or above. Both
+/// branches of a nested transaction may put the same key, since only one runs. Returns the keys put and the
+/// ranges deleted.
 fn check_intervals(operations: &[TxnOp]) -> Result<(BTreeSet<Bytes>, Vec<Delete>), Refusal> {
     let mut deletes: Vec<Delete> = operations
         .iter()
@@ -58,7 +60,7 @@ fn check_intervals(operations: &[TxnOp]) -> Result<(BTreeSet<Bytes>, Vec<Delete>
         .collect();
     let mut puts = BTreeSet::new();
     let deleted = |deletes: &[Delete], key: &Bytes| {
-        // The check does not know that a zero byte means all keys from there on.
+        // etcd's check does not treat a zero byte as an open-ended range.
         let covers = |delete: &Delete| match &delete.range_end[..] {
             [0] => false,
             _ => range::contains(&delete.key, &delete.range_end, key),
@@ -115,8 +117,8 @@ fn choose<'a>(draft: &Draft<'_>, txn: &'a Txn) -> Result<Way<'a>, Refusal> {
     Ok(Way { succeeded, operations: branch.iter().map(step).collect::<Result<_, _>>()? })
 }
 
-/// Whether every key of the range satisfies the compare. No key at all is compared as one of zeros, but has no
-/// value that could be compared.
+/// Whether every key in the range satisfies the compare. An empty range compares as one key with all fields
+/// zero, except that a value compare fails.
 fn holds(draft: &Draft<'_>, compare: &Compare) -> bool {
     let pairs = draft.pairs(&compare.key, &compare.range_end, draft.revision());
     if pairs.is_empty() {
@@ -154,7 +156,7 @@ fn satisfies(compare: &Compare, pair: &KeyValue) -> bool {
             Some(Operand::Lease(lease)) => *lease,
             _ => 0,
         }),
-        // A target that there is not compares as equal.
+        // An unknown target compares as equal.
         _ => std::cmp::Ordering::Equal,
     };
     match compare.result {
@@ -166,7 +168,7 @@ fn satisfies(compare: &Compare, pair: &KeyValue) -> bool {
     }
 }
 
-/// Refuses what the state before does not allow, in the order of the operations.
+/// Checks each chosen operation, in order, against the state before the transaction.
 fn admit(draft: &Draft<'_>, way: &Way<'_>) -> Result<(), Refusal> {
     for step in &way.operations {
         match step {

@@ -1,4 +1,5 @@
-//! Sends the `move-leader` and member changes of the availability phase. Any of them may fail; the cluster must serve afterwards.
+//! Sends the `move-leader` and member changes of the availability phase. Any of them may fail; the cluster
+//! must serve afterwards.
 
 use std::time::Duration;
 
@@ -13,12 +14,12 @@ use crate::world::{Access, Trace};
 
 /// The host of a member that is added and never starts.
 const ABSENT_HOST: usize = 99;
-/// The deadline of a request, etcdctl's.
+/// The request timeout, which is etcdctl's default.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client of every member.
 pub(super) struct Administrator {
-    /// Their ids, and their clients, by rank.
+    /// Each member's id and client, indexed by rank.
     members: Vec<(u64, Client)>,
     trace: Trace,
 }
@@ -52,12 +53,12 @@ impl Administrator {
                 }
                 added.is_some()
             }
-            // It needs a machine, so the world's operator does it.
+            // A replacement needs a new machine, so the world's operator performs it.
             Action::Replace { .. } => true,
         }
     }
 
-    /// Only the members that take themselves for the leader accept it.
+    /// Only a member that believes it is the leader accepts this request.
     async fn move_leader(&self, to: u64) -> bool {
         self.first_success(|mut client| async move { client.move_leader(to).await.ok() }).await.is_some()
     }

@@ -1,5 +1,6 @@
-//! The clients of the availability phase. One probes with small requests at a fixed rate and has a watch on each member; another sends
-//! the burst. Both balance and retry as clientv3 does. If a replica set is lost, the first also keeps sending requests that need it.
+//! The clients of the availability phase. One probes with small requests at a fixed rate and has a watch on
+//! each member; another sends the burst. Both balance and retry as clientv3 does. If a replica set is lost,
+//! the first also keeps sending requests that need it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +27,8 @@ use crate::world::{Access, CLIENTS};
 const SETTLING_PAUSE: Duration = Duration::from_millis(200);
 const PROBE_PAUSE: Duration = Duration::from_millis(40);
 const PROBE_KINDS: usize = 5;
-/// How long a client waits for a response or an event: longer than a member's queue and request timeouts together.
+/// How long a client waits for a response or an event: longer than a member's queue and request timeouts
+/// together.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// The sizes of the bursts. A kube-apiserver has up to 200 writes in flight.
@@ -37,11 +39,11 @@ const REVOCATIONS: i64 = 150;
 const LOGINS: i64 = 100;
 const LEASES: i64 = 2_000;
 
-/// The probes' lease. Those of the burst follow it.
+/// The id of the probes' lease. The burst's leases have the following ids.
 const LEASE: i64 = 1 << 50;
 const LONG_TTL_SECONDS: i64 = 600;
 const SHORT_TTL_SECONDS: u64 = 2;
-/// What an operation costs in the write window beside its key and value.
+/// The overhead of an operation in the write window, in addition to its key and value.
 const OPERATION_BYTES: usize = 256;
 
 /// How far the phase has come.
@@ -64,7 +66,7 @@ pub(super) struct Clients {
     observed: Mutex<Observed>,
 }
 
-/// One of the two clients.
+/// The client that sends the probes, or the one that sends the burst.
 #[derive(Clone)]
 struct Sender {
     clients: Arc<Clients>,
@@ -120,11 +122,11 @@ impl Clients {
         sleep(Duration::from_millis(self.bounds.round_trip_ms)).await;
         let probes = tokio::spawn(prober.probe());
         self.advance(Stage::Settling);
-        // The sender is in `self`.
+        // This cannot fail, because `self` holds the sender.
         let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Timed).await;
         burster.balancer.retain(|member| match self.phase.burst {
             Burst::LargeWrites => member == self.target.load(Ordering::Relaxed),
-            // Requests to the others would not be timed.
+            // Requests to excused members would not be timed.
             _ => !self.observed.lock().excused.contains(member),
         });
         // Each kind of probe goes to each member first.
@@ -152,7 +154,8 @@ impl Clients {
 }
 
 impl Sender {
-    /// Grants the probes' lease, enables authentication for logins, and waits until all members accept writes. Returns a revision.
+    /// Grants the probes' lease, enables authentication for logins, and waits until all members accept
+    /// writes. Returns a revision.
     async fn prepare(&self) -> i64 {
         let grant = Request::Grant { id: LEASE, ttl: LONG_TTL_SECONDS };
         while self.send(Kind::Lease, &grant).await.is_err_and(|error| error != refuse::lease_exists()) {
@@ -187,7 +190,8 @@ impl Sender {
         revisions[0]
     }
 
-    /// Lets every member reach the other set, as in a cluster that has run for a while. The probes' lease gets a key in the last set.
+    /// Lets every member reach the other set, as in a cluster that has run for a while. The probes' lease
+    /// gets a key in the last set.
     async fn prepare_sets(&self) {
         let keys = (0..PREFIXES.len() as i64).map(|number| key("ready", number));
         for key in keys.chain([HEARTBEATS[0], LOST].map(Bytes::from)) {
@@ -206,7 +210,8 @@ impl Sender {
         self.send_all(2, Kind::CrossGroup, attach).await;
     }
 
-    /// Sends a request that needs the lost set, and is not timed. The transaction also writes the key of the next probe.
+    /// Sends a request that needs the lost set, and is not timed. The transaction also writes the key of the
+    /// next probe.
     async fn request_lost_set(self, number: i64) {
         let lost = Bytes::from(format!("{LOST}{number}"));
         let request = match number % 5 {
@@ -258,7 +263,8 @@ impl Sender {
         }
     }
 
-    /// Watches the heartbeats, and resumes on the next endpoint whenever the stream ends. Like kube-apiserver, it requires a leader.
+    /// Watches the heartbeats, and resumes on the next endpoint whenever the stream ends. Like
+    /// kube-apiserver, it requires a leader.
     async fn watch(self, number: usize, mut start_revision: i64) {
         let observed = &self.clients.observed;
         loop {

@@ -1,4 +1,5 @@
-//! Starts the faults and actions of the availability phase, and works out which members must serve once they have settled.
+//! Starts the faults and actions of the availability phase, and works out which members must serve once they
+//! have settled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::world::operator::Replacement;
 use crate::world::plan::Times;
 use crate::world::process::Process;
 
-/// A stall that ends: one that must not move leadership, and one that does.
+/// The lengths of temporary disk stalls. The short one must not move leadership; the long one does.
 const HICCUP_MS: u64 = 400;
 const STALL_MS: u64 = 3_000;
 
@@ -130,7 +131,8 @@ impl World {
     /// The members that need not serve under the home `leader`. That one always must.
     pub(super) fn excused(&self, faults: &Faults, leader: usize) -> Excused {
         let Faults { phase, victim, topology, .. } = faults;
-        // In one set, all leaders can be on one member. With several, a member needs the leaders of the other sets too.
+        // In one set, all leaders can be on one member. With several, a member needs the leaders of the other
+        // sets too.
         let needed = Vec::from_iter(
             (topology.set_size..topology.members)
                 .filter(|at| self.members[*at].told().leads_a_group && topology.reaches(leader, *at)),
@@ -139,7 +141,8 @@ impl World {
         for member in (0..topology.members).filter(|member| *member != leader) {
             let lags = match phase.fault.filter(|_| member == *victim) {
                 Some(LastingFault::SlowDisk) => true,
-                // It sheds its clients only if it sees a majority go on without it.
+                // A member with a stalled disk sheds its clients only if it sees a majority proceed without
+                // it.
                 Some(LastingFault::StalledDisk) => {
                     topology.cuts.iter().flatten().any(|end| *end == member || *end == leader)
                 }
@@ -180,7 +183,8 @@ impl World {
                     .for_each(|member| self.members[member].dismantle());
             }
             Some(LastingFault::SlowDisk) => {
-                // An append that arrives during an idle step waits only for its rest: half a step on average.
+                // An append that arrives during an idle step waits only for the remainder, half a step on
+                // average.
                 let step_ms = 100 + 8 * phase.disk.max_ms;
                 self.members[*victim].set_disk_times(Times { min_ms: step_ms, max_ms: step_ms });
             }

@@ -1,7 +1,8 @@
-//! Where the keys of the availability phase lie in a world with replica sets. The home leader arranges them before the clients start.
+//! Where the keys of the availability phase lie in a world with replica sets. The home leader arranges them
+//! before the clients start.
 //!
-//! The timed keys are divided between the first set and the last. If the last is to be lost, it gets only [`LOST`], and a move of timed keys
-//! to it is queued, which starts once it is lost.
+//! The timed keys are divided between the first set and the last. If the last is to be lost, it gets only
+//! [`LOST`], and a move of timed keys to it is queued, which starts once it is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +18,7 @@ use crate::world::member::TELL_MS;
 
 /// Prefixes that start out in different raft groups. No earlier phase writes below them.
 pub(super) const PREFIXES: [&str; 4] = ["a~", "b~", "c~", "/registry/pods/~"];
-/// The start and the end of the watched keys, which are of the first class.
+/// The start and the end of the watched keys, which are in the first priority class.
 pub(super) const HEARTBEATS: [&str; 2] = ["/registry/leases/~/", "/registry/leases/~0"];
 /// The prefix in the set that is lost.
 pub(super) const LOST: &str = "z~";
@@ -27,7 +28,8 @@ pub(super) const LOST: &str = "z~";
 pub(in crate::world) struct Layout {
     pub(super) loses_set: bool,
     pub(super) is_arranged: AtomicBool,
-    /// Whether the last move may be queued. An earlier pause is left from the previous phase.
+    /// Whether this phase has paused moves to queue its last one. Any earlier pause is left over from the
+    /// previous phase.
     pub(super) has_paused: AtomicBool,
     pub(super) has_lost_set: AtomicBool,
 }

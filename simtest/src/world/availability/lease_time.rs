@@ -1,7 +1,9 @@
-//! A phase that checks both bounds of a lease, on disks as slow as 1.5 election timeouts, with a stall or a pause.
+//! A phase that checks both bounds of a lease, on disks as slow as 1.5 election timeouts, with a stall or a
+//! pause.
 //!
-//! One lease has a key and no holder: it must end after its TTL, and within [`Bounds::lease_delay_ms`] of that. Each member also has a holder,
-//! which renews a short lease there without waiting for responses, and turns to all members only if its own fails. Those leases must stay.
+//! One lease has a key and no holder: it must end after its TTL, and within [`Bounds::lease_delay_ms`] of
+//! that. Each member also has a holder, which renews a short lease there without waiting for responses, and
+//! turns to all members only if its own fails. Those leases must stay.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -26,7 +28,7 @@ use crate::world::process::Process;
 use crate::world::system::now_ms;
 use crate::world::{Access, CLIENTS, Delays, END_MS, Plan, World};
 
-/// The lease without a holder. The holders' leases follow it.
+/// The id of the lease that nobody renews. The holders' leases have the following ids.
 const ORPHAN: i64 = 1 << 49;
 const ORPHAN_TTL_SECONDS: u64 = 10;
 const HELD_TTL_SECONDS: i64 = 4;
@@ -40,7 +42,7 @@ const FAST: Times = Times { min_ms: 0, max_ms: 0 };
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::world) struct LeasePhase {
-    /// By member, from the home leader on. Further members have fast disks.
+    /// The disk latency of each member, starting at the home leader. Further members have fast disks.
     disks: Vec<Times>,
     interruption: Option<Interruption>,
 }
@@ -50,7 +52,7 @@ pub(in crate::world) struct LeasePhase {
 struct Interruption {
     /// Whether processes are paused. Otherwise their disks stall.
     pauses: bool,
-    /// Counted from the home leader; `None` for all members.
+    /// The affected member, counted from the home leader; `None` for all members.
     member: Option<usize>,
     at_ms: u32,
     ms: u32,

@@ -1,9 +1,10 @@
 //! The last phase of a world: ordinary load under conditions that last, timed by `checkers::availability`.
 //!
-//! The members restart on what the faults have left, with default limits and policies: the tiny ones of the plan reject and serialize
-//! requests on purpose. Once all serve, the `faults` begin, and an `administrator` may act. The `topology` says which members must still
-//! serve. When all that has settled, the `clients` are timed.
-//! With replica sets, the `layout` decides which set has which of their keys. `lease_time` is a phase of its own, before this one.
+//! The members restart on what the faults have left, with default limits and policies: the tiny ones of the
+//! plan reject and serialize requests on purpose. Once all serve, the `faults` begin, and an `administrator`
+//! may act. The `topology` says which members must still serve. When all that has settled, the `clients` are
+//! timed. With replica sets, the `layout` decides which set has which of their keys. `lease_time` is a phase
+//! of its own, before this one.
 
 mod administrator;
 mod clients;
@@ -38,14 +39,17 @@ pub(super) use plan::Phase;
 pub use plan::Scenario;
 use plan::{Burst, LastingFault};
 
-/// Election timeouts until a fault has settled: one to notice it, three until streams without a leader end, and one for their check.
+/// Election timeouts until a fault has settled: one to notice it, three until streams without a leader end,
+/// and one for their check.
 const SETTLE_ELECTIONS: u64 = 5;
-/// The same with partial faults: three to notice an idle link's cut, three for an election, three for the home group's transfer to a better
-/// member, and three for two transfers of another group. A slow disk takes six to measure, instead of the first two.
+/// Election timeouts until a partial fault has settled: three to notice an idle link's cut, three for an
+/// election, three for the home group's transfer to a better member, and three for two transfers of another
+/// group. A slow disk takes six to measure, instead of the first two.
 const PARTIAL_ELECTIONS: u64 = 12;
-/// The same after the start alone, in which groups move to their preferred leaders.
+/// Election timeouts to wait if there is no fault, so that groups can move to their preferred leaders.
 const START_ELECTIONS: u64 = 1;
-/// Large enough for a write window. Those of the default size would take most of a world's CPU time to fill with zeros.
+/// Large enough for a write window. Those of the default size would take most of a world's CPU time to fill
+/// with zeros.
 const SEGMENT_BYTES: u32 = 4 << 20;
 
 impl World {
@@ -169,7 +173,7 @@ pub(super) fn has_default_policies(store: &Store) -> bool {
     *store.policy() == Policy::default() && *store.range_policy() == RangePolicy::default()
 }
 
-/// Runs in a member's process until it stops: restores those policies if the member leads.
+/// Runs in a member's process until it stops: restores the default policies if the member leads.
 pub(super) async fn reset_policies(store: Store, mut stop: Flag) {
     while tokio::time::timeout(Duration::from_millis(TELL_MS), stop.raised()).await.is_err() {
         if store.status().leader == store.member_id() && !has_default_policies(&store) {
@@ -180,7 +184,7 @@ pub(super) async fn reset_policies(store: Store, mut stop: Flag) {
     }
 }
 
-/// Undoes what the plan has made small or frequent.
+/// Restores the default limits and intervals, which the plan had shrunk.
 fn reset_limits(settings: &mut Settings, defaults: &Settings) {
     let reserve_bytes = settings.engine.log.reserve_bytes;
     settings.engine = defaults.engine.clone();
@@ -194,6 +198,7 @@ fn reset_limits(settings: &mut Settings, defaults: &Settings) {
     settings.compare_ms = defaults.compare_ms;
     settings.scrub_interval = defaults.scrub_interval;
     settings.part_keys = defaults.part_keys;
-    // It would reject every change of members in the first seconds after the restart, and most during a fault.
+    // The strict reconfiguration check would reject every change of members in the first seconds after the
+    // restart, and most during a fault.
     settings.member_rules.strict = false;
 }

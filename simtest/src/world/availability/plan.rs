@@ -15,7 +15,7 @@ use crate::world::{Delays, Plan};
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Scenario {
-    /// The world up to that phase.
+    /// The part of the run before the availability phase.
     #[serde(flatten)]
     pub plan: Plan,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -40,8 +40,10 @@ impl Scenario {
         }
     }
 
+    /// Validates the scenario.
+    ///
     /// # Errors
-    /// Why the phase or the repair rounds cannot follow the plan.
+    /// If a phase or the repair rounds are invalid, or incompatible with the plan.
     pub fn check(&self) -> Result<(), String> {
         if let Some(rounds) = &self.repair {
             return check_rounds(self, rounds);
@@ -77,32 +79,33 @@ impl Scenario {
 }
 
 pub(super) const DELAY_MS_MAX: u64 = 10_000;
-/// When the fault and the cuts begin, in the time of the actions.
+/// When the fault and the link cuts begin, on the same clock as `Phase::actions`.
 pub(super) const FAULT_AT_MS: u64 = 300;
 
 /// Conditions that hold for the whole phase, and its load.
 ///
-/// Members are named by RANK: the home leader is 0, the members after it in its set follow, and then the other sets in the same order.
+/// Members are named by RANK: the home leader is 0, the members after it in its set follow, and then the
+/// other sets in the same order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::world) struct Phase {
     pub(super) network: Delays,
     pub(super) disk: Times,
-    /// What every new connection takes before its first packet.
+    /// The delay before the first packet of every new connection.
     #[serde(default)]
     pub(super) connect_ms: u64,
     pub(super) fault: Option<LastingFault>,
     /// Whether the fault hits the home leader, or the member after it.
     #[serde(default)]
     pub(super) hits_leader: bool,
-    /// Whether it hits the member with the same rank in the last replica set instead.
+    /// Whether the fault hits the member with the same rank in the last replica set instead.
     #[serde(default)]
     pub(super) hits_last_set: bool,
     pub(super) burst: Burst,
     /// Links that lose all packets from the first rank to the second.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) cuts: Vec<[usize; 2]>,
-    /// With their times in milliseconds; see [`FAULT_AT_MS`].
+    /// The administrator's actions, each with its start time in milliseconds; see [`FAULT_AT_MS`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) actions: Vec<(u64, Action)>,
 }
@@ -128,7 +131,7 @@ pub(super) enum Action {
     },
 }
 
-/// A fault of one member, or of the last replica set. All but two last to the end.
+/// A fault of one member, or of the last replica set. All but `DiskStall` and `DiskHiccup` last to the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum LastingFault {
@@ -139,12 +142,12 @@ pub(super) enum LastingFault {
     /// Its syncs take over four times as long as the others'.
     SlowDisk,
     StalledDisk,
-    /// It resumes after three election timeouts.
+    /// The disk stalls for three election timeouts.
     DiskStall,
-    /// It resumes within half an election timeout.
+    /// The disk stalls for less than half an election timeout.
     DiskHiccup,
     SetDown,
-    /// One member survives.
+    /// All members of the set but one are down.
     SetWithoutQuorum,
 }
 
@@ -153,7 +156,7 @@ pub(super) enum LastingFault {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Burst {
     Writes,
-    /// To one member, as from a kube-apiserver beside it.
+    /// Sent to a single member, as a colocated kube-apiserver would.
     LargeWrites,
     Revocations,
     Logins,
@@ -274,7 +277,7 @@ impl Phase {
         })
     }
 
-    /// Whether members or links half work, or an administrator acts.
+    /// Whether the phase has a slow or stalled disk, cut links, or administrator actions.
     pub(super) fn is_partial(&self) -> bool {
         use LastingFault::{DiskHiccup, DiskStall, SlowDisk, StalledDisk};
         matches!(self.fault, Some(SlowDisk | StalledDisk | DiskStall | DiskHiccup))

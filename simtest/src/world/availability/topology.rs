@@ -6,7 +6,7 @@ use std::ops::Range;
 #[derive(Debug, Clone)]
 pub(super) struct Topology {
     pub(super) members: usize,
-    /// Voters of each replica set.
+    /// Number of voters in each replica set.
     pub(super) set_size: usize,
     /// Members that count for no quorum: down, removed, or with a faulty disk.
     pub(super) faulty: Vec<usize>,
@@ -42,8 +42,9 @@ impl Topology {
 
     /// Whether the cluster must serve, whichever members led before.
     ///
-    /// Without a mutually connected majority, etcd is sure to serve only if each possible leader has a quorum, or passes its log to a member
-    /// that has one. Otherwise the only members with a quorum may have too short a log to be elected.
+    /// Without a mutually connected majority, etcd is sure to serve only if each possible leader has a
+    /// quorum, or passes its log to a member that has one. Otherwise the only members with a quorum may have
+    /// too short a log to be elected.
     pub(super) fn must_serve(&self) -> bool {
         let all = 0..self.members;
         let has_hub = |leader| all.clone().any(|hub| self.reaches(leader, hub) && self.sustains(hub));

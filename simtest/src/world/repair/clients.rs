@@ -1,4 +1,5 @@
-//! The clients of a repair world: writers that put, delete and compact, and a reader at each member. The `ledger` checks their responses.
+//! The clients of a repair world: writers that put, delete and compact, and a reader at each member. The
+//! `ledger` checks their responses.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use crate::world::Access;
 use crate::world::dice::Dice;
 use crate::world::system::now_ms;
 
-/// Also the most puts that share a raft entry.
+/// Number of writers, and thus the maximum number of puts in one raft entry.
 pub(super) const WRITERS: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between a client's checks for work.
@@ -46,7 +47,7 @@ struct Orders {
     pace: Pace,
     /// Writers with requests under way.
     writing: usize,
-    /// A member, and the id of a key to put there.
+    /// A put that the world has requested: the member and the key's id.
     put: Option<(usize, usize)>,
     /// The members that have yet to serve all keys, each with its last error.
     audits: BTreeMap<usize, String>,
@@ -130,7 +131,7 @@ impl Clients {
             self.ledger.lock().note_deletion(id, now_ms());
         }
         if dice.one_in(COMPACTION_PUTS) {
-            // No check depends on its outcome.
+            // No check depends on whether the compaction succeeds.
             let _ = call(client, Request::Compact { revision, physical: false }).await;
         }
     }
@@ -154,7 +155,7 @@ impl Clients {
                 };
             } else if dice.one_in(if focus.is_some() { 3 } else { IDLE_POLLS }) {
                 let id = focus.unwrap_or_else(|| dice.between(0, self.ledger.lock().count() as u64) as usize);
-                // It may fail during a repair.
+                // Reads may fail during a repair.
                 let _ = self.read(member, &mut client, key(id)..key(id) + "\0").await;
             }
         }

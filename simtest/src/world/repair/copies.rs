@@ -1,4 +1,5 @@
-//! Checks that no member deletes the last copy of a value. It searches raw bytes, and uses none of the engine's parsers.
+//! Checks that no member deletes the last copy of a value. It searches raw bytes, and uses none of the
+//! engine's parsers.
 
 use std::collections::BTreeMap;
 use std::io::BufRead as _;
@@ -31,13 +32,16 @@ pub(super) fn search(disk: &dyn Disk) -> Vec<Location> {
     found
 }
 
-/// One known copy of each value that must survive, with its member. The disks are searched again only when one of these is gone.
+/// One known copy of each value that must survive, with its member. The disks are searched again only when
+/// one of these is gone.
 #[derive(Debug, Default)]
 pub(super) struct Copies(Vec<(usize, Location)>);
 
 impl Copies {
+    /// Locates one intact copy of each value in `ids`.
+    ///
     /// # Errors
-    /// If one of the values `ids` is on no disk.
+    /// If one of the values is on no disk.
     pub(super) fn find(members: &[Computer], ids: impl IntoIterator<Item = usize>) -> Result<Copies, String> {
         let mut all = BTreeMap::new();
         for (at, member) in members.iter().enumerate() {

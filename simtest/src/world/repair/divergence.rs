@@ -1,7 +1,8 @@
-//! Stages the loss of an applied entry: a bare majority acknowledges a put, and all of it but one member, the holder, loses the last frames.
+//! Stages the loss of an applied entry: a bare majority acknowledges a put, and all of it but one member, the
+//! holder, loses the last frames.
 //!
-//! The other members are down meanwhile, those of later sets too, so the put's cut is lost with it. The holder returns last. It must never
-//! serve the put again, and must keep it in its `*.diverged` files.
+//! The other members are down meanwhile, those of later sets too, so the put's cut is lost with it. The
+//! holder returns last. It must never serve the put again, and must keep it in its `*.diverged` files.
 
 use super::ledger::{PREFIXES, key};
 use super::plan::Round;
@@ -11,7 +12,7 @@ use crate::world::plan::Outage;
 
 /// Time for the holder to record that the put is committed, and for the remaining members' leaders to settle.
 const SETTLE_MS: u64 = 1_000;
-/// Puts that may time out during elections.
+/// Maximum number of attempts at a put, which may time out during elections.
 const TRIES: usize = 10;
 
 impl Driver<'_> {
@@ -24,7 +25,8 @@ impl Driver<'_> {
         self.take_down(&absent, Outage::Stop)?;
         self.put_beside(neighbour, holder, false)?;
 
-        // A rollback across an election would lose votes too, which the frames after them reveal in a real log.
+        // A rollback across an election would lose votes too, which the frames after them reveal in a real
+        // log.
         let terms = |it: &Self| Vec::from_iter(losers.iter().map(|at| it.world.members[*at].told().terms));
         let (snapshots, lost) = loop {
             let before = terms(self);
@@ -47,7 +49,8 @@ impl Driver<'_> {
             .trace
             .event("fault", format_args!("only member {holder} has {}; it leads in {leader:?}", key(lost)));
         self.sleep(SETTLE_MS)?;
-        // Only a stop syncs `COMMITTED`. Without it, the put would be an unconfirmed tail after a power cut, and be dropped like any other.
+        // Only a stop syncs `COMMITTED`. Without it, the put would be an unconfirmed tail after a power cut,
+        // and be dropped like any other.
         let loses_power = round.crashes.iter().any(|crash| crash.member == holder && crash.loses_power);
         self.take_down(&[holder], if loses_power { Outage::Stop } else { Outage::Kill })?;
 
@@ -73,7 +76,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Puts new keys at `member`, in the raft group of the key `neighbour`, until one is acknowledged. Returns its id.
+    /// Puts new keys at `member`, in the raft group of the key `neighbour`, until one is acknowledged.
+    /// Returns its id.
     fn put_beside(&mut self, neighbour: usize, member: usize, may_vanish: bool) -> Result<usize, String> {
         for _ in 0..TRIES {
             let mut ids = std::iter::repeat_with(|| self.clients.ledger.lock().add(may_vanish));

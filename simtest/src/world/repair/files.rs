@@ -1,4 +1,5 @@
-//! Reads and corrupts a member's files from outside its process. Changes are durable, and open handles see them.
+//! Reads and corrupts a member's files from outside its process. Changes are durable, and open handles see
+//! them.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use super::plan::{Effect, FileKind};
 use crate::world::dice::Dice;
 
 const PAGE_BYTES: usize = 4096;
-/// Offsets that are drawn in search of a byte in use.
+/// Number of random offsets to try in search of a nonzero byte.
 const TRIES: usize = 256;
 const NO_FAULTS: &str = "the world's own disk operations do not fail";
 
@@ -87,7 +88,7 @@ pub(super) fn choose(disk: &dyn Disk, kind: FileKind, dice: &mut Dice) -> Option
     names.into_iter().filter(|name| !read(disk, name).is_empty()).min_by_key(|_| dice.draw())
 }
 
-/// Returns the offset that was hit. Zeros are mostly unused space, and are avoided.
+/// Applies `effect` to a file, and returns the affected offset. Avoids zeros, which are mostly unused space.
 pub(super) fn corrupt(disk: &dyn Disk, name: &str, effect: Effect, dice: &mut Dice) -> usize {
     let bytes = read(disk, name);
     let mut offsets = (0..TRIES).map(|_| dice.between(0, bytes.len() as u64 - 1) as usize);
@@ -115,7 +116,7 @@ fn write(disk: &dyn Disk, name: &str, offset: usize, bytes: &[u8]) -> io::Result
     file.sync()
 }
 
-/// From the segment header; see `docs/reference/file-format.md`.
+/// Reads the uid from the segment header; see `docs/reference/file-format.md`.
 fn segment_uid(disk: &dyn Disk, name: &str) -> Option<u32> {
     Some(u32::from_le_bytes(read(disk, name).strip_prefix(b"KLSG")?.get(4..8)?.try_into().ok()?))
 }

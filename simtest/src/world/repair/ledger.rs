@@ -1,6 +1,7 @@
 //! The keys of a repair world, and the check of each read against all earlier responses.
 //!
-//! A key is put once and deleted at most once. Its id determines its value, which starts with a tag that can be found on a disk.
+//! A key is put once and deleted at most once. Its id determines its value, which starts with a tag that can
+//! be found on a disk.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +19,7 @@ pub(super) fn key(id: usize) -> String {
     format!("{}/{id:0ID_DIGITS$}", PREFIXES[id % PREFIXES.len()])
 }
 
-/// Too long to be stored in a table.
+/// The value of key `id`. It is too long to be stored inline in a table.
 pub(super) fn value(id: usize) -> String {
     let drawn = mix(id as u64);
     format!("{TAG}{id:0ID_DIGITS$}>{}", format!("{drawn:016x}").repeat(8 + (drawn % 256) as usize))
@@ -29,9 +30,9 @@ pub(super) struct Ledger {
     records: BTreeMap<String, Record>,
     /// The value that has no intact copy, so that reads of it may fail.
     pub(super) destroyed: Option<usize>,
-    /// Acknowledged puts.
+    /// Number of acknowledged puts.
     pub(super) puts: usize,
-    /// Checked reads.
+    /// Number of reads that were checked.
     pub(super) reads: u64,
     pub(super) violation: Option<String>,
 }

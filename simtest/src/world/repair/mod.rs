@@ -1,6 +1,8 @@
-//! Repair worlds: rounds of corruption that the world never undoes, with crashes and replacements while the members repair it.
+//! Repair worlds: rounds of corruption that the world never undoes, with crashes and replacements while the
+//! members repair it.
 //!
-//! They replace the usual clients and faults, since the checks must find values on the disks: nothing is compressed, and no range moves.
+//! They replace the usual clients and faults, since the checks must find values on the disks: nothing is
+//! compressed, and no range moves.
 //!
 //! INVARIANTS
 //! * A value that corruption has left on some disk stays on some disk (`copies`).
@@ -8,8 +10,9 @@
 //! * Reads are linearizable (`ledger`).
 //! * After each round all members serve every value that has a copy, from intact files, within [`REPAIR_MS`].
 //!
-//! READING ORDER: `plan`: the rounds as data. `ledger`, `clients`: the workload. `files`: corruption. `copies`, `promises`: checks of the
-//! disks. This file: the loop. `round`, `divergence`: the steps of a round.
+//! READING ORDER: `plan`: the rounds as data. `ledger`, `clients`: the workload. `files`: corruption.
+//! `copies`, `promises`: checks of the disks. This file: the loop. `round`, `divergence`: the steps of a
+//! round.
 
 mod clients;
 mod copies;
@@ -78,7 +81,7 @@ impl Driver<'_> {
             self.run_round(round)?;
         }
         if self.clients.ledger.lock().destroyed.is_none() {
-            // Only a start reads every file that it needs.
+            // Restart all members, because some files are read only at startup.
             let all = Vec::from_iter(0..self.plan.members);
             self.take_down(&all, Outage::Stop)?;
             if let Some(problem) = self.corruption() {
@@ -119,7 +122,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Waits for so many more acknowledged puts, and pauses the writers.
+    /// Waits for `puts` more acknowledged puts, and pauses the writers.
     fn write(&mut self, puts: usize) -> Result<(), String> {
         let goal = self.clients.ledger.lock().puts + puts;
         self.clients.set_pace(Pace::Fast);

@@ -1,7 +1,8 @@
 //! The rounds of a repair world as plain data, and how a seed draws them.
 //!
-//! A drawn round is recoverable: one member of the set keeps its manifest and tables, every value is intact on some member, and only a
-//! minority may forget how far its log reaches. [`Shape::Destroyed`] and [`Shape::Divergence`] each lose one value on purpose.
+//! A drawn round is recoverable: one member of the set keeps its manifest and tables, every value is intact
+//! on some member, and only a minority may forget how far its log reaches. [`Shape::Destroyed`] and
+//! [`Shape::Divergence`] each lose one value on purpose.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ pub(in crate::world) struct Round {
     pub(super) victims: Vec<Victim>,
     #[serde(default)]
     pub(super) crashes: Vec<Crash>,
-    /// The member that is removed and added again meanwhile.
+    /// A member that is removed and added again during the repair.
     #[serde(default)]
     pub(super) replaces: Option<usize>,
 }
@@ -27,19 +28,20 @@ pub(in crate::world) struct Round {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Shape {
-    /// Any files, on all members but one at most.
+    /// Corrupts random files, sparing at least one member.
     Files,
-    /// Different values on every member, and the index on some.
+    /// Corrupts different values on every member, and the index on some.
     Scattered,
-    /// A table on the member with the last copy of a value.
+    /// Corrupts a table on the member that has the last intact copy of a value.
     LastCopy,
-    /// The index of a member without room for two stores.
+    /// Corrupts the index of a member that has no space for a second store.
     NoRoom,
-    /// The `IDENTITY` of one member, which is replaced if it exits.
+    /// Corrupts the `IDENTITY` of one member, which is replaced if it exits.
     Identity,
-    /// The first victim applies a write, and the others lose it without a trace. Together they are a majority of the first set.
+    /// The first victim applies a write, and the others lose it without a trace. Together they are a majority
+    /// of the first set.
     Divergence,
-    /// One value on every member. No round can follow.
+    /// Corrupts the same value on every member. No round can follow.
     Destroyed,
 }
 
@@ -47,7 +49,7 @@ pub(super) enum Shape {
 #[serde(deny_unknown_fields)]
 pub(super) struct Victim {
     pub(super) member: usize,
-    /// How it goes down before the corruption, if it does.
+    /// How the member goes down before the corruption; `None` if it keeps running.
     #[serde(default)]
     pub(super) outage: Option<Outage>,
     #[serde(default)]
@@ -85,7 +87,7 @@ pub(super) enum Effect {
     Deleted,
 }
 
-/// A member crashes `after` so many of its disk operations, counted from the `trigger`.
+/// Crashes a member `after` disk operations past the `trigger`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Crash {
@@ -107,7 +109,8 @@ pub(super) enum Trigger {
 }
 
 impl Scenario {
-    /// The repair world with the seed, members, groups, sets and delays of `shape`. It needs three members; see [`Scenario::check`].
+    /// The repair world with the seed, members, groups, sets and delays of `shape`. It needs three members;
+    /// see [`Scenario::check`].
     #[must_use]
     pub fn of_repair(shape: &Plan) -> Scenario {
         let mut dice = Dice::new(shape.seed).apart(20);
@@ -132,8 +135,10 @@ impl Scenario {
     }
 }
 
+/// Validates the rounds of a repair world.
+///
 /// # Errors
-/// Why `rounds` cannot run in `scenario`.
+/// If `rounds` cannot run in `scenario`.
 pub(in crate::world) fn check_rounds(scenario: &Scenario, rounds: &[Round]) -> Result<(), String> {
     let plan = &scenario.plan;
     let names_members = |round: &Round| {
@@ -171,7 +176,7 @@ impl Round {
         };
         let size = plan.members / plan.sets as usize;
         let set = if shape == Divergence { 0 } else { dice.between(0, u64::from(plan.sets) - 1) as usize };
-        // The last one keeps its index.
+        // Shuffle the set. The index of its last member is never corrupted.
         let mut members = Vec::from_iter(set * size..(set + 1) * size);
         members.sort_by_cached_key(|_| dice.draw());
         let count = match shape {
@@ -237,7 +242,7 @@ fn keeps_reach((kind, effect): (FileKind, Effect), outage: Option<Outage>) -> bo
         FileKind::LogEnd => false,
         _ if outage == Some(Outage::Stop) => true,
         FileKind::NewestSegment => false,
-        // It may be the spare file.
+        // The chosen segment may be the spare file.
         FileKind::OtherSegment => matches!(effect, Effect::FlippedBit | Effect::ZeroedPage),
         _ => true,
     }

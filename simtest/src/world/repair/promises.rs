@@ -14,7 +14,7 @@ use crate::world::coverage::Coverage;
 
 pub(super) struct Promises {
     options: Options,
-    /// The least that each member must keep.
+    /// The minimum vote term and last log entry that each member must keep, by group.
     floors: BTreeMap<usize, BTreeMap<GroupId, Promise>>,
     /// The members whose stores are marked to be replaced, and whether each has discarded its store.
     marked: BTreeMap<usize, bool>,
@@ -53,7 +53,8 @@ impl Promises {
         self.marked.remove(&member);
     }
 
-    /// Call it at every tick, so that it sees a new store before a leader has written to it.
+    /// Checks each store whose rebuild has just finished. Must run at every tick, to see the new store before
+    /// a leader writes to it.
     pub(super) fn check(&mut self, members: &[Computer], coverage: &mut Coverage) -> Result<(), String> {
         for (at, floors) in &self.floors {
             let disk = members[*at].disk.contents();

@@ -1,4 +1,5 @@
-//! One round: corruption of a quiet cluster, then writes, crashes and a replacement until the members have repaired it.
+//! One round: corruption of a quiet cluster, then writes, crashes and a replacement until the members have
+//! repaired it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,11 +16,12 @@ use crate::world::disk::{Cut, Ordered};
 use crate::world::operator::Replacement;
 use crate::world::plan::Outage;
 
-/// Time for `LOG-END` to record the last frame. Until then its corruption looks like a torn write, which only `divergence` stages.
+/// Time for `LOG-END` to record the last frame. Until then its corruption looks like a torn write, which only
+/// `divergence` stages.
 const QUIET_MS: u64 = 300;
 /// Time for a scrub to start and end.
 const NOTICE_MS: u64 = SCRUB.as_millis() as u64 * 3 / 2;
-/// Puts that must succeed after a repair.
+/// Number of puts that must succeed after a repair.
 const PUTS: usize = 24;
 /// Free space on a disk without room for two stores: one segment.
 const ROOM_BYTES: u64 = 64 << 10;
@@ -122,7 +124,7 @@ impl Driver<'_> {
         let (first, size) = (round.victims[0].member, self.plan.members / self.plan.sets as usize);
         self.promises.record(&self.world.members[first / size * size..][..size])?;
 
-        // No two share an entry, which could then be intact nowhere.
+        // Pick values from different raft entries. Otherwise an entry could end up corrupt on every member.
         let mut values = Vec::from_iter(self.values_of(first).into_iter().step_by(WRITERS));
         values.sort_by_cached_key(|_| self.dice.draw());
         for victim in &round.victims {
@@ -133,7 +135,8 @@ impl Driver<'_> {
             self.corrupt_files(victim);
             let member = &mut self.world.members[victim.member];
             if round.shape == Shape::NoRoom {
-                // A world's reserve could hold a whole store. It may be absent already.
+                // Remove the reserve, if it still exists: in a simulation it is large enough for a whole
+                // store.
                 let _ = member.disk.contents().remove(engine::log::RESERVE);
                 files::write_back(&*member.disk.contents());
                 member.disk.set_room(Some(ROOM_BYTES));

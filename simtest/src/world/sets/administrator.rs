@@ -1,5 +1,6 @@
-//! Moves ranges between replica sets all the time, changes the pace, and cancels moves. It also adds, drains and removes the sets that the
-//! world names. It acts in whichever member is the home leader. What fails is given up, or tried again in the next round.
+//! Moves ranges between replica sets all the time, changes the pace, and cancels moves. It also adds, drains
+//! and removes the sets that the world names. It acts in whichever member is the home leader. A failed
+//! request is dropped, or retried in the next round.
 
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use crate::world::network::Host;
 
 /// How long a round may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it looks whether a move has ended.
+/// The polling interval while waiting for a move to end.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Requests for which the clients only read, so that several moves happen at one revision.
+/// The length of a read-only burst, which lets several moves happen at the same revision.
 const READS: u32 = 60;
 /// The id of a member that comes with a new set is its host plus this.
 const FIRST_ID: u64 = 0x5e70;
@@ -87,7 +88,8 @@ impl Administrator {
         Ok(())
     }
 
-    /// Queues the move of some range to another set; returns the range as it was. Those with keys come more often.
+    /// Queues the move of a random range to another set, preferring one with keys. Returns the range with its
+    /// old owner.
     async fn move_range(&mut self, status: &SetsStatus) -> raft::Result<Option<OwnedRange>> {
         let ranges = self.store.all_ranges().await?;
         let tries = [(); 3].map(|()| &ranges[self.dice.draw() as usize % ranges.len()]);

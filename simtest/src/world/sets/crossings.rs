@@ -1,4 +1,5 @@
-//! Counts the requests and watches of a history that concerned several sets. The owners are sampled, so the counts are estimates.
+//! Counts the requests and watches of a history that concerned several sets. The owners are sampled, so the
+//! counts are estimates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::world::PART_KEYS;
 use crate::world::coverage::Coverage;
 
 impl Sets {
-    /// All that happened to the sets of a world.
+    /// The coverage counters of the replica sets, including those derived from `history`.
     pub(in crate::world) fn coverage(&self, history: &History) -> Coverage {
         let mut board = self.board();
         let mut coverage = std::mem::take(&mut board.coverage);
@@ -65,7 +66,7 @@ fn events(stream: &Stream) -> impl Iterator<Item = &Event> {
     stream.messages.iter().flat_map(|(_, message)| &message.events)
 }
 
-/// `None` before the first sample.
+/// The set that owned the event's key at its revision; `None` before the first sample.
 fn holder(owners: &[(i64, Owners)], event: &Event) -> Option<SetId> {
     let earlier = owners.partition_point(|(revision, _)| *revision < event.kv.mod_revision);
     owners[..earlier].last().map(|(_, owners)| owners.of(&event.kv.key))

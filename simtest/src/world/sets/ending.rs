@@ -1,7 +1,8 @@
 //! The checks of a world with sets after its clients have ended.
 //!
-//! * Forgetting: each member's own index has the keys of its set and their lease attachments, and nothing else. Clients would see what
-//!   is left behind only by chance: when the range moves back, or the lease ends.
+//! * Forgetting: each member's own index has the keys of its set and their lease attachments, and nothing
+//!   else. Clients would see what is left behind only by chance: when the range moves back, or the lease
+//!   ends.
 //! * Progress: every queued move ends, and a set that drains can be removed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,14 +22,14 @@ const SETTLE_MS: u64 = 30_000;
 /// Longer than an observer takes to report.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// What a member has itself, at one moment.
+/// A snapshot of one member's local index.
 #[derive(Debug, Clone)]
 pub(super) struct Index {
     revision: i64,
     owners: Owners,
     /// Each key's mod revision and lease.
     keys: BTreeMap<Bytes, (i64, i64)>,
-    /// What the index counts, which comes from weights and not from a scan.
+    /// The key count that the index derives from its weights, without a scan.
     count: u64,
     attachments: BTreeSet<(i64, Bytes)>,
 }
@@ -53,7 +54,7 @@ impl Index {
         })
     }
 
-    /// Compares it with all `pairs` of the cluster at its revision.
+    /// Compares the index with all `pairs` of the cluster at its revision.
     fn check(&self, host: Host, pairs: &[KeyValue]) -> Result<(), String> {
         let own = || pairs.iter().filter(|pair| self.owners.of(&pair.key) == set_of(host));
         let keys: BTreeMap<_, _> =
@@ -104,7 +105,8 @@ impl Sets {
             if system::now_ms() - begun > SETTLE_MS {
                 return Err(format!("moves between sets do not end: {:?}, {resize:?}", self.board().moving));
             }
-            // A drained set is needed until a compaction has passed its last move. After a failure the next round tries again.
+            // A drained set is needed until a compaction has passed its last move. After a failure the next
+            // round tries again.
             let put = Request::Put(Put { key: Bytes::from_static(b"room"), ..Put::default() });
             if let Ok(answer) = client.ask(&put).await {
                 let _ = client.ask(&Request::Compact { revision: answer.revision(), physical: false }).await;
@@ -113,7 +115,8 @@ impl Sets {
         }
     }
 
-    /// Members that have stopped are left out. That all of them serve is checked by their hashes.
+    /// Checks each running member's index against a full read. The hash comparison has already shown that all
+    /// members serve.
     async fn check_indexes(&self, mut client: Client) -> Result<(), String> {
         let begun = system::now_ms();
         loop {

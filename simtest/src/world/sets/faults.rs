@@ -1,4 +1,5 @@
-//! The world's side of replica sets: faults that aim at a set or a move, and the machines of sets that come and go.
+//! The world's side of replica sets: faults that aim at a set or a move, and the machines of sets that come
+//! and go.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +14,7 @@ use crate::world::plan::{MoveRole, Outage, Plan};
 /// How long the members of a removed set have to exit by themselves, milliseconds.
 const EXIT_MS: u64 = 3_000;
 
-/// What is still to happen to the sets of a world.
+/// The pending additions, removals and crashes of replica sets.
 pub(in crate::world) struct Schedule {
     pub(in crate::world) sets: Sets,
     grows_at_ms: Option<u64>,
@@ -48,7 +49,7 @@ impl Schedule {
 }
 
 impl World {
-    /// One tick of a world with sets.
+    /// Advances the schedule of the replica sets by one tick.
     pub(in crate::world) fn follow_sets(&mut self) {
         let Some(mut schedule) = self.schedule.take() else { return };
         if schedule.sets.is_ending() {
@@ -72,7 +73,8 @@ impl World {
         self.schedule = Some(schedule);
     }
 
-    /// Ends the schedule, and drops the machines of the set that was removed, if one was. All members must be stopped.
+    /// Ends the schedule, and drops the machines of the set that was removed, if one was. All members must be
+    /// stopped.
     pub(in crate::world) fn forget_removed_set(&mut self) {
         let Some(schedule) = self.schedule.take() else { return };
         let removed = schedule.dismantles.map(|(set, _)| set);
@@ -142,7 +144,7 @@ impl World {
                 self.coverage.count("sets_removed");
                 self.coverage.count_if("sets_removed_under_load", !schedule.sets.is_ending());
                 self.replaced_ms = now_ms + EXIT_MS;
-                // As a load balancer would.
+                // Redirect the removed members' clients to set 0, as a load balancer would.
                 hosts_of(set)
                     .zip(hosts_of(0))
                     .for_each(|(gone, other)| self.network.redirect_clients(gone, other));

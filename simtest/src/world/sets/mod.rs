@@ -1,8 +1,10 @@
-//! Worlds with several replica sets of three members. Hosts 1 to 3 are set 0, hosts 4 to 6 are set 1, and so on.
+//! Worlds with several replica sets of three members. Hosts 1 to 3 are set 0, hosts 4 to 6 are set 1, and so
+//! on.
 //!
-//! * `plan`: what such a world adds to a plan. `faults`: its faults, and the machines of sets that come and go.
-//! * `administrator`: moves ranges between sets, and adds and removes sets. `observer`: reports how far that is. Both run inside each
-//!   member's process, and share a [`Board`] with the world.
+//! * `plan`: what such a world adds to a plan. `faults`: its faults, and the machines of sets that come and
+//!   go.
+//! * `administrator`: moves ranges between sets, and adds and removes sets. `observer`: reports the progress.
+//!   Both run inside each member's process, and share a [`Board`] with the world.
 //! * `ending`: the checks after the clients have ended. `crossings`: the coverage that the history shows.
 
 mod administrator;
@@ -29,23 +31,21 @@ use super::trace::Trace;
 use crate::workload::Bursts;
 pub(super) use faults::Schedule;
 
-/// Members of each set.
+/// Number of members in each set.
 pub(super) const SET_SIZE: usize = 3;
 
 /// How long clients wait: long enough for a member to name a set that is unavailable.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The set of the member on `host`.
 pub(super) fn set_of(host: Host) -> SetId {
     SetId::try_from((host - 1) / SET_SIZE).expect("a few sets")
 }
 
-/// The hosts of a set.
 pub(super) fn hosts_of(set: SetId) -> std::ops::RangeInclusive<Host> {
     set as usize * SET_SIZE + 1..=(set as usize + 1) * SET_SIZE
 }
 
-/// What the world, its clients and its members share. Clones are the same.
+/// A handle to the replica set state that the world, its clients and its members share.
 #[derive(Clone)]
 pub(super) struct Sets {
     board: Arc<Mutex<Board>>,
@@ -80,7 +80,8 @@ enum Stage {
     Finishing,
 }
 
-/// How far the addition or removal of a set is. The administrator acts on the first of each pair, and the world on the second.
+/// How far the addition or removal of a set is. The administrator acts on the first of each pair, and the
+/// world on the second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Resize {
     Add(SetId),

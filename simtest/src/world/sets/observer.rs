@@ -1,4 +1,5 @@
-//! Writes on the board what a member knows of the sets: the home leader how moves go, and at the end every member what its index has.
+//! Publishes a member's view of the sets on the board. The home leader reports the progress of moves, and at
+//! the end every member reports its index.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use super::{Owners, Sets, Stage};
 use crate::world::network::Host;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The same for the index, which is read whole.
+/// The polling interval at the end of a run. It is longer, because each poll reads the whole index.
 const READ_EVERY: Duration = Duration::from_millis(200);
 
-/// What the home leader saw.
+/// One sample of the home leader's state.
 #[derive(Clone, Copy)]
 struct Sight {
     revision: i64,

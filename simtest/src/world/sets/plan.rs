@@ -5,9 +5,10 @@ use crate::world::dice::Dice;
 use crate::world::plan::{Fault, MoveRole, Outage, Plan, Timed};
 
 impl Plan {
-    /// The same world with so many replica sets, and ranges that move between them. With one set it is unchanged.
+    /// Gives the plan `sets` replica sets, with ranges that move between them. With one set it is unchanged.
     ///
-    /// One world in three starts with one set and adds the others. One in three drains and removes the last set.
+    /// One world in three starts with one set and adds the others. One in three drains and removes the last
+    /// set.
     ///
     /// # Panics
     /// If several sets do not have three members each.

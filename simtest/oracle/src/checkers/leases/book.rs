@@ -1,7 +1,7 @@
-//! The lives of leases, as far as a history tells.
+//! Reconstructs the lifetime of each lease from a history.
 //!
-//! Leases are not ordered by revisions, so what can be said of one is when it surely was there and when it surely
-//! was not. Each id is granted once, so a life has one end: by a revoke, or by its time.
+//! Lease operations are not ordered by revisions, so a history only shows when a lease certainly existed and
+//! when it certainly did not. Each id is granted once, so each lease ends once, by revocation or by expiry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,58 +10,53 @@ use crate::history::{History, Operation, Outcome, Stamp};
 use crate::model::LEASE_TTL_MIN;
 use crate::op::{Answer, Request};
 
-/// One lease.
+/// What the history shows about one lease. The `u64` fields are values of `Stamp::order`.
 #[derive(Debug, Clone)]
 pub(crate) struct Life {
-    /// Seconds granted.
+    /// The granted TTL in seconds.
     pub(crate) ttl: i64,
-    /// When it was first asked for.
+    /// When the first grant request was sent.
     asked: u64,
-    /// When it was known to be there: the grant's answer.
+    /// When the grant was acknowledged.
     granted: Option<u64>,
-    /// Before this time it can't have ended by itself: the latest acknowledged refresh, when it was asked for, and
-    /// the TTL.
+    /// The earliest time at which the lease may expire: the TTL after the last acknowledged grant or renewal
+    /// was sent.
     pub(crate) deadline: Duration,
-    /// What was known of `deadline` when: the moments at which a grant or a renewal was acknowledged, and the time that each
-    /// gives.
+    /// For each grant or renewal, the moment of its acknowledgement and the deadline that it guarantees.
     known: Vec<(u64, Duration)>,
     /// Whether a renewal, and not the grant, set `deadline`.
     pub(crate) renewed: bool,
-    /// After this time it can't be there, but for the grace: the latest refresh that may have been done, when it was
-    /// answered or given up, and the TTL.
+    /// The latest time at which the lease may expire, excluding the grace period: the TTL after the last
+    /// grant or renewal completed or timed out.
     pub(crate) end: Duration,
-    /// When a revoke of it was first asked for, if that was not refused.
+    /// When the first revoke that was not rejected was sent.
     pub(crate) revoke: Option<u64>,
-    /// When it was known to be gone.
+    /// When a response first showed that the lease had ended.
     gone: Option<u64>,
-    /// The last moment at which something began that found it there.
+    /// When the last request that found the lease was sent.
     seen: u64,
 }
 
-/// A client that found a lease there, or gone.
+/// A response that shows whether a lease existed.
 #[derive(Debug, Clone)]
 pub(crate) struct Sighting {
-    /// The lease.
     pub(crate) lease: i64,
-    /// Whether it was there.
     pub(crate) present: bool,
-    /// When the request was made.
     pub(crate) invoked: Stamp,
-    /// When it was answered.
     pub(crate) completed: Stamp,
 }
 
-/// All leases of a run.
+/// The lifetimes of a run's leases, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Book {
     pub(crate) lives: BTreeMap<i64, Life>,
-    /// Grants of an id of the server's choice whose outcome is unknown: so many leases may be there whose ids
-    /// nobody knows.
+    /// Number of grants with a server-chosen id and an unknown outcome. Each may have created a lease whose
+    /// id no client knows.
     pub(crate) nameless: usize,
 }
 
 impl Book {
-    /// Takes in what the operations of `history` tell. What they found is given back for the checkers.
+    /// Records the lease operations of `history`, and returns the sightings for the checkers.
     pub(crate) fn note(&mut self, history: &History) -> Vec<Sighting> {
         for operation in &history.operations {
             self.note_grant(operation);
@@ -136,7 +131,7 @@ impl Book {
         }
     }
 
-    /// What `operation` found.
+    /// Appends a sighting for each lease that `operation` found present or absent.
     fn sight(&self, operation: &Operation, sightings: &mut Vec<Sighting>) {
         let mut note = |lease: i64, present: bool| {
             let (invoked, completed) = (operation.invoked, operation.completed);
@@ -178,14 +173,14 @@ impl Book {
         }
     }
 
-    /// Whether `lease` can have been there at some moment of `operation`.
+    /// Whether `lease` may have existed at some moment during `operation`.
     pub(crate) fn may_be_there(&self, lease: i64, operation: &Operation) -> bool {
         self.lives.get(&lease).is_some_and(|life| {
             life.asked < operation.completed.order && life.gone.is_none_or(|at| at > operation.invoked.order)
         })
     }
 
-    /// Whether `lease` can have been away at some moment of `operation`.
+    /// Whether `lease` may have been absent at some moment during `operation`.
     pub(crate) fn may_be_away(&self, lease: i64, operation: &Operation) -> bool {
         let Some(life) = self.lives.get(&lease) else { return true };
         if life.granted.is_none_or(|at| at > operation.invoked.order) {
@@ -205,17 +200,17 @@ impl Book {
 }
 
 impl Life {
-    /// Whether it was known to be there before the moment `at`.
+    /// Whether the grant was acknowledged before `at`.
     pub(crate) fn was_granted_before(&self, at: Stamp) -> bool {
         self.granted.is_some_and(|granted| granted < at.order)
     }
 
-    /// Before which time it can't end, as far as somebody had been told before the moment `order`.
+    /// The latest deadline that had been acknowledged before the moment `order`.
     pub(crate) fn deadline_known(&self, order: u64) -> Option<Duration> {
         self.known.iter().filter(|(at, _)| *at < order).map(|(_, deadline)| *deadline).max()
     }
 
-    /// Whether it can have ended by the moment `at`.
+    /// Whether the lease may have been revoked or have expired by `at`.
     pub(crate) fn may_have_ended(&self, at: Stamp) -> bool {
         if self.seen > at.order {
             return false;
@@ -228,7 +223,7 @@ impl Life {
     }
 }
 
-/// A TTL as a time; one that is too large to add up is as good as for ever.
+/// Converts a TTL to a duration, capped so that adding to it cannot overflow.
 pub(crate) fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl).unwrap_or(0).min(10_000_000_000))
 }

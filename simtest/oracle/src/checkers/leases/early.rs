@@ -1,11 +1,10 @@
-//! Never early: a lease that was not renewed does not end before its TTL has passed since the grant was asked for.
+//! Checks that a lease that was never renewed lasts for its TTL, counted from when the grant was sent.
 
 use crate::checkers::leases::book::Sighting;
 use crate::checkers::leases::{ended_too_soon, violation};
 use crate::checkers::replay::Replayed;
 use crate::checkers::{Case, Violation};
 
-/// Leases that ended early.
 pub(crate) fn early(case: &Case<'_>, replayed: &Replayed, sightings: &[Sighting]) -> Vec<Violation> {
     let early = ended_too_soon(false, "lease_early", case, replayed, sightings);
     early

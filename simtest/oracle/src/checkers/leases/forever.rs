@@ -1,4 +1,4 @@
-//! Not for ever: a lease that nobody renews is gone a little after its time, and so are its keys.
+//! Checks that a lease and its keys are deleted soon after its TTL runs out.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::checkers::leases::book::{Life, Sighting, seconds};
 use crate::checkers::leases::violation;
 use crate::checkers::{Case, Violation};
 
-/// Leases that somebody found, or whose keys there were, too long after their time.
+/// Reports leases that were seen, or still had keys, too long after their deadline.
 pub(crate) fn forever(case: &Case<'_>, sightings: &[Sighting]) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut judge = |lease: i64, at: crate::history::Stamp, what: &str| {
@@ -28,7 +28,7 @@ pub(crate) fn forever(case: &Case<'_>, sightings: &[Sighting]) -> Vec<Violation>
     violations
 }
 
-/// The time after which `life` must be over. Faults hold a lease's time up, and may give it all of it again.
+/// The time by which the lease must have expired. Faults pause the lease clock and may restart the TTL.
 fn limit(case: &Case<'_>, life: &Life) -> Duration {
     life.end.max(case.options.faults_end + seconds(life.ttl)) + case.options.lease_grace
 }

@@ -1,11 +1,10 @@
-//! Kept: a lease does not end before its TTL has passed since the last acknowledged renewal was asked for.
+//! Checks that a lease lasts for its TTL, counted from when its last acknowledged renewal was sent.
 
 use crate::checkers::leases::book::Sighting;
 use crate::checkers::leases::{ended_too_soon, violation};
 use crate::checkers::replay::Replayed;
 use crate::checkers::{Case, Violation};
 
-/// Leases that ended in spite of a renewal.
 pub(crate) fn kept(case: &Case<'_>, replayed: &Replayed, sightings: &[Sighting]) -> Vec<Violation> {
     let lost = ended_too_soon(true, "lease_kept", case, replayed, sightings);
     lost.map(|(lease, life, at)| {

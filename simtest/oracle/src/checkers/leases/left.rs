@@ -1,15 +1,15 @@
-//! Left: of a lease's time there is as much left as must be, since the last refresh that was known when it was asked.
-//! That it is not more than was granted is the model's.
+//! Checks that TimeToLive reports at least the time that the last acknowledged grant or renewal guarantees.
+//! The model checks the upper bound, which is the granted TTL.
 
 use crate::checkers::leases::violation;
 use crate::checkers::{Case, Violation};
 use crate::history::Outcome;
 use crate::op::{Answer, Request};
 
-/// Answers that give away time.
+/// Reports TimeToLive responses whose remaining TTL is too short.
 pub(crate) fn left(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    // A member that is behind does not know of the last refresh.
+    // A lagging member may not have applied the last renewal.
     if case.options.several_members {
         return violations;
     }

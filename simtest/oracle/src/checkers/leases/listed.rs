@@ -1,11 +1,10 @@
-//! Listed: a list of leases has every lease that must be there and none that can't.
+//! Checks that a lease list contains every lease that must exist, and none that cannot.
 
 use crate::checkers::leases::violation;
 use crate::checkers::{Case, Violation};
 use crate::history::Outcome;
 use crate::op::Answer;
 
-/// Lists that are wrong.
 pub(crate) fn listed(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for operation in &case.history.operations {

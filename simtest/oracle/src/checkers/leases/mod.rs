@@ -1,4 +1,5 @@
-//! Leases in time: none ends early, none after an acknowledged renewal, none lives for ever, and each says what is left.
+//! Checks lease timing: leases expire neither early nor late, renewals extend them, and the reported
+//! remaining TTL is correct.
 
 pub(crate) mod book;
 pub(crate) mod early;
@@ -12,8 +13,8 @@ use crate::checkers::{Case, Violation, describe};
 use crate::history::Stamp;
 use book::{Life, Sighting};
 
-/// Leases that were gone at a moment at which they can't have ended, with that moment: those that were renewed, or those
-/// that were not.
+/// The leases that were observed to have ended too early, each with the moment of the observation. `renewed`
+/// selects either the renewed leases or the others.
 fn ended_too_soon<'a>(
     renewed: bool,
     guarantee: &'static str,

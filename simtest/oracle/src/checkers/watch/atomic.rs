@@ -1,9 +1,10 @@
-//! Atomic: the events of a revision come in one message, but where fragments were asked for and are marked.
+//! Checks that the events of a revision arrive in one message, unless the watch requested fragments and they
+//! are marked as such.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 
-/// The first revision that `watch` was told in two messages.
+/// Reports the first split revision or unrequested fragment on `watch`.
 pub(crate) fn atomic(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     let mut before: Option<(i64, bool)> = None;
     for (stamp, message) in watch.messages.iter().filter(|(_, message)| !message.events.is_empty()) {

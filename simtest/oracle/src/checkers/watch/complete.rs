@@ -1,12 +1,12 @@
-//! Complete: every event that matches comes, as it happened, and nothing else, from the first revision asked for up
-//! to the last one told, promised by a progress answer, or due.
+//! Checks that a watch receives exactly the matching events, from its start revision up to its last event or
+//! progress notification. A drained watch must reach the final revision.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 use crate::model::Model;
 use crate::op::Event;
 
-/// The first event of `watch` that is missing, wrong, or not its own.
+/// Reports the first missing, wrong or unexpected event on `watch`.
 pub(crate) fn complete(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option<Violation> {
     const GUARANTEE: &str = "watch_complete";
     let (created, answer) = watch.created?;
@@ -19,7 +19,8 @@ pub(crate) fn complete(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opt
     let first = if watch.create.start_revision > 0 {
         watch.create.start_revision
     } else {
-        // It begins at some moment between the request and the answer; what comes after the answer is all due.
+        // The watch starts at some point between the request and the response. All events after the
+        // response's revision must arrive.
         let after = answer.revision + 1;
         let known = case.bounds.low(watch.asked.order);
         let low = if case.options.several_members { answer.revision.min(known) } else { known } + 1;
@@ -60,7 +61,7 @@ pub(crate) fn complete(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opt
     Some(watch.violation(case, GUARANTEE, message, Some(revision), u64::MAX))
 }
 
-/// The revision up to which everything must have come.
+/// The revision up to which the watch must have received all events.
 fn horizon(case: &Case<'_>, watch: &Watch<'_>, told: &[(crate::history::Stamp, &Event)]) -> i64 {
     let told = told.iter().map(|(_, event)| event.kv.mod_revision).max().unwrap_or(0);
     let promised = watch.progress().map(|(_, revision)| revision).max().unwrap_or(0);

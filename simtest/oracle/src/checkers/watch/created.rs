@@ -1,5 +1,5 @@
-//! Created and ended as asked: each create request is answered once, with an id of its own or with the right
-//! reason; a watch ends because the client wants it, or because what it needs next was compacted.
+//! Checks watch creation and cancellation. Each create request gets one response, with a unique id or the
+//! correct error. A watch ends only if the client cancels it or its next revision is compacted.
 
 use crate::checkers::watch::{Stray, Watch};
 use crate::checkers::{Case, Violation, describe};
@@ -8,7 +8,7 @@ use crate::op::Event;
 
 const GUARANTEE: &str = "watch_created";
 
-/// What is wrong with the answer to `watch`'s create request.
+/// Checks the response to the create request of `watch`.
 pub(crate) fn created(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     let (stamp, answer) = watch.created?;
     let wrong = |message: String| Some(watch.violation(case, GUARANTEE, message, None, stamp.order));
@@ -48,7 +48,7 @@ pub(crate) fn created(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     None
 }
 
-/// Why `watch` can't come to be, by its form.
+/// The expected cancel reason if the create request is invalid.
 fn refusal(watch: &Watch<'_>) -> Option<&'static str> {
     if watch.create.start_revision < 0 {
         return Some("etcdserver: mvcc: required revision has been compacted");
@@ -58,7 +58,7 @@ fn refusal(watch: &Watch<'_>) -> Option<&'static str> {
     is_empty.then_some("mvcc: watcher range is empty")
 }
 
-/// What is wrong with `watch`'s end.
+/// Checks that `watch` was canceled for a valid reason.
 pub(crate) fn ended(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option<Violation> {
     let (stamp, end) = watch.canceled?;
     let wrong = |message: String| Some(watch.violation(case, GUARANTEE, message, None, stamp.order));
@@ -71,7 +71,8 @@ pub(crate) fn ended(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option
     }
     let promised = watch.progress().map(|(_, revision)| revision).max().unwrap_or(0);
     let next = watch.create.start_revision.max(watch.last_told() + 1).max(promised + 1);
-    // A change that is to come with the pair before it needs that too, and the compaction of its very revision takes it away.
+    // An event with `prev_kv` also needs the previous version, which a compaction at the event's own revision
+    // removes.
     let needs_older =
         |event: &Event| event.kv.mod_revision == end.compact_revision && event.prev_kv.is_some();
     let lacks_pair = watch.create.prev_kv && watch.due(model, next).any(needs_older);

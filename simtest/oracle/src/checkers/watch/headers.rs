@@ -1,5 +1,5 @@
-//! A client that resumes after the header of a complete event response misses nothing. etcd does not promise that while a watcher
-//! catches up, so this check is optional.
+//! A client that resumes after the header of a complete event response misses nothing. etcd does not promise
+//! that while a watcher catches up, so this check is optional.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};

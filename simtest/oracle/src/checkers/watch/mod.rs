@@ -1,7 +1,7 @@
-//! Watches: what each was told, and what it had to be told.
+//! Compares what each watch received with what it should have received.
 //!
-//! A stream carries several watches; here they are taken apart. Create requests are answered in their order, and a
-//! progress answer to the whole stream counts for every watch that had been answered before.
+//! This module splits each stream into its watches. Create responses arrive in request order, and a
+//! stream-wide progress notification applies to every watch created before it.
 
 pub(crate) mod atomic;
 pub(crate) mod bookmarkable;
@@ -25,25 +25,26 @@ use crate::op::{Event, WatchCreate, WatchMessage, WatchRequest};
 
 /// One watch on one stream.
 pub(crate) struct Watch<'a> {
-    /// Its stream's place in the history and its create request's place among the stream's requests; `None` for
-    /// the witness's.
+    /// The index of the stream in the history, and of the create request in the stream; `None` for the
+    /// witness.
     pub(crate) place: Option<(usize, usize)>,
     pub(crate) create: &'a WatchCreate,
-    /// When it was asked for.
+    /// When the create request was sent.
     pub(crate) asked: Stamp,
-    /// The answer to the create request.
+    /// The response to the create request.
     pub(crate) created: Option<(Stamp, &'a WatchMessage)>,
-    /// Ids in use on the stream when it was answered.
+    /// The watch ids in use on the stream when the create response arrived.
     pub(crate) in_use: Vec<i64>,
-    /// Ids whose watches a compaction had ended by then; whether they are free is left open.
+    /// The ids of watches that a compaction had canceled by then. The server may or may not allow their
+    /// reuse.
     pub(crate) half_free: Vec<i64>,
-    /// Events and progress, in order.
+    /// Events and progress notifications, in order of arrival.
     pub(crate) messages: Vec<(Stamp, &'a WatchMessage)>,
-    /// The message that ended it.
+    /// The response that canceled the watch.
     pub(crate) canceled: Option<(Stamp, &'a WatchMessage)>,
-    /// When the client asked for its end.
+    /// When the client sent a cancel request.
     pub(crate) leaving: Option<Stamp>,
-    /// Whether everything up to the history's final revision was due on its stream.
+    /// Whether the stream had to deliver all events up to the history's final revision.
     pub(crate) drained: bool,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Stray<'a> {
     pub(crate) message: &'a WatchMessage,
 }
 
-/// Takes the streams of `history` apart.
+/// Splits the streams of `history` into watches, and messages that belong to no watch.
 pub(crate) fn take_apart(history: &History) -> (Vec<Watch<'_>>, Vec<Stray<'_>>) {
     let (mut watches, mut strays) = (Vec::new(), Vec::new());
     for (number, stream) in history.streams.iter().enumerate() {
@@ -108,7 +109,8 @@ fn take_stream_apart<'a>(
         } else if message.canceled {
             match ids.remove(&id) {
                 Some(at) => watches[at].canceled = Some((stamp, message)),
-                // etcd ends a watch once more if the client asks for it after a compaction has ended it.
+                // etcd sends a second cancel response if the client cancels a watch that a compaction already
+                // canceled.
                 None if half_free.contains(&id) && asked_to_end(stream, id, stamp) => {}
                 None => strays.push(Stray { stamp, message }),
             }
@@ -134,35 +136,35 @@ fn take_stream_apart<'a>(
     }
 }
 
-/// Whether the end of watch `id` had been asked for on `stream` before the moment `at`.
+/// Whether the client sent a cancel request for watch `id` before `at`.
 fn asked_to_end(stream: &Stream, id: i64, at: Stamp) -> bool {
     let mut sent = stream.requests.iter();
     sent.any(|(asked, sent)| *asked < at && *sent == WatchRequest::Cancel { watch_id: id })
 }
 
 impl<'a> Watch<'a> {
-    /// Its id, if it came to be.
+    /// The watch id, if creation succeeded.
     pub(crate) fn id(&self) -> Option<i64> {
         let (_, message) = self.created.as_ref()?;
         (!message.canceled).then_some(message.watch_id)
     }
 
-    /// The first key: without a key it is the smallest.
+    /// The start of the watched range. An empty key stands for the smallest key.
     pub(crate) fn first_key(&self) -> Bytes {
         if self.create.key.is_empty() { Bytes::from_static(b"\0") } else { self.create.key.clone() }
     }
 
-    /// Every event told, with the moment it came.
+    /// The received events, each with its time of arrival.
     pub(crate) fn told(&self) -> impl Iterator<Item = (Stamp, &'a Event)> {
         self.messages.iter().flat_map(|(stamp, message)| message.events.iter().map(|event| (*stamp, event)))
     }
 
-    /// The last revision told; 0 if there was none.
+    /// The revision of the last received event; 0 if there is none.
     pub(crate) fn last_told(&self) -> i64 {
         self.told().last().map_or(0, |(_, event)| event.kv.mod_revision)
     }
 
-    /// Progress answers, with the moment each came.
+    /// The time of arrival and the revision of each progress notification.
     pub(crate) fn progress(&self) -> impl Iterator<Item = (Stamp, i64)> {
         let quiet = self.messages.iter().filter(|(_, message)| message.events.is_empty());
         quiet.map(|(stamp, message)| (*stamp, message.revision))
@@ -174,7 +176,7 @@ impl<'a> Watch<'a> {
         last.is_some_and(|(_, message)| message.fragment)
     }
 
-    /// Events of the model that it has to be told, from `first` on.
+    /// The model's events that match this watch, from revision `first` on.
     pub(crate) fn due<'m>(&self, model: &'m Model, first: i64) -> impl Iterator<Item = &'m Event> {
         let (key, end) = (self.first_key(), self.create.range_end.clone());
         let (no_put, no_delete) = (self.create.no_put, self.create.no_delete);
@@ -184,7 +186,7 @@ impl<'a> Watch<'a> {
         })
     }
 
-    /// A violation on it, with the messages around the moment `at`.
+    /// Builds a violation whose context is this watch's messages around the moment `at`.
     pub(crate) fn violation(
         &self,
         case: &Case<'_>,
@@ -209,7 +211,7 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Every guarantee of a watch.
+/// Runs all watch checkers.
 pub(crate) fn check(case: &Case<'_>, model: &Model, checks_headers: bool) -> Vec<Violation> {
     let (watches, strays) = take_apart(case.history);
     let mut violations = created::strays(case, &strays);

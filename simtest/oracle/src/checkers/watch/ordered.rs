@@ -1,4 +1,4 @@
-//! Ordered: events come by revision.
+//! Checks that events arrive in revision order.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};

@@ -1,11 +1,11 @@
-//! prev_kv: an event that changes or deletes a pair brings the pair as it was, if that was asked for and is not
-//! compacted; no other event brings one. A watch whose end the client has asked for may be told without.
+//! Checks that an update or deletion carries `prev_kv` if the watch requested it and it is not compacted, and
+//! that no other event does. It may be missing once the client has sent a cancel request.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 use crate::model::Model;
 
-/// The first event of `watch` with the wrong pair, or without the right one.
+/// Reports the first event on `watch` with a wrong or missing `prev_kv`.
 pub(crate) fn prev_kv(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option<Violation> {
     for (stamp, event) in watch.told() {
         let revision = event.kv.mod_revision;
@@ -17,7 +17,7 @@ pub(crate) fn prev_kv(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Opti
             continue;
         }
         let compacted = case.compactions.high(stamp.order) > revision - 1;
-        // Once the end of a watch is asked for, etcd no longer looks the pairs up.
+        // etcd stops looking up previous versions once it receives the cancel request.
         let left = watch.leaving.is_some_and(|asked| asked < stamp);
         if event.prev_kv.is_some() || !(compacted || left) {
             let told = &event.prev_kv;

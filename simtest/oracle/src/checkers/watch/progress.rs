@@ -1,10 +1,9 @@
-//! Progress: after a progress answer nothing at or below its revision comes, and it names no revision that there was
-//! not yet. That everything at or below it has come is a matter of completeness.
+//! Checks that a progress notification has no future revision, and that no event at or below its revision
+//! follows it. `complete` checks that those events arrived before it.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 
-/// The first progress answer of `watch` that promised too much.
 pub(crate) fn progress(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     const GUARANTEE: &str = "watch_progress";
     let mut promised = 0;

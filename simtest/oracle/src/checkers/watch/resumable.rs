@@ -1,16 +1,17 @@
-//! Resumable: a watch that goes on after the last event it was told, on another stream or member, is told
-//! everything once over both.
+//! Checks that a watch that resumes after its last event, on another stream or member, receives each event
+//! exactly once.
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 use crate::model::Model;
 
-/// Watches that went on after an event and were told something twice, or not at all.
+/// Reports duplicate or missing events across such a resumption.
 pub(crate) fn resumable(case: &Case<'_>, model: &Model, watches: &[Watch<'_>]) -> Vec<Violation> {
     across(case, model, watches, false, "watch_resumable")
 }
 
-/// Judges every watch that went on, after a progress answer if `bookmark`, together with the one before it.
+/// Checks each resumed watch against its predecessor. `bookmark` selects those that resumed after a progress
+/// notification instead of an event.
 pub(super) fn across(
     case: &Case<'_>,
     model: &Model,
@@ -33,7 +34,7 @@ pub(super) fn across(
             violations.push(to.violation(case, guarantee, message, Some(revision), stamp.order));
             continue;
         }
-        // Between what was told before and where it went on nothing may have been due.
+        // No matching event may lie between the old watch's last event and the new watch's start revision.
         let told = from.last_told();
         if told == 0 && from.create.start_revision == 0 {
             continue;

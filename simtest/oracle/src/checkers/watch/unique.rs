@@ -1,11 +1,11 @@
-//! Unique: no event comes twice.
+//! Checks that no event is delivered twice.
 
 use std::collections::BTreeSet;
 
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 
-/// The first event that `watch` was told twice. A revision changes a key once.
+/// Reports the first duplicate on `watch`. An event is identified by its revision and key.
 pub(crate) fn unique(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     let mut told = BTreeSet::new();
     for (stamp, event) in watch.told() {
