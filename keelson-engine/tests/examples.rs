@@ -1,4 +1,4 @@
-//! The examples run to their end; what they promise they assert themselves.
+//! Runs the examples, which contain their own assertions.
 
 #[path = "../examples/bank.rs"]
 mod bank;

@@ -1,4 +1,5 @@
-//! Large lists over a real connection: whole, and cheap while nobody reads them.
+//! Large lists over a real connection arrive complete, and use little memory while the client does not read
+//! them.
 
 mod common;
 
@@ -170,7 +171,7 @@ fn lists_that_nobody_reads_cost_little_and_delay_nobody() {
         }
         let grown = resident_bytes().saturating_sub(before);
         assert!(grown < 200 << 20, "40 unread lists of 20 MB took {} MiB", grown >> 20);
-        // One of them is read after all.
+        // A stalled list must still complete once it is read.
         let (_connection, response) = unread.pop().expect("forty");
         let body = soon(response.into_body().collect()).await.expect("the rest comes");
         assert_eq!(body.trailers().expect("a status")["grpc-status"], "0");

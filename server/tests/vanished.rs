@@ -18,7 +18,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service as _;
 
-/// Calls of each kind, on so many connections.
+/// The number of calls of each kind, spread over `CONNECTIONS` connections.
 const CALLS: usize = 1000;
 const CONNECTIONS: usize = 20;
 
@@ -31,7 +31,7 @@ fn all() -> pb::RangeRequest {
     pb::RangeRequest { key: Bytes::from("k"), range_end: Bytes::from("l"), ..Default::default() }
 }
 
-/// Every kind of call, with what comes of its request; none of them is over then, but for the last two.
+/// Each kind of call, with the bytes that its client sends. All but the last two are left unfinished.
 fn kinds() -> Vec<(&'static str, Vec<u8>)> {
     let watch = |key: &'static str, start_revision| {
         let create = pb::WatchCreateRequest {
@@ -58,7 +58,7 @@ fn kinds() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Begins [`CALLS`] calls: each sends `sent` and no end, and does not read.
+/// Starts [`CALLS`] calls. Each sends `sent`, leaves its stream open, and reads nothing.
 async fn begin(server: SocketAddr, path: &'static str, sent: Vec<u8>) {
     for _ in 0..CONNECTIONS {
         let mut connection = Connection::new(server).await;
@@ -78,7 +78,7 @@ async fn begin(server: SocketAddr, path: &'static str, sent: Vec<u8>) {
     }
 }
 
-/// Calls that were begun and have not ended, watchers, and watch streams.
+/// The numbers of unfinished calls, watchers and watch streams.
 async fn under_way(metrics: SocketAddr) -> [f64; 3] {
     let text = page(metrics, "GET", "/metrics").await.text;
     let sum = |name: &str| -> f64 {
@@ -92,7 +92,7 @@ async fn under_way(metrics: SocketAddr) -> [f64; 3] {
     ]
 }
 
-/// Waits for something that comes soon.
+/// Polls a condition for up to a minute.
 async fn until(comes: impl AsyncFn() -> bool) {
     let waiting = async {
         while !comes().await {
@@ -113,14 +113,14 @@ fn nothing_is_left_of_calls_whose_clients_vanish() {
         }
         let before = resident_bytes();
         for (path, sent) in kinds() {
-            // They live in a runtime of their own, and their sockets are closed with it.
+            // The clients have their own runtime, so that dropping it closes their sockets.
             let clients = tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(1)
                 .enable_all()
                 .build()
                 .expect("a runtime");
             clients.spawn(begin(running.client, path, sent)).await.expect("begun");
-            // The first few ranges may fit into what their connection takes.
+            // The first ranges may fit into the flow-control window, and so complete.
             let waiting = match path {
                 "KV/RangeStream" => CALLS / 2,
                 "Watch/Watch" | "Lease/LeaseKeepAlive" => CALLS,

@@ -1,4 +1,5 @@
-//! The cases that client-go tests its queue with, and those of what waits. Time is paused: it passes when all are waiting.
+//! The test cases of client-go's work queue, and tests of waiting. The clock is paused, and advances only
+//! when all tasks wait.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Whether nothing comes of waiting for `future`, however long.
+/// Whether `future` never completes.
 async fn hangs(future: impl Future) -> bool {
     timeout(Duration::from_secs(100_000), future).await.is_err()
 }
@@ -219,7 +220,7 @@ async fn a_sooner_delay_reaches_workers_that_wait_already() {
             (queue.get().await, start.elapsed().as_millis() / 10 * 10)
         });
     }
-    // One that gives up takes nothing with it.
+    // A cancelled `get` must not consume an item or a wakeup.
     assert!(timeout(ms(5), queue.get()).await.is_err());
     queue.add_after("soon", ms(100));
     let mut got = workers.join_all().await;

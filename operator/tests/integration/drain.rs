@@ -1,5 +1,5 @@
-//! Drains in a simulated cluster: every write may fail, the driver may die between any two, machines start anew, people
-//! cordon. Whatever the seed, what `drain` promises must hold.
+//! Drains in a simulated cluster where any write may fail, the driver may crash between writes, machines
+//! reboot, and users cordon nodes. The guarantees of `drain` must hold for every seed.
 
 use jiff::{SignedDuration, Timestamp};
 use operator::api::{Selector, Share, Span};
@@ -14,9 +14,9 @@ struct World {
     cluster: Cluster,
     now: Timestamp,
     chance: fastrand::Rng,
-    /// Of a hundred writes, so many are lost.
+    /// The percentage of writes that are lost.
     faults: u32,
-    /// When a pod that was told to end is gone; and when a new one is ready.
+    /// When each terminating pod will be gone. `ready` has the times at which new pods become ready.
     ends: Vec<(Timestamp, String)>,
     ready: Vec<(Timestamp, String)>,
     created: u32,
@@ -50,7 +50,7 @@ impl World {
         world
     }
 
-    /// So many ready pods on node `a`, of which `needed` must stay healthy.
+    /// Runs `pods` ready pods on node `a`, with a PDB that requires `needed` of them.
     fn run(&mut self, namespace: &str, app: &str, pods: u32, needed: u32) {
         for _ in 0..pods {
             self.create(namespace, app, "a", true);
@@ -98,7 +98,7 @@ impl World {
         &mut self.cluster.nodes[0]
     }
 
-    /// Lets time pass: pods end, others take their place and become ready.
+    /// Advances the clock: pods terminate, and their replacements become ready.
     fn pass(&mut self, time: SignedDuration) {
         self.now += time;
         let now = self.now;
@@ -116,7 +116,7 @@ impl World {
             self.ready.push((now + after, new));
         }
         for uid in due(&mut self.ready) {
-            // It may have been told to end before it was ready.
+            // The pod may have terminated before it became ready.
             if let Some(pod) = self.cluster.pods.iter_mut().find(|pod| pod.uid == uid) {
                 pod.ready = true;
             }
@@ -133,7 +133,8 @@ impl World {
         }
     }
 
-    /// What the API server makes of a write that was decided on when the node had that version.
+    /// Applies an action as the API server would. `version` is the node's resource version that the driver
+    /// saw.
     fn act(&mut self, action: &Action, version: &str, order: &Order) {
         let locked = Lock::on(self.node()).expect("only locks").is_some_and(|lock| lock.by == order.name);
         match action {
@@ -181,9 +182,9 @@ impl World {
         }
     }
 
-    /// One look of a driver, which may die at any point.
+    /// Runs one reconciliation, which may crash at any point. Returns the time until the next.
     fn drive(&mut self, order: &Order, progress: &mut Progress) -> SignedDuration {
-        // Whoever sees all drains would give it its turn.
+        // Admit the drain as the controller would, after any backoff.
         let waits = match (progress.phase, order.overdue) {
             (Phase::Undone, Overdue::Undo { backoff, .. }) => backoff.duration(),
             _ => SignedDuration::ZERO,
@@ -217,7 +218,7 @@ fn undo(max: u32) -> Overdue {
     Overdue::Undo { backoff: Span::from_hours(1), max }
 }
 
-/// Drives until the drain rests: it is over, or waits for hands.
+/// Reconciles until the drain is final, or is drained and waits for a user.
 fn settle(world: &mut World, order: &Order, progress: &mut Progress) {
     let end = world.now + SignedDuration::from_hours(100);
     while !progress.phase.is_final() && progress.phase != Phase::Drained {
@@ -273,7 +274,7 @@ fn pods_that_never_go_keep_their_node_untouched_unless_a_trial_or_force_is_meant
         world.pass(wait);
     }
     assert_eq!((progress.phase, world.node()), (Phase::Pending, &mut before.clone()));
-    // The other one does not care, and deletes what is left when its time is over.
+    // A forced drain starts anyway, and deletes the remaining pods at its deadline.
     let order = Order { overdue: Overdue::Force, ..order };
     let begun = world.now;
     settle(&mut world, &order, &mut progress);
@@ -289,7 +290,7 @@ fn a_drain_that_takes_too_long_is_undone_and_begins_again() {
     world.node().schedulable = false;
     let (order, mut progress) = (order("one", undo(2)), Progress::default());
     world.drive(&order, &mut progress);
-    // From now on the budget lets none go.
+    // From now on the PDB allows no eviction.
     world.cluster.pdbs[0].needs = Needs::MinAvailable(Share::Count(2));
     while progress.phase != Phase::Undone {
         let wait = world.drive(&order, &mut progress);
@@ -325,7 +326,7 @@ fn of_two_drains_one_waits() {
     assert_eq!(first.phase, Phase::Drained);
 }
 
-/// While a provider fails for long, somebody may let the node take pods again.
+/// A user may uncordon the node during a long outage of the provider.
 #[test]
 fn a_machine_is_not_turned_off_once_its_node_is_unlocked() {
     let mut world = World::new(0);
@@ -360,14 +361,14 @@ fn whatever_fails_every_drain_ends_and_leaves_no_trace() {
                 world.node().boot_id.push('1');
             }
             if is_stubborn {
-                // It lets the drain begin, and then nothing go.
+                // The PDB lets the drain start, and then allows no eviction.
                 let needed = if progress.phase == Phase::Draining { pods } else { pods - 1 };
                 world.cluster.pdbs[0].needs = Needs::MinAvailable(Share::Count(needed));
             }
             let wait = world.drive(&order, &mut progress);
             world.pass(wait);
         }
-        // From now on all is well; people have mended the budget.
+        // The faults end, and a user fixes the PDB.
         world.faults = 0;
         world.cluster.pdbs[0].needs = Needs::MinAvailable(Share::Count(pods - 1));
         settle(&mut world, &order, &mut progress);

@@ -1,5 +1,6 @@
-//! Files that are made of the types: the definitions in the Helm chart, and the lists of fields and flags in docs/. After a change of the types
-//! `UPDATE_GOLDENFILES=1 cargo test --test integration generated` regenerates them.
+//! Files generated from the types: the CRDs in the Helm chart, and the lists of fields and flags in docs/.
+//! After changing the types, regenerate them with
+//! `UPDATE_GOLDENFILES=1 cargo test --test integration generated`.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -30,7 +31,7 @@ fn the_chart_has_the_definitions() {
     }
 }
 
-/// Fields that `schema` wants and `value` has not.
+/// The fields that `schema` requires and `value` lacks.
 fn missing(schema: &Value, value: &Value) -> Vec<String> {
     let wanted = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut missing: Vec<String> = wanted.filter(|name| value[*name].is_null()).map(str::to_owned).collect();
@@ -99,7 +100,7 @@ fn what_is_written_with_the_most_in_it_is_admitted() {
     }
 }
 
-/// What a field takes, in a few words.
+/// A short description of the values that a field accepts.
 fn takes(schema: &Value) -> String {
     if let Some(values) = schema["enum"].as_array() {
         let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();

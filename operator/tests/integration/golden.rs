@@ -1,8 +1,8 @@
-//! Stories of plans, as scripts with what they print: `tests/golden/*`. `UPDATE_GOLDENFILES=1 cargo test -p operator` writes
-//! the output anew; read the difference as code.
+//! Golden scripts for drain plans, in `tests/golden/*`. `UPDATE_GOLDENFILES=1 cargo test -p operator`
+//! rewrites their output; review the diff as you would code.
 //!
-//! A step is a few commands, `---`, and what they print, up to an empty line. Objects stay for the steps that follow. Each
-//! command is a kind, a name, and what is special about it in YAML; everything else is as in a cluster that is well.
+//! A step is a few commands, `---`, and their output, up to an empty line. Objects persist across steps. Each
+//! command is a kind, a name, and YAML for the fields that differ from those in a healthy cluster.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -53,18 +53,18 @@ impl Default for Node {
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Pods {
-    /// A pod on each.
+    /// Node names. One pod is created for each.
     on: Vec<String>,
-    /// The number of the first.
+    /// The number in the first pod's name.
     first: usize,
     /// Their controller's kind, or empty.
     of: String,
     age: Span,
-    /// How many of them are ready; without it: all.
+    /// How many pods are ready. The default is all.
     ready: Option<usize>,
     phase: String,
     annotations: Value,
-    /// How long ago they should have ended.
+    /// How long ago the pods should have terminated.
     overdue: Option<Span>,
     finalizers: Vec<String>,
     empty_dir: bool,
@@ -168,7 +168,7 @@ fn pods(name: &str, pods: Pods) -> Vec<Value> {
     pods.on.iter().enumerate().map(pod).collect()
 }
 
-/// An object whose specification is given as it is; what belongs to pods selects those of its own name.
+/// Builds an object from a literal `spec`. Pod selectors default to the app with the object's name.
 fn other(kind: &str, name: &str, mut spec: Value) -> Value {
     let (namespace, name) = name.split_once('/').unwrap_or(("default", name));
     let selector = json!({ "matchLabels": { "app": name } });
@@ -205,7 +205,7 @@ fn yaml<T: for<'a> Deserialize<'a>>(text: &str) -> T {
     serde_saphyr::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// Runs one line; gives what it prints.
+/// Runs one line of a script, and returns its output.
 fn run(cluster: &mut Cluster, line: &str) -> String {
     let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
     let question = |by_hand: &str, at| Question {
@@ -263,7 +263,7 @@ fn run(cluster: &mut Cluster, line: &str) -> String {
     String::new()
 }
 
-/// The script with its output written anew.
+/// Runs a script, and returns it with the actual output filled in.
 fn replay(script: &str) -> String {
     let mut cluster = Cluster::default();
     let mut out = String::new();
@@ -334,7 +334,8 @@ fn the_documents_show_what_the_example_prints() {
 
 #[test]
 fn definitions_of_all_kinds_are_made() {
-    // What cannot be turned into a schema of Kubernetes panics, and what it refuses has shown as one of these.
+    // Generation panics on a type without a Kubernetes schema. The constructs below have made the API server
+    // reject a CRD.
     let definitions = serde_json::to_string(&operator::api::definitions()).expect("plain data");
     for refused in ["\"$ref\"", "\"oneOf\"", "\"anyOf\"", "\"additionalProperties\":false"] {
         assert!(!definitions.contains(refused), "{refused} in {definitions}");

@@ -1,5 +1,5 @@
-//! The calls to an API server, against one that answers in the process: what is asked for, word by word, and what becomes of
-//! its answers. Time is paused, so a drain of minutes takes none.
+//! Calls to an in-process API server: the exact requests, and the handling of responses. The clock is paused,
+//! so a drain of minutes finishes at once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -82,7 +82,7 @@ impl Objects {
         if path.starts_with("/apis/ops.keelson.dev/") || path.contains("/nodes/") {
             return failure(404, "NotFound", "the server could not find the requested resource");
         }
-        // Two objects a page, and the token is where it goes on.
+        // Two objects per page. The continue token is the next offset.
         let from: usize = query
             .split('&')
             .find_map(|field| field.strip_prefix("continue="))
@@ -96,7 +96,7 @@ impl Objects {
     }
 }
 
-/// RFC 7386.
+/// Applies a JSON merge patch (RFC 7386).
 fn merge(into: &mut Value, patch: &Value) {
     let Value::Object(changes) = patch else {
         *into = patch.clone();

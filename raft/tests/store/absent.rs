@@ -11,12 +11,13 @@ use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, three};
 use crate::harness::{bytes, put};
 
-/// Three segments.
+/// The log retained for absent members: about three segments.
 const KEPT_BYTES: u64 = 200_000;
 const UNLIMITED: u64 = u64::MAX;
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Three members, each of which keeps so many bytes of log for others when it leads. Member `g + 1` leads group `g`.
+/// Starts three members. As a leader, each retains its `kept_bytes` of log for the others. Member `g + 1`
+/// leads group `g`.
 async fn start(kept_bytes: [u64; 3], version: FormatVersion) -> Cluster {
     let mut cluster = Cluster::divided(3, &three());
     cluster.max_versions.insert(3, version);

@@ -53,7 +53,7 @@ async fn assert_waits_for_link(cluster: &Cluster, writer: u64, slow: u64, key: &
 async fn a_follower_or_learner_behind_a_slow_link_catches_up() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    // Long enough for all to count as healthy.
+    // Wait until all members count as healthy.
     sleep(Duration::from_secs(6)).await;
     let learner = cluster.add(true).await.expect("added");
     cluster.join(learner).await;

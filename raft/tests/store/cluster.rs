@@ -1,4 +1,4 @@
-//! Three members: they replicate, any of them serves, and they go on without one.
+//! Three members: replication, requests at any member, and the loss of one member.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,7 +37,7 @@ async fn what_is_written_at_one_member_is_read_at_all() {
 async fn they_go_on_without_a_leader_that_was_killed() {
     let mut cluster = Cluster::start(3).await;
     let mut revision = cluster.server(1).put("a", "0").await;
-    // Two survivors whose timeouts tied again and again would show here.
+    // Many rounds, to expose repeated split votes between the two survivors.
     for round in 0..50 {
         let leader = cluster.leader().await;
         let other = leader % 3 + 1;
@@ -121,7 +121,7 @@ async fn a_leader_that_was_cut_off_ends_no_lease_when_it_comes_back() {
     let cluster = Cluster::start(3).await;
     let store = cluster.store(1).clone();
     let id = store.lease_grant(LeaseGrant { id: 5, ttl_seconds: 10 }).await.expect("grant").answer.id;
-    // No two members hear each other: nobody can be elected, and nobody can renew.
+    // Isolate every member, so that no leader can be elected and no lease renewed.
     for member in 1..=3 {
         cluster.network.cut(member, true);
     }
@@ -138,7 +138,7 @@ async fn a_follower_catches_up_however_long_it_was_away() {
     let leader = cluster.leader().await;
     let away = leader % 3 + 1;
     cluster.kill(away).await;
-    // Far beyond what is flushed, sealed and kept in memory.
+    // Write enough to cause flushes, seal segments, and exceed the in-memory tail of the log.
     for n in 0..1_500 {
         cluster.server(leader).put(&format!("k{}", n % 50), &"v".repeat(1_000)).await;
     }
@@ -168,7 +168,7 @@ async fn nobody_waits_for_the_disk_while_a_follower_catches_up() {
     let leader = cluster.leader().await;
     let away = leader % 3 + 1;
     cluster.kill(away).await;
-    // The leader's disk gives nothing: only the one that is away has to wait.
+    // Stall the leader's disk reads. Only the lagging follower should have to wait for them.
     cluster.server(leader).disk_reads.send_replace(false);
     for n in 0..200 {
         cluster.server(leader).put(&format!("k{n}"), &"v".repeat(1_000)).await;
@@ -212,7 +212,7 @@ async fn a_follower_without_space_stops_puts_in_its_own_name() {
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(store.alarms(), [], "round {round}: {:?}", cluster.store(follower).status());
     }
-    // One raised by hand is nobody's to clear, wherever it was asked for.
+    // A manually raised alarm is never cleared automatically, whichever member took the request.
     store.alarm_raise(alarm).await.expect("raised");
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(store.alarms(), [alarm]);
@@ -289,7 +289,7 @@ async fn a_member_wiped_before_its_first_word_does_not_return_either() {
     for id in 1..=3 {
         cluster.open(id).await;
     }
-    // Nobody lets the third announce itself, but it votes and acknowledges.
+    // Member 3 never publishes its attributes, but it votes and acknowledges entries.
     cluster.joined(1).await;
     cluster.joined(2).await;
     let revision = cluster.server(1).put("a", "1").await;
@@ -306,7 +306,7 @@ async fn a_member_wiped_before_its_first_word_does_not_return_either() {
 #[tokio::test(start_paused = true)]
 async fn a_wiped_member_is_no_majority_with_one_that_was_away() {
     let mut cluster = Cluster::start(3).await;
-    // Nothing was flushed yet: when it starts again, it has to hear from others how much of its log counts.
+    // Nothing is flushed yet, so after a restart the member must learn the commit index from its peers.
     cluster.kill(1).await;
     let revision = cluster.server(2).put("a", "1").await;
     cluster.kill(2).await;
@@ -323,7 +323,7 @@ async fn a_wiped_member_is_no_majority_with_one_that_was_away() {
     assert_eq!(cluster.server(1).get("a", 0).await.expect("there").mod_revision, revision);
 }
 
-/// Waits until so many alarms are on, as a member knows.
+/// Waits until member `id` sees `want` active alarms.
 async fn until_alarms(cluster: &Cluster, id: u64, want: usize) {
     for _ in 0..1_000 {
         if cluster.store(id).alarms().len() == want {

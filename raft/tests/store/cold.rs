@@ -26,7 +26,7 @@ struct Cold {
     jobs: Cell<u64>,
 }
 
-/// Inline, compressible or random.
+/// The key's value: inline, compressible or random.
 fn value(key: u64) -> Bytes {
     let mut value = vec![0; if key.is_multiple_of(10) { 8 } else { 2_000 }];
     SmallRng::seed_from_u64(key).fill_bytes(if key % 10 == 1 { &mut value[..8] } else { &mut value });
@@ -38,7 +38,7 @@ fn all() -> Range {
 }
 
 impl Cold {
-    /// Has keys that were written in scattered order. Its maintenance is stopped.
+    /// Starts a store whose keys were written in scattered order, and stops its maintenance.
     async fn new(budget_bytes: usize) -> Cold {
         let (disk, mut options) = (ColdDisk::default(), small());
         (options.log.segment_bytes, options.block_cache_bytes) = (1 << 20, 0);
@@ -205,7 +205,7 @@ async fn a_lagging_watcher_prefetches_across_pieces_of_history() {
         let cold = Cold::new(256 << 20).await;
         for key in 0..EVENTS {
             cold.server.put(&format!("k{key:03}"), "new").await;
-            // Fills a piece.
+            // This value fills one chunk of the history.
             cold.server.put("other", &"x".repeat(300_000)).await;
         }
         let (mut stream, Range { key, range_end, .. }) = (cold.server.store.watch_stream(), all());

@@ -20,7 +20,7 @@ fn holds(cluster: &Cluster, id: u64, text: &str) -> bool {
     disk.list().expect("names").into_iter().any(|name| String::from_utf8_lossy(&content(name)).contains(text))
 }
 
-/// Returns its warnings about remaining values.
+/// Defragments a member, and returns its warnings about values that may remain.
 async fn defragment(cluster: &Cluster, id: u64) -> String {
     let warnings = warnings_of(async { cluster.store(id).defragment().await.expect("it succeeds") }).await;
     warnings.into_iter().filter(|line| line.contains("compacted values may remain")).collect()

@@ -66,7 +66,7 @@ async fn a_transaction_over_several_groups_is_one_revision() {
     }
     let answer = server.store.txn(request).await.expect("it runs");
     assert_eq!((answer.revision, answer.answer.succeeded), (5, false), "now it changes nothing");
-    // Locks are gone.
+    // The transactions have released their locks.
     assert_eq!(server.put("b", "3").await, 6);
     assert_eq!(server.store.delete_range(delete("a", "z")).await.expect("deleted").answer.deleted, 3);
     assert_eq!(server.put("c", "4").await, 8);
@@ -110,7 +110,7 @@ async fn a_lease_holds_keys_of_all_groups() {
     assert_eq!(events(&ended.expect("it expires").expect("history")), ["del c@8"]);
 }
 
-/// Parts have four keys.
+/// In these tests, a deletion is split into parts of four keys.
 #[tokio::test(start_paused = true)]
 async fn a_large_deletion_over_several_groups_takes_one_revision() {
     let disk = MemoryDisk::new();
@@ -258,7 +258,7 @@ async fn keys_move_under_load_and_no_write_is_lost() {
         let server = cluster.server(id);
         async move {
             for round in 1..=WRITES {
-                // Each is put on top of the one before it, wherever its key is by now.
+                // Each put must build on the previous version, whichever group owns the key by now.
                 let is_next = compare("b", CompareResult::Greater, CompareTarget::Version(-1));
                 let ops = vec![TxnOp::Put(put("b", "x")), TxnOp::Put(put(&format!("b{id}"), "x"))];
                 let answer = server.store.txn(txn(vec![is_next], ops, Vec::new())).await.expect("it runs");
@@ -327,7 +327,7 @@ async fn a_group_begins_while_the_cluster_runs() {
     let want = ["put b=1@2", "put b=1@3", "put b=2@4", "put b=0@5", "put b=2@6"];
     assert_eq!(told(&mut watching, want.len()).await, want);
 
-    // One that is away would be left behind.
+    // Adding a group is rejected while a member is down, because that member would be left behind.
     cluster.kill(3).await;
     let leader = cluster.leader().await;
     for _ in 0..1_000 {
@@ -339,7 +339,7 @@ async fn a_group_begins_while_the_cluster_runs() {
     let groups = cluster.store(leader).groups().expect("they are known").len();
     assert_eq!(cluster.store(leader).group_add().await, Err(Error::Unhealthy));
 
-    // All start again, and go on with what they have.
+    // Restart all members on their existing data.
     cluster.rules = MemberRules { strict: false, ..MemberRules::default() };
     for id in 1..=2 {
         cluster.kill(id).await;
@@ -353,7 +353,7 @@ async fn a_group_begins_while_the_cluster_runs() {
     assert_eq!(cluster.server(3).put("b", "again").await, 7);
     assert_eq!(cluster.store(3).groups().expect("they are known").len(), groups);
 
-    // Who comes later has them all.
+    // A member that joins later gets all groups.
     let id = cluster.add(false).await.expect("added");
     cluster.join(id).await;
     cluster.joined(id).await;
@@ -382,12 +382,12 @@ async fn a_single_member_begins_a_group_and_finds_it_again() {
     assert_eq!(server.store.group_add().await, Err(Error::TooManyGroups));
 }
 
-/// Time stands still while there is work: what is slow is not given up.
+/// Virtual time stands still while tasks are runnable, so slowness alone cannot cause a timeout.
 #[tokio::test(start_paused = true)]
 async fn requests_do_not_stand_before_the_entries_that_they_wait_for() {
     let cluster = started().await;
     spread(&cluster).await;
-    // All of them are to be in flight at once.
+    // Widen the write window, so that all puts are in flight at once.
     cluster.server(2).set_policy(serde_json::json!({"write_window_bytes": 1 << 30})).await;
     let lease = cluster.server(1).grant(7, 600).await;
     let value = "v".repeat(1 << 20);

@@ -1,4 +1,5 @@
-//! Members that were away for longer than the log is kept for them: who is given up, and what they get instead.
+//! Members that were down for longer than the log is retained: when the log is purged, and how they install a
+//! snapshot.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::logs::warnings_of;
 use crate::harness::{bytes, events, next, small};
 
-/// Three segments.
+/// The log retained for absent members: about three segments.
 pub(crate) const KEPT_BYTES: u64 = 200_000;
 
 async fn start(members: u64) -> Cluster {
@@ -27,25 +28,25 @@ async fn start(members: u64) -> Cluster {
     cluster
 }
 
-/// Writes `n` values of 1 kB, and compacts, so that nobody here needs the log any more.
+/// Writes `n` values of 1 kB and compacts, so that the running members no longer need the log.
 pub(crate) async fn write(cluster: &Cluster, at: u64, n: u64) {
     for n in 0..n {
         cluster.server(at).put(&format!("k{:02}", n % 50), &"v".repeat(1_000)).await;
     }
     cluster.store(at).compact(cluster.store(at).revision()).await.expect("compacted");
-    // Flushes follow what is written.
+    // More writes, to trigger flushes.
     for n in 0..100 {
         cluster.server(at).put(&format!("l{n:02}"), &"v".repeat(1_000)).await;
     }
 }
 
-/// The store that a member was given, and has not opened yet.
+/// Opens the engine that a member has installed but not yet started on.
 fn copied(cluster: &Cluster, id: u64) -> Engine {
     let disk = cluster.disks[usize::try_from(id - 1).expect("small")].clone();
     Engine::open(std::sync::Arc::new(disk), small()).expect("it is whole").engine
 }
 
-/// Waits until the log is no longer kept for a member that is away.
+/// Waits until the leader no longer retains the log for an absent member.
 pub(crate) async fn forgotten(cluster: &Cluster) {
     let leader = cluster.leader().await;
     for _ in 0..1_000 {
@@ -93,13 +94,13 @@ async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
     assert!(next(&mut stream).await.created);
     assert!(events(&next(&mut stream).await)[0].starts_with("put l00="));
     assert_eq!(cluster.store(away).policy(), cluster.store(leader).policy());
-    // It counts as before.
+    // The member counts towards the quorum again.
     cluster.kill(other).await;
     let revision = cluster.server(leader).put("new", "2").await;
     assert_eq!(cluster.server(away).get("new", 0).await.expect("there").mod_revision, revision);
 }
 
-/// They stand in the log as changes of users that the newcomer has not heard of.
+/// The log then contains changes to users that the new member has never seen created.
 #[tokio::test(start_paused = true)]
 async fn users_that_are_older_than_the_history_keep_nobody_out() {
     let mut cluster = start(3).await;
@@ -111,7 +112,7 @@ async fn users_that_are_older_than_the_history_keep_nobody_out() {
     change(&cluster, AuthChange::AddRole { name: "reader".to_owned() }).await;
     write(&cluster, leader, 400).await;
     change(&cluster, AuthChange::GrantRole { user: "ann".to_owned(), role: "reader".to_owned() }).await;
-    // Long enough for the others to count as healthy.
+    // Wait until the members count as healthy.
     tokio::time::sleep(Duration::from_secs(6)).await;
     let added = cluster.add(false).await.expect("added");
     tokio::time::timeout(Duration::from_secs(60), cluster.join(added)).await.expect("it gets a store");
@@ -119,8 +120,9 @@ async fn users_that_are_older_than_the_history_keep_nobody_out() {
     assert_eq!(cluster.store(added).user_roles("ann").await.expect("known").answer, ["reader"]);
 }
 
-/// What went wrong elsewhere: the member stood for election meanwhile, and refused the store for its older term, for ever
-/// (nebula#1769); what was left of its old log was trusted afterwards (RedisLabs/raft#49).
+/// Bugs in other systems: a member campaigned while it waited, and then rejected the snapshot for ever for
+/// its older term (nebula#1769); the remains of the old log were trusted after the install
+/// (RedisLabs/raft#49).
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_a_store_raises_no_term_and_keeps_no_log() {
     let mut cluster = start(3).await;
@@ -131,7 +133,7 @@ async fn who_waits_for_a_store_raises_no_term_and_keeps_no_log() {
     cluster.kill(away).await;
     write(&cluster, leader, 400).await;
     forgotten(&cluster).await;
-    // For many election timeouts it hears nobody.
+    // Isolate the member for many election timeouts.
     cluster.network.cut(away, true);
     cluster.open(away).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -263,7 +265,7 @@ async fn an_install_may_be_cut_off_at_any_step() {
         cluster.open(away).await;
         cluster.give_up(away).await;
         let _ = tokio::time::timeout(Duration::from_millis(delay), cluster.copy_to(away)).await;
-        // Whoever gave it may be gone, and the log goes on.
+        // The snapshot's source restarts, and the log advances.
         cluster.kill(leader).await;
         cluster.open(leader).await;
         cluster.joined(leader).await;
@@ -278,16 +280,16 @@ async fn an_install_may_be_cut_off_at_any_step() {
 async fn a_copy_goes_on_while_the_cluster_compacts() {
     let mut cluster = start(3).await;
     let leader = cluster.leader().await;
-    // They come in ten pieces.
+    // Enough data for ten snapshot chunks.
     for n in 0..200 {
         cluster.server(leader).put(&format!("k{n:03}"), &"v".repeat(50_000)).await;
     }
     cluster.store(leader).compact(cluster.store(leader).revision()).await.expect("compacted");
-    // What happened since is copied from the log, and no compaction may take that either.
+    // These later writes are copied from the log, and compaction must not remove them either.
     for n in 0..20 {
         cluster.server(leader).put(&format!("k{n:03}"), &"u".repeat(50_000)).await;
     }
-    // Long enough for the others to count as healthy.
+    // Wait until the members count as healthy.
     tokio::time::sleep(Duration::from_secs(6)).await;
     let added = cluster.add(false).await.expect("added");
     let hold = |hold| (1..=3).for_each(|member| cluster.network.hold(member, added, hold));
@@ -300,7 +302,7 @@ async fn a_copy_goes_on_while_the_cluster_compacts() {
             let revision = server.delete("l").await;
             server.store.compact(revision).await.expect("compacted");
             hold(false);
-            // Enough for a piece, and not for all.
+            // Let one chunk through, but not the whole snapshot.
             for _ in 0..3 {
                 tokio::task::yield_now().await;
             }
@@ -320,13 +322,13 @@ async fn a_copy_goes_on_while_the_cluster_compacts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_copies_from_nobody_who_has_not_heard_of_it() {
-    // It has to be let in while a member is out of reach.
+    // The test adds a member while another is unreachable, which strict rules reject.
     let rules = MemberRules { strict: false, ..MemberRules::default() };
     let mut cluster = Cluster::start_with(3, rules).await;
     if cluster.leader().await == 1 {
         cluster.store(1).move_leader(3).await.expect("moved");
     }
-    // The one that is asked first.
+    // Keep the change from member 1, which the new member contacts first.
     for from in [2, 3] {
         cluster.network.hold(from, 1, true);
     }

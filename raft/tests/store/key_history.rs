@@ -8,7 +8,7 @@ use raft::{Error, Store, StoreConfig};
 use crate::harness::division::settled;
 use crate::harness::{Server, config, delete, small};
 
-/// Revision, time and size.
+/// The revision, time and value size of each version of `key`.
 async fn versions(store: &Store, key: &str, revision: i64) -> Vec<(i64, Option<u64>, Option<u64>)> {
     let history = store.key_history(key.as_bytes(), revision, 1000).await.expect("a history");
     history.versions.iter().map(|version| (version.revision, version.time_ms, version.value_bytes)).collect()

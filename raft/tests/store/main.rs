@@ -1,6 +1,6 @@
-//! The store as its server uses it: one member or several, on disks in memory and in virtual time.
+//! Tests of the store's public API, with one or several members, on in-memory disks and in virtual time.
 //!
-//! One program, since each would have much of raft compiled anew.
+//! They share one binary, because each binary would compile much of raft again.
 
 mod harness;
 

@@ -1,4 +1,4 @@
-//! Members that come and go: who decides then, what newcomers have, and what is refused.
+//! Membership changes: the resulting voters, the data of new members, and the changes that are rejected.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::harness::cluster::Cluster;
 use crate::harness::{bytes, delete, events, next, put, wait_while};
 
-/// Changes need not wait until the one before has been healthy for a while.
+/// Rules that allow a membership change without waiting for the members to be healthy.
 const AT_ONCE: MemberRules = MemberRules { strict: false, learners_max: 1 };
 /// Longer than a member must be connected to count as healthy.
 const HEALTHY: Duration = Duration::from_secs(6);
@@ -20,13 +20,13 @@ async fn change(cluster: &Cluster, change: MemberChange) -> raft::Result<Vec<u64
     Ok(members.into_iter().map(|member| member.id).collect())
 }
 
-/// Waits until a member that was removed says so.
+/// Waits until a removed member stops with `Error::Removed`.
 async fn ends(cluster: &Cluster, id: u64) {
     let ended = tokio::time::timeout(Duration::from_secs(20), cluster.store(id).failed()).await;
     assert_eq!(ended, Ok(Error::Removed), "member {id} is told");
 }
 
-/// Lets a voter come, and waits until it decides with the others.
+/// Adds and starts a member, and waits until it is a voter. Returns its id.
 async fn grow(cluster: &mut Cluster) -> u64 {
     let id = cluster.add(false).await.expect("added");
     cluster.join(id).await;
@@ -47,8 +47,8 @@ async fn members_come_and_go_in_all_groups() {
     grow_and_shrink(&Division { groups: 3, boundaries: ["a", "k005", "m"].map(str::to_owned).into() }).await;
 }
 
-/// One that was started again knows only what it had flushed: perhaps not that another one has come since, which it needs for a
-/// majority, and which cannot lead itself, for what it lacks.
+/// A restarted member knows only the membership that it had flushed. It may be unaware of a newer member that
+/// it needs for a quorum, and whose log is too short to win an election.
 #[tokio::test(start_paused = true)]
 async fn a_member_finds_one_that_came_after_what_it_knows() {
     for (lost, left) in [(1, 2), (2, 1)] {
@@ -67,8 +67,8 @@ async fn a_member_finds_one_that_came_after_what_it_knows() {
     }
 }
 
-/// Whoever replaces members one by one looks whether the new one serves. Were its vote missing in one group, the next member to go
-/// would take that group's majority with it.
+/// A rolling replacement proceeds once the new member serves. If it were not yet a voter in some group,
+/// removing the next member would cost that group its quorum.
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_serves_once_it_votes_in_every_group() {
     let division = Division { groups: 3, boundaries: ["a", "k005", "m"].map(str::to_owned).into() };
@@ -91,7 +91,7 @@ async fn a_newcomer_serves_once_it_votes_in_every_group() {
     cluster.open(3).await;
     let voters = |group: usize| cluster.store(home).groups().expect("they are known")[group].voters.clone();
     wait_while(Duration::from_millis(1), || voters(0).len() < 3).await;
-    // Soon somebody leads the group who hears the newcomer.
+    // Wait only briefly, because the group soon gets a leader that can reach the new member.
     let serves = tokio::time::timeout(Duration::from_millis(50), cluster.store(3).joined()).await;
     assert_eq!((serves.is_err(), voters(1)), (true, vec![1, 2]));
     assert!(!cluster.store(3).votes());
@@ -117,7 +117,7 @@ async fn grow_and_shrink(division: &Division) {
     let deleted = cluster.server(1).delete("k000").await;
     cluster.store(1).compact(deleted).await.expect("compacted");
     let updated = cluster.server(1).put("k001", "new").await;
-    // The beginning of the log goes.
+    // Purge the start of the log.
     cluster.store(1).defragment().await.expect("given back");
 
     for id in [2, 3] {
@@ -141,7 +141,7 @@ async fn grow_and_shrink(division: &Division) {
         told.extend(events(&next(&mut stream).await));
         assert_eq!(told, [format!("del k000@{deleted}"), format!("put k001=new@{updated}")]);
     }
-    // Any two go on without the third.
+    // Any two members form a quorum.
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
     let other = leader % 3 + 1;
@@ -157,7 +157,7 @@ async fn grow_and_shrink(division: &Division) {
         cluster.decided_by(left).await;
         cluster.server(2).put("a", "2").await;
     }
-    // It needs nobody, also after a restart.
+    // The last member is a quorum by itself, also after a restart.
     cluster.kill(2).await;
     cluster.open(2).await;
     cluster.joined(2).await;
@@ -179,9 +179,9 @@ async fn a_member_that_never_comes_stops_nobody() {
     }
     assert!(began.elapsed() < Duration::from_secs(1), "it waited for {:?}", began.elapsed());
     assert_eq!(cluster.store(1).voters(), [1].into());
-    // A third one would make two of three unknown.
+    // With a third member, two of three would be unstarted.
     assert_eq!(cluster.add(false).await, Err(Error::NotEnoughMembers));
-    // What was written meanwhile was kept for it.
+    // The late member still gets everything that was written meanwhile.
     cluster.join(id).await;
     cluster.joined(id).await;
     cluster.decided_by(&[1, 2]).await;
@@ -303,7 +303,7 @@ async fn what_could_lose_the_majority_is_refused() {
     });
     assert_eq!(change(&cluster, MemberChange::Remove(90)).await.expect("it never came").len(), 2);
     assert_eq!(change(&cluster, again).await, Err(Error::MemberNotFound), "an id is used once");
-    // One that was away when it was removed hears of it when it comes back.
+    // A member that was down during its removal learns of it when it restarts.
     cluster.open(third).await;
     ends(&cluster, third).await;
 }
@@ -325,7 +325,7 @@ async fn whoever_leads_can_be_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_may_die_at_any_step() {
-    // Milliseconds from the request until whoever leads dies.
+    // Milliseconds from the request until the leader is killed.
     for delay in [0, 1, 3, 8, 20, 60] {
         let mut cluster = Cluster::start_with(3, AT_ONCE).await;
         let leader = cluster.leader().await;
@@ -354,7 +354,7 @@ async fn a_newcomer_or_its_leader_may_die_at_any_step() {
             cluster.server(1).put(&format!("k{n}"), &"v".repeat(1_000)).await;
         }
         let id = cluster.add(false).await.expect("added");
-        // Cut off, it begins anew.
+        // An interrupted install starts over.
         let _ = tokio::time::timeout(Duration::from_millis(delay), cluster.copy_to(id)).await;
         cluster.join(id).await;
         tokio::time::sleep(Duration::from_millis(delay)).await;
@@ -430,7 +430,7 @@ async fn the_one_that_is_left_goes_on_alone() {
     assert_eq!(cluster.server(left).put("next", "2").await, revision + 1, "revisions go on");
     cluster.store(left).lease_time_to_live(lease, false).await.expect("leases too");
 
-    // It grows again, and nothing of that ends when another leads for a while.
+    // The cluster grows again, and keeps its new member across leader changes.
     cluster.forces_new_cluster = false;
     let new = grow(&mut cluster).await;
     for (from, to) in [(left, new), (new, left)] {
@@ -438,7 +438,7 @@ async fn the_one_that_is_left_goes_on_alone() {
     }
     cluster.server(new).put("next", "3").await;
     assert_eq!(members(&cluster), [left, new]);
-    // One of the others comes back after all.
+    // A lost member returns, and learns that it was removed.
     cluster.open(lost).await;
     ends(&cluster, lost).await;
 }

@@ -43,7 +43,7 @@ async fn messages_each(cluster: &Cluster, request: impl AsyncFn()) -> u64 {
     (count() - before) / 50
 }
 
-/// Writes often enough for notices to wait; returns the last revision, whose notice is waiting.
+/// Writes often enough that commit notices are deferred. Returns the last revision, whose notice is pending.
 async fn write_often(cluster: &Cluster, leader: u64) -> i64 {
     let mut revision = 0;
     for _ in 0..3 {

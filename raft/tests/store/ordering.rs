@@ -1,5 +1,5 @@
-//! What several groups, and ranges that go from one to another, could break. Other stores had these faults, or a model of the
-//! order of revisions was made to have them (`simtest/models`).
+//! Ordering bugs that multiple groups and range moves could cause. Each bug that a test describes occurred in
+//! a store, or was injected into a model of the revision order (`simtest/models`).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
 use crate::harness::{Server, bytes, compare, events, next, put, silent, txn, wait_while};
 
-/// Reads one key until that succeeds: a member that was cut off needs a moment.
+/// Reads a key with retries, because a member needs a moment to recover from a partition.
 async fn get_at_last(server: &Server, key: &str) -> String {
     for _ in 0..100 {
         if let Ok(read) = server.store.range(Range { key: bytes(key), ..Range::default() }).await {
@@ -25,7 +25,7 @@ async fn get_at_last(server: &Server, key: &str) -> String {
     panic!("no read succeeds")
 }
 
-/// The events up to an answer that says how far the whole stream is, and that answer's revision.
+/// Requests a progress notification. Returns the events before it, and its revision.
 async fn progress(stream: &mut WatchStream) -> (Vec<String>, i64) {
     stream.progress();
     let mut told = Vec::new();
@@ -38,8 +38,8 @@ async fn progress(stream: &mut WatchStream) -> (Vec<String>, i64) {
     }
 }
 
-/// Resumed after its ranges had become one, a watch lost the right half (cockroach#43967); after a split it began at its first
-/// revision again (cockroach#35963), or one off (cockroach#91116).
+/// A watch that resumed after a merge lost the right-hand range (cockroach#43967). After a split, it
+/// restarted at its first revision (cockroach#35963), or was off by one (cockroach#91116).
 #[tokio::test(start_paused = true)]
 async fn a_watch_is_resumed_right_behind_what_it_was_told() {
     let cluster = started().await;
@@ -70,14 +70,14 @@ async fn a_watch_is_resumed_right_behind_what_it_was_told() {
     assert_eq!(next(&mut late).await.compact_revision, last);
 }
 
-/// Progress claimed more keys than had been waited for (cockroach#44077).
+/// Guards against progress that covers more keys than were waited for (cockroach#44077).
 #[tokio::test(start_paused = true)]
 async fn progress_claims_nothing_that_a_group_still_owes() {
     let cluster = started().await;
     spread(&cluster).await;
     let mut watching = watch_all(cluster.server(3), 2);
     assert!(next(&mut watching).await.created);
-    // The home leader's word gets there, that of the leader of `b` does not.
+    // Member 3 receives the home log, but not the log of the group of `b`.
     cluster.network.hold(2, 3, true);
     assert_eq!(cluster.server(1).put("b", "x").await, 2);
     watching.progress();
@@ -86,8 +86,9 @@ async fn progress_claims_nothing_that_a_group_still_owes() {
     assert_eq!(progress(&mut watching).await, (vec!["put b=x@2".to_owned()], 2));
 }
 
-/// A new leader had not applied what the old one wrote, and claimed it (tikv#7360); progress went back after a merge (tiflow#873), or
-/// stood still for ever after a change of members (tikv#19768) or behind an old route (cockroach#119543).
+/// A new leader reported progress past its predecessor's unapplied writes (tikv#7360). Progress regressed
+/// after a merge (tiflow#873), or stalled for ever after a membership change (tikv#19768) or on a stale route
+/// (cockroach#119543).
 #[tokio::test(start_paused = true)]
 async fn progress_goes_on_through_every_change_and_never_back() {
     let mut cluster = started().await;
@@ -116,14 +117,14 @@ async fn progress_goes_on_through_every_change_and_never_back() {
             _ => {
                 (1..=2).for_each(|id| cluster.network.cut(id, false));
                 get_at_last(cluster.server(1), "b").await;
-                // Nobody comes before all have been connected for a while.
+                // A member can be added only after all have been connected for a while.
                 tokio::time::sleep(Duration::from_secs(10)).await;
                 let id = cluster.add(false).await.expect("added");
                 cluster.join(id).await;
                 cluster.joined(id).await;
             }
         }
-        // A write that meets the change may have to be said again.
+        // A write that races with the change may need a retry.
         let mut revision = Err(Error::Timeout);
         while revision.is_err() {
             revision = cluster.store(3).put(put("b", step)).await.map(|put| put.revision);
@@ -136,7 +137,7 @@ async fn progress_goes_on_through_every_change_and_never_back() {
     }
 }
 
-/// Who had owned a range read on after it was gone (tikv#8034).
+/// Guards against a range's former owner serving stale reads (tikv#8034).
 #[tokio::test(start_paused = true)]
 async fn a_former_owner_that_knows_nothing_answers_nothing() {
     let cluster = started().await;
@@ -154,7 +155,7 @@ async fn a_former_owner_that_knows_nothing_answers_nothing() {
     assert_eq!(get_at_last(cluster.server(2), "b").await, "new");
 }
 
-/// A merge that had failed left a mark, which a slow replica took for the next one's (tikv#6460).
+/// A failed merge left a marker, which a slow replica mistook for that of the next merge (tikv#6460).
 #[tokio::test(start_paused = true)]
 async fn what_a_lost_leader_had_locked_is_free_with_the_next() {
     let cluster = started().await;
@@ -178,7 +179,7 @@ async fn what_a_lost_leader_had_locked_is_free_with_the_next() {
     assert_eq!(owners(cluster.server(1)), owners(cluster.server(3)));
 }
 
-/// Nobody asked again for a lock once who was to take it had died (model: `noresend`).
+/// Guards against a lock request that is not resent after the group's leader dies (model: `noresend`).
 #[tokio::test(start_paused = true)]
 async fn a_transaction_outlives_the_leader_of_its_group() {
     let cluster = started().await;
@@ -189,13 +190,13 @@ async fn a_transaction_outlives_the_leader_of_its_group() {
     assert_eq!(answer.map(|answer| answer.revision), Ok(2));
 }
 
-/// A lock counted before its group had agreed on it (model: `early`).
+/// Guards against a lock that takes effect before its group has committed it (model: `early`).
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
     let cluster = started().await;
     spread(&cluster).await;
     cluster.server(1).put("b", "1").await;
-    // The leader of `b` hears all and is heard by nobody: it locks, and will be replaced.
+    // The leader of `b` can receive but not send. It takes the lock, and is then replaced.
     for to in [1, 3] {
         cluster.network.hold(2, to, true);
     }
@@ -203,7 +204,7 @@ async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
     let both = ["a", "b"].map(|key| TxnOp::Put(put(key, "both"))).to_vec();
     let both = cluster.store(1).txn(txn(vec![is_first], both, Vec::new()));
     let alone = async {
-        // Who asks a leader that is being replaced may not hear what became of it.
+        // A request to a leader that is being replaced may have an unknown outcome.
         while cluster.store(3).put(put("b", "alone")).await.is_err() {}
     };
     let (both, ()) = join(both, alone).await;
@@ -215,7 +216,7 @@ async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
     assert_eq!(of_b.iter().position(|event| **event == want), both.answer.succeeded.then_some(1), "{told:?}");
 }
 
-/// Has a member lead a group, and waits until it does.
+/// Transfers a group's leadership to `member`, and waits for the transfer.
 async fn lead(cluster: &Cluster, group: usize, member: u64) {
     cluster.store(2).group_lead(u32::try_from(group).expect("small"), member).await.expect("told");
     wait_while(Duration::from_millis(20), || {
@@ -224,14 +225,15 @@ async fn lead(cluster: &Cluster, group: usize, member: u64) {
     .await;
 }
 
-/// A new leader of a group judged by a state that was older than what its predecessor had known (model: `nofloor`).
+/// Guards against a group's new leader evaluating requests on older state than its predecessor saw (model:
+/// `nofloor`).
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_behind_decides_nothing() {
     let cluster = started().await;
     spread(&cluster).await;
     cluster.server(1).put("b", "1").await;
     cluster.store(3).linearizable_barrier().await.expect("it has that");
-    // The third member hears of nothing that the home leader says, and so not of this one.
+    // Member 3 receives nothing from the home leader, so it misses this transaction.
     cluster.network.hold(1, 3, true);
     let both = ["a", "b"].map(|key| TxnOp::Put(put(key, "2"))).to_vec();
     cluster.store(2).txn(txn(Vec::new(), both, Vec::new())).await.expect("it runs");
@@ -244,13 +246,13 @@ async fn a_leader_that_is_behind_decides_nothing() {
     assert_eq!(cluster.server(1).get("b", 0).await.expect("written").version, 3);
 }
 
-/// A new leader of a group had forgotten what was locked (model: `forget`).
+/// Guards against a group's new leader forgetting the locks (model: `forget`).
 #[tokio::test(start_paused = true)]
 async fn a_lock_outlives_the_leader_that_took_it() {
     let cluster = started().await;
     spread(&cluster).await;
     cluster.server(1).put("b", "1").await;
-    // The leader of `c` is not asked for its lock.
+    // Stall the lock request to the leader of `c`.
     cluster.network.hold(1, 3, true);
     let is_first = compare("b", CompareResult::Equal, CompareTarget::Version(1));
     let both = ["b", "c"].map(|key| TxnOp::Put(put(key, "2"))).to_vec();
@@ -269,7 +271,8 @@ async fn a_lock_outlives_the_leader_that_took_it() {
     assert_eq!((both.answer.succeeded, both.revision, late), (true, 3, 4));
 }
 
-/// Keys were attached between the steps by which their lease ended, and stayed (model: `openrace`, `onephase`).
+/// Guards against keys that are attached between the steps of a revocation, and survive it (model:
+/// `openrace`, `onephase`).
 #[tokio::test(start_paused = true)]
 async fn no_key_is_attached_to_a_lease_that_is_ending() {
     let cluster = started().await;
@@ -278,7 +281,7 @@ async fn no_key_is_attached_to_a_lease_that_is_ending() {
     for key in ["a", "b", "c"] {
         cluster.store(1).put(Put { lease, ..put(key, "x") }).await.expect("attached");
     }
-    // Its end takes until `b` has another leader.
+    // The revocation stalls until the group of `b` has a new leader.
     cluster.network.cut(2, true);
     let attached = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -295,8 +298,8 @@ async fn no_key_is_attached_to_a_lease_that_is_ending() {
     assert_eq!(cluster.store(3).range(all).await.expect("read").answer.count, 0);
 }
 
-/// What a group had committed, and no cut had named yet, was lost or came twice after a flush and a crash (models: `wnoflush`,
-/// `applied_state`).
+/// Guards against a flush and a crash losing or duplicating entries that a group has committed but no cut
+/// covers yet (models: `wnoflush`, `applied_state`).
 #[tokio::test(start_paused = true)]
 async fn what_has_no_revision_yet_outlives_a_crash_of_all() {
     let mut cluster = started().await;
@@ -308,7 +311,7 @@ async fn what_has_no_revision_yet_outlives_a_crash_of_all() {
             async move { store.put(put).await }
         }))
     };
-    // So much that tables are written meanwhile.
+    // Write enough to trigger flushes.
     for _ in 0..10 {
         let done = put_all(cluster.server(1), &"1".repeat(10_000)).await;
         assert!(done.iter().all(Result::is_ok), "{done:?}");
@@ -340,7 +343,7 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
     cluster.store(1).groups().expect("they are known").iter().map(|group| group.term).collect()
 }
 
-/// A member that came back with a thousand idle groups began a thousand elections (cockroach#37906).
+/// A member that restarted with a thousand idle groups started a thousand elections (cockroach#37906).
 #[tokio::test(start_paused = true)]
 async fn a_member_that_comes_back_disturbs_no_group() {
     let mut cluster = started().await;
@@ -374,7 +377,7 @@ async fn spread_to_first(cluster: &Cluster) {
             return;
         }
         if leaders[0] > 1 {
-            // If it fails, another look tells.
+            // The next iteration retries a failed transfer.
             let _ = cluster.store(leaders[0]).move_leader(1).await;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -382,7 +385,8 @@ async fn spread_to_first(cluster: &Cluster) {
     panic!("{:?}", leads(cluster));
 }
 
-/// A member that had everything took seconds to apply it: each cut was read from the disk by itself.
+/// Regression: a member with complete logs took seconds to apply them, because it read each cut from disk
+/// separately.
 #[tokio::test(start_paused = true)]
 async fn whoever_is_behind_reads_the_disk_once_for_many_cuts() {
     let cluster = started().await;
@@ -398,13 +402,13 @@ async fn whoever_is_behind_reads_the_disk_once_for_many_cuts() {
     assert!((1..100).contains(&reads), "{reads} reads of the disk for 300 cuts");
 }
 
-/// A member that had just caught up told its watches nothing any more: it had not gathered the changes, since nobody watched when
-/// it began, and they had been compacted since.
+/// Regression: watches stalled on a member that had just caught up. It had collected no events because it had
+/// no watchers at first, and the revisions had been compacted since.
 #[tokio::test(start_paused = true)]
 async fn watches_go_on_behind_what_was_compacted_before_they_were_told() {
     let cluster = started().await;
     spread(&cluster).await;
-    // What the home group has comes in one go, and waits for the log of `b`.
+    // The home log arrives in one batch, and its application waits for the log of `b`.
     (1..=2).for_each(|id| cluster.network.hold(id, 3, true));
     assert_eq!(cluster.server(1).put("b", "x").await, 2);
     assert_eq!(cluster.server(1).put("a", "x").await, 3);
@@ -425,7 +429,8 @@ async fn watches_go_on_behind_what_was_compacted_before_they_were_told() {
     );
 }
 
-/// Two members that did not hear each other, though the third heard both, led their groups on, and nobody could write there.
+/// Regression: two members that could reach the third but not each other kept leading their groups, which
+/// blocked writes to them.
 #[tokio::test(start_paused = true)]
 async fn no_group_stands_still_while_two_members_do_not_hear_each_other() {
     let cluster = started().await;
@@ -433,10 +438,10 @@ async fn no_group_stands_still_while_two_members_do_not_hear_each_other() {
         spread(&cluster).await;
         let hold = |hold| [(one, other), (other, one)].map(|(from, to)| cluster.network.hold(from, to, hold));
         hold(true);
-        // It hears both, or is the home leader.
+        // Write at the member that reaches both sides of the partition.
         let at = cluster.server(if one == 1 { 5 - other } else { 1 });
         for key in ["a", "b", "c"] {
-            // Until others lead, nobody may hear what became of a write.
+            // Until the leaders change, writes may have unknown outcomes.
             while at.store.put(put(key, "x")).await.is_err() {}
         }
         let began = Instant::now();
@@ -452,8 +457,8 @@ async fn no_group_stands_still_while_two_members_do_not_hear_each_other() {
     }
 }
 
-/// What was attached between the question to end a lease and its turn was not locked: a transaction of another group still saw it after it had
-/// been deleted.
+/// Regression: a key that was attached while its lease's revocation was queued was not locked, so a
+/// transaction in another group still saw it after its deletion.
 #[tokio::test(start_paused = true)]
 async fn what_was_attached_before_a_lease_ended_stands_still_for_that_too() {
     let cluster = started().await;
@@ -461,7 +466,7 @@ async fn what_was_attached_before_a_lease_ended_stands_still_for_that_too() {
     let lease = cluster.server(1).grant(7, 60).await;
     cluster.store(1).put(Put { lease, ..put("b", "x") }).await.expect("attached");
     let pause = || tokio::time::sleep(Duration::from_millis(100));
-    // Neither is asked for its lock.
+    // Stall the lock requests to both groups.
     (2..=3).for_each(|id| cluster.network.hold(1, id, true));
     let attached = cluster.store(1).put(Put { lease, ..put("c", "x") });
     let ended = async {
@@ -496,7 +501,7 @@ async fn what_was_attached_before_a_lease_ended_stands_still_for_that_too() {
     );
 }
 
-/// A key whose group had no leader held up all others that were to be attached to the same lease.
+/// Regression: a key whose group had no leader blocked all other attachments to the same lease.
 #[tokio::test(start_paused = true)]
 async fn keys_are_attached_to_a_lease_side_by_side() {
     let cluster = started().await;
@@ -515,7 +520,7 @@ async fn keys_are_attached_to_a_lease_side_by_side() {
     assert_eq!((other.revision, late.map(|late| late.revision)), (2, Ok(3)));
 }
 
-/// Who had led a group, and was cut off, still forbade what had been permitted since.
+/// Regression: a partitioned former leader still denied requests that had been permitted since.
 #[tokio::test(start_paused = true)]
 async fn a_former_leader_forbids_nothing() {
     let cluster = started().await;
@@ -543,7 +548,7 @@ async fn a_former_leader_forbids_nothing() {
     assert_eq!(put_by_bob(2).await, Err(Error::Timeout), "nobody knows here");
 }
 
-/// A member that was removed led its group on until the one came back that was meant to lead it next.
+/// Regression: a removed member kept leading its group until the preferred successor came back.
 #[tokio::test(start_paused = true)]
 async fn whoever_leaves_lets_anybody_lead() {
     let mut cluster = Cluster::divided(4, &three());

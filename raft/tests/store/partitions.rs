@@ -1,4 +1,4 @@
-//! Three members whose network plays tricks: who may lead, what is lost, and what a peer may say.
+//! Three members on a faulty network: elections, lost writes, and replayed or malformed peer messages.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn others(leader: u64) -> [u64; 2] {
     [leader % 3 + 1, (leader + 1) % 3 + 1]
 }
 
-/// Three members of whom every word is kept.
+/// Starts three members whose peer traffic is recorded.
 async fn recorded() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.network.record();
@@ -27,7 +27,7 @@ async fn recorded() -> Cluster {
     cluster
 }
 
-/// Puts at `id` until one is taken; gives how long that took.
+/// Retries a put at member `id` until it succeeds. Returns the time taken.
 async fn until_written(cluster: &Cluster, id: u64) -> Duration {
     let began = Instant::now();
     loop {
@@ -132,7 +132,7 @@ async fn long_round_trips_are_logged_with_the_flag_to_change() {
 async fn a_leader_that_hears_nobody_is_replaced() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    // They hear it, but it does not hear them: its heartbeats alone must not keep them from choosing another one.
+    // The leader can send but not receive. Its heartbeats alone must not prevent an election.
     for other in others(leader) {
         cluster.network.hold(other, leader, true);
     }
@@ -143,7 +143,7 @@ async fn a_leader_that_hears_nobody_is_replaced() {
     for other in others(leader) {
         cluster.network.hold(other, leader, false);
     }
-    // What it still takes for its own it has to give up first.
+    // The old leader must step down before a write through it can succeed.
     until_written(&cluster, leader).await;
     assert_eq!(cluster.store(leader).status().leader, next, "it follows");
 }
@@ -178,7 +178,7 @@ async fn who_is_behind_but_hears_its_leader_does_not_stand() {
     let behind = others(leader)[0];
     let term = cluster.store(leader).raft_term();
     cluster.kill(behind).await;
-    // What it lacks can be read only from the leader's disk, which takes its time.
+    // The follower's missing entries are only on the leader's disk, whose reads are stalled.
     cluster.server(leader).disk_reads.send_replace(false);
     for n in 0..100 {
         cluster.server(leader).put(&format!("k{n}"), &"v".repeat(1_000)).await;
@@ -200,7 +200,7 @@ async fn a_hand_over_whose_votes_are_lost_ends_well() {
     for round in 0..6 {
         let leader = cluster.leader().await;
         let [to, third] = others(leader);
-        // It is asked to lead, stands a term above everybody, and nobody hears of it, for a while.
+        // The transferee campaigns in a higher term, but its vote requests are stalled.
         cluster.network.hold(to, leader, true);
         cluster.network.hold(to, third, true);
         let moved = cluster.store(leader).move_leader(to).await;
@@ -291,7 +291,7 @@ async fn what_a_peer_says_again_changes_nothing() {
     let third = others(second)[0];
     let revision = cluster.server(second).put("a", "2").await;
     let term = cluster.store(second).raft_term();
-    // Votes, entries and heartbeats of the leader that was, word for word, to both others.
+    // Replay the former leader's votes, entries and heartbeats to both other members.
     for to in others(first) {
         let said = cluster.network.said(first, to);
         assert!(said.iter().map(Vec::len).sum::<usize>() > 1_000, "it has led: {said:?}");
@@ -315,7 +315,7 @@ fn frame_len(bytes: &[u8]) -> usize {
     17 + u32::from_le_bytes(bytes[..4].try_into().expect("four bytes")) as usize
 }
 
-/// A frame as peers write them.
+/// Encodes a frame of the peer protocol.
 fn frame(id: u64, kind: u8, body: &[u8]) -> Vec<u8> {
     let checked = [&id.to_le_bytes()[..], &[kind], body].concat();
     let len = u32::try_from(body.len()).expect("short");
@@ -360,7 +360,7 @@ async fn whoever_asked_a_leader_and_takes_its_place_does_not_wait_for_it() {
     for round in 0..6 {
         let leader = cluster.leader().await;
         let others = others(leader);
-        // It hears that both others want to read, and cannot tell them anything.
+        // The leader receives both followers' read requests, but cannot respond.
         for other in others {
             cluster.network.hold(leader, other, true);
         }

@@ -1,4 +1,4 @@
-//! Deletions too large for one batch: they go in parts, and nobody can tell.
+//! Deletions too large for one batch are applied in parts, but appear atomic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ async fn count(store: &Store, key: &str, end: &str, revision: i64) -> i64 {
     store.range(request).await.expect("range").answer.count
 }
 
-/// Lets a deletion come so far that `parts` of its entries are applied.
+/// Waits until `parts` entries after index `before` have been applied.
 async fn until_parts(store: &Store, before: u64, parts: u64) {
     wait_while(Duration::from_millis(1), || store.status().raft_applied_index < before + parts).await;
 }
@@ -263,7 +263,7 @@ async fn a_lease_that_holds_many_keys_ends_as_one() {
     for (id, ttl_seconds) in [(5, 1000), (6, 10)] {
         server.grant(id, ttl_seconds).await;
         for n in 0..60 {
-            // The keys of the two leases lie between each other.
+            // Interleave the keys of the two leases.
             let key = format!("k{:03}", 2 * n + id);
             server.store.put(Put { lease: id, ..put(&key, "v") }).await.expect("put");
         }
@@ -289,7 +289,7 @@ async fn a_lease_that_holds_many_keys_ends_as_one() {
 
 const KEYS: u32 = 40;
 
-/// What a client asked, and what it came to.
+/// A completed request and its result.
 #[derive(Debug, Clone)]
 enum Done {
     Put {
@@ -315,7 +315,7 @@ fn key(n: u32) -> String {
     format!("k{n:02}")
 }
 
-/// One request by chance; the revision of its answer, unless it changed nothing.
+/// Sends a random request. Returns its revision and result, unless it changed nothing.
 async fn ask(store: &Store, random: &mut SmallRng, leases: &mut i64) -> Option<(i64, Done)> {
     let one = key(random.random_range(0..KEYS));
     let (from, to) = (random.random_range(0..KEYS), random.random_range(0..=KEYS));
@@ -352,9 +352,10 @@ async fn ask(store: &Store, random: &mut SmallRng, leases: &mut i64) -> Option<(
     }
 }
 
-/// Replays what clients were told in the order of revisions; gives the keys after each revision, and the events.
+/// Replays the completed requests in revision order. Returns the keys after each revision, and the events.
 fn replay(mut done: Vec<(i64, Done)>, last: i64) -> (Vec<Vec<String>>, Vec<String>) {
-    // A lease without keys takes no revision: its answer names that of somebody else, who comes first here.
+    // Revoking a lease without keys takes no revision. Its response has that of another request, which must
+    // sort first.
     done.sort_by_key(|(revision, done)| (*revision, matches!(done, Done::Revoke(_))));
     let (mut keys, mut after, mut told) = (BTreeMap::<String, i64>::new(), vec![Vec::new(); 2], Vec::new());
     for (revision, done) in done {

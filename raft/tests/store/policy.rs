@@ -15,7 +15,7 @@ use crate::harness::{Server, bytes, config, policy, put};
 
 const HEARTBEAT: &str = "/registry/leases/kube-node-lease/n1";
 
-/// Sends a put on a connection of its own host; the task gives its revision.
+/// Spawns a put from client `host`. The task returns the revision.
 fn send(store: &Store, host: u64, key: &str, value_bytes: usize) -> JoinHandle<raft::Result<i64>> {
     let store = store.clone().for_client(Client { host, connection: host });
     let request = put(key, &"x".repeat(value_bytes));

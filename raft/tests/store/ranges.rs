@@ -1,4 +1,4 @@
-//! Ranges that split, merge and move by themselves.
+//! Automatic splits, merges and moves of ranges.
 
 use std::time::Duration;
 

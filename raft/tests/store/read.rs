@@ -1,4 +1,4 @@
-//! Ranges read in pieces are the ranges read at once.
+//! A range read in chunks returns the same result as a single read.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(crate) async fn open(server: &Server, request: Range) -> RangePieces {
     }
 }
 
-/// Reads to the end; gives the answer and how many pieces it had.
+/// Reads all chunks. Returns the combined response and the number of chunks.
 pub(crate) async fn read(mut pieces: RangePieces, bytes_max: usize) -> (RangeAnswer, usize) {
     let mut answer = RangeAnswer { kvs: Vec::new(), more: false, count: pieces.count() };
     for n in 1.. {

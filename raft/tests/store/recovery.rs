@@ -32,7 +32,7 @@ async fn local(store: &Store) -> raft::Result<(i64, i64)> {
     store.range(all).await.map(|found| (found.revision, found.answer.count))
 }
 
-/// Writes `rounds` keys in each group; gives the last revision.
+/// Writes `rounds` keys in each group. Returns the last revision.
 async fn write(cluster: &Cluster, through: u64, rounds: usize) -> i64 {
     for n in 0..rounds {
         for key in KEYS {

@@ -1,4 +1,4 @@
-//! Damage on one member's disk, and how the others help.
+//! Corruption on one member's disk, and its repair from peers.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use raft::{Division, Store};
 use crate::harness::cluster::Cluster;
 use crate::harness::{bytes, small};
 
-/// A value that is found again on the disk.
+/// A value that is easy to find in the files.
 fn value(n: usize) -> String {
     format!("<{n:04}>").repeat(150)
 }
 
-/// Writes so much that most of it lies in sealed segments.
+/// Writes enough that most values are in sealed segments.
 async fn write(cluster: &Cluster) {
     let leader = cluster.leader().await;
     for n in 0..300 {
@@ -37,7 +37,7 @@ async fn who_differs_from_the_others_gets_what_they_have() {
 
 #[tokio::test(start_paused = true)]
 async fn who_differs_gets_the_logs_of_all_groups() {
-    // What is written lies in the logs of two other groups than home.
+    // The written keys belong to the two groups other than home.
     get_what_they_have(&Division { groups: 3, boundaries: ["k", "k0150", "l"].map(str::to_owned).into() })
         .await;
 }
@@ -56,7 +56,7 @@ async fn get_what_they_have(division: &Division) {
     cluster.store(leader).compact(cluster.store(leader).revision() - 10).await.expect("compacted");
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(cluster.store(leader).damages(), (0, 0), "all have the same");
-    // Once the leader itself, once another one.
+    // Make a follower diverge, and then the leader.
     for id in [leader % 3 + 1, leader] {
         let engine = cluster.store(id).engine();
         let main = engine.revision();
@@ -78,7 +78,8 @@ async fn get_what_they_have(division: &Division) {
     }
 }
 
-/// Flips a bit of `pattern` in every file of a member that has it; gives their names.
+/// Flips a bit of `pattern` in each of a member's files whose name has the suffix `ends`. Returns the changed
+/// files.
 pub(crate) fn rot(cluster: &Cluster, id: u64, pattern: &[u8], ends: &str) -> Vec<String> {
     let disk = &cluster.disks[usize::try_from(id - 1).expect("small")];
     let mut hit = Vec::new();
@@ -115,7 +116,7 @@ async fn a_value_that_rots_is_brought_back_by_the_others() {
     assert!(error.to_string().contains("corrupt data in"), "{error}");
     healed(store, async |store| read(store, 7).await.is_ok_and(|found| found == value(7))).await;
     assert!(store.metrics().mended > 0);
-    // All that the log has can be read too.
+    // All log entries are readable again too.
     let log = store.engine().log();
     for segment in log.sealed() {
         let (_, first, last) = segment.groups[0];
@@ -134,7 +135,7 @@ async fn a_value_in_a_run_is_brought_back_too() {
     let store = cluster.store(id);
     store.compact(store.revision()).await.expect("compacted");
     store.defragment().await.expect("given back");
-    // Every third stays, so that the rest moves.
+    // Keep only every third value, so that the survivors move to a run.
     for n in (0..300).filter(|n| n % 3 != 0) {
         cluster.server(id).delete(&format!("k{n:04}")).await;
     }

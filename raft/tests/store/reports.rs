@@ -1,4 +1,4 @@
-//! What users of etcd have reported, replayed: each test names the report and tells what is right.
+//! Regression tests for bugs that were reported against etcd. Each test names its report.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ fn watch(key: &str, range_end: &str, start_revision: i64) -> WatchCreate {
     WatchCreate { key: bytes(key), range_end: bytes(range_end), start_revision, ..WatchCreate::default() }
 }
 
-/// etcd#17780, etcd#16693: after a crash the revision went back to that of the last put, and was given out anew.
-/// etcd#6567: an empty store that was compacted to its head could not be read after a restart.
+/// etcd#17780, etcd#16693: after a crash, the revision fell back to that of the last put, and revisions were
+/// reused. etcd#6567: an empty store that was compacted to its head could not be read after a restart.
 #[tokio::test(start_paused = true)]
 async fn deletions_that_were_compacted_away_keep_their_revisions() {
     let mut disk = MemoryDisk::new();
@@ -42,7 +42,7 @@ async fn deletions_that_were_compacted_away_keep_their_revisions() {
     }
 }
 
-/// etcd#17529: events were lost without a word when a compaction overtook many watchers of a slow stream.
+/// etcd#17529: events were silently lost when a compaction overtook many watchers on a slow stream.
 #[tokio::test(start_paused = true)]
 async fn a_watcher_that_a_compaction_overtakes_is_told_all_or_that_it_ended() {
     const WATCHERS: usize = 500;
@@ -85,7 +85,8 @@ async fn a_watcher_that_a_compaction_overtakes_is_told_all_or_that_it_ended() {
     assert_eq!(server.store.metrics().watchers as usize, WATCHERS - ended);
 }
 
-/// etcd PR 21174: watchers of a revision that was gone were ended twice, and stayed in the list of slow ones.
+/// etcd PR 21174: watchers of a compacted revision were cancelled twice, and stayed in the list of slow
+/// watchers.
 #[tokio::test(start_paused = true)]
 async fn thousands_of_watchers_of_a_compacted_revision_end_once() {
     const WATCHERS: i64 = 3000;

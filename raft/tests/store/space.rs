@@ -1,4 +1,4 @@
-//! Space of one member: quota, full disk, alarm, and giving back.
+//! Disk space on one member: the quota, a full disk, the NOSPACE alarm, and reclaiming space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use raft::{Error, StoreConfig, WatchCreate};
 use crate::harness::division::three;
 use crate::harness::{Server, bytes, config, events, next, put, small, txn};
 
-/// Overwrites ten keys until there is no space; gives the number of the last put that was taken.
+/// Overwrites ten keys until space runs out. Returns the number of the last successful put.
 async fn fill(server: &Server, from: u32) -> u32 {
     for number in from..from + 100_000 {
         let key = format!("k{}", number % 10);
         match server.store.put(put(&key, &format!("{number:0>2000}"))).await {
-            // Background work has its turn.
+            // Let background work run.
             Ok(_) => tokio::time::sleep(Duration::from_millis(1)).await,
             Err(Error::NoSpace) => return number - 1,
             Err(error) => panic!("put {number}: {error}"),
@@ -24,7 +24,7 @@ async fn fill(server: &Server, from: u32) -> u32 {
     panic!("space never ends");
 }
 
-/// Whether every one of the last ten puts is there.
+/// Checks that the last ten puts are readable.
 async fn check(server: &Server, last: u32) {
     for number in last - 9..=last {
         let pair = server.get(&format!("k{}", number % 10), 0).await.expect("there");
@@ -95,7 +95,7 @@ async fn defragmenting_gives_back_what_is_dead_and_a_watch_still_begins_at_the_c
     watch_from_the_compaction(&Server::open(&disk).await, revision).await;
 }
 
-/// The last put is told of, made at the compaction revision, and nothing before it.
+/// Checks that a watch can get the last put, made at the compaction revision, but nothing earlier.
 async fn watch_from_the_compaction(server: &Server, revision: i64) {
     let mut stream = server.store.watch_stream();
     let all = |start_revision| WatchCreate {
@@ -142,10 +142,10 @@ async fn a_start_that_has_much_to_read_leaves_little_to_the_next() {
     (options.log.segment_bytes, options.memtable_bytes_max) = (512 << 10, 1 << 20);
     let value = "v".repeat(100_000);
     for run in 0..4 {
-        // The first one ends before its flush does.
+        // The first run stops before any flush completes.
         options.log_bytes_max_since_flush = if run == 0 { 1 << 30 } else { 4 << 20 };
         let server = Server::open_with(&disk, options.clone(), config()).await;
-        // Too little for a flush of its own.
+        // These writes alone are too small to trigger a flush.
         for n in 0..if run == 0 { 60 } else { 36 } {
             server.put(&format!("{run} {n}"), &value).await;
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -17,7 +17,7 @@ async fn healthy() -> Cluster {
     cluster
 }
 
-/// Each of `members` writes to every group within so many election timeouts.
+/// Waits for `elections` election timeouts, then checks that each of `members` can write to every group.
 async fn assert_serves(cluster: &Cluster, members: &[u64], elections: u32) {
     sleep(elections * ELECTION).await;
     for (id, key) in members.iter().flat_map(|id| ["a", "b", "c"].map(|key| (*id, key))) {

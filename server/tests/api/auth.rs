@@ -1,4 +1,4 @@
-//! Who may call what: every method, by every kind of caller, with every shape of request that names a key.
+//! Authorization of every method, for every kind of caller and every shape of request that names a key.
 
 #![allow(clippy::disallowed_methods, reason = "servers run beside the test, which waits for them")]
 
@@ -28,7 +28,7 @@ use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::{Connection, RawCodec, Running, served_with, settings, soon};
 
-/// The calendar of a server whose logins end, milliseconds.
+/// The server's wall clock in milliseconds, for tests of token expiry.
 static CALENDAR: AtomicU64 = AtomicU64::new(1_000_000);
 const TTL: Duration = Duration::from_secs(300);
 
@@ -37,10 +37,11 @@ const BAD_TOKEN: &str = "etcdserver: invalid auth token";
 const DENIED: &str = "etcdserver: permission denied";
 const REFUSALS: [&str; 3] = [NO_NAME, BAD_TOKEN, DENIED];
 
-/// What a role permits: how, and from which key up to which.
+/// A role's permissions, as type, key and range end.
 type Permits = &'static [(Type, &'static str, &'static str)];
 
-/// Users beside root, with the role of the same name and what that permits. Of all keys `own/…` concern us.
+/// The users other than root. Each has a role of the same name with these permissions. The tests use keys
+/// under `own/`.
 const USERS: [(&str, Permits); 4] = [
     ("owner", &[(Type::Readwrite, "own/", "own/m"), (Type::Readwrite, "own/m", "own0")]),
     ("writer", &[(Type::Write, "own/", "own0")]),
@@ -48,7 +49,7 @@ const USERS: [(&str, Permits); 4] = [
     ("other", &[(Type::Readwrite, "other/", "other0")]),
 ];
 
-/// Sends `message` to a method, with a token; gives its first answer.
+/// Calls a method with an optional token. Returns the first response.
 async fn call(
     connection: &Connection,
     token: Option<&str>,
@@ -66,7 +67,7 @@ async fn call(
     Ok(soon(answers.message()).await?.unwrap_or_default())
 }
 
-/// How a call ended for whoever wants to know whether it was allowed: the refusal, or nothing.
+/// Calls a method. Returns the error message if access was denied.
 async fn refusal(
     connection: &Connection,
     token: Option<&str>,
@@ -75,7 +76,7 @@ async fn refusal(
 ) -> Option<String> {
     let text = match call(connection, token, path, message).await {
         Err(status) => status.message().to_owned(),
-        // A watch is refused in its answer.
+        // A watch is denied in its response, not by a gRPC status.
         Ok(answer) if path == "/etcdserverpb.Watch/Watch" => {
             let answer = pb::WatchResponse::decode(answer).expect("an answer");
             assert_eq!((answer.created, answer.canceled), (true, !answer.cancel_reason.is_empty()));
@@ -94,7 +95,7 @@ async fn log_in(connection: &Connection, name: &str) -> String {
     answer.expect("logged in").into_inner().token
 }
 
-/// Makes the users, then turns authentication on.
+/// Creates the users, then enables authentication.
 async fn introduce(connection: &Connection) {
     let mut auth = AuthClient::new(connection.clone());
     let user = |name: &str| pb::AuthUserAddRequest {
@@ -151,7 +152,7 @@ fn op(request: request_op::Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// A transaction that does this if a compare of `key` holds, which never does.
+/// A transaction with this success branch, and a comparison of `key` that always fails.
 fn txn(key: &'static str, success: Vec<pb::RequestOp>) -> pb::TxnRequest {
     let target_union = Some(compare::TargetUnion::Version(-1));
     let compare = pb::Compare { key: key.into(), target_union, target: 0, ..Default::default() };
@@ -163,12 +164,13 @@ fn watch(key: &'static str, end: &'static str) -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) }
 }
 
-/// Who may do it beside root.
+/// The users other than root who may make a call.
 type Allowed = &'static [&'static str];
 const NOBODY: Allowed = &[];
 const ANYBODY: Allowed = &["owner", "writer", "reader", "other"];
 
-/// Leases of the test: 1 holds `own/l`, 2 holds `foreign/l`, 3 what is made of it, 4 the same of others.
+/// The calls to check, as method, request, allowed users and reason. Lease 1 holds `own/l`, and lease 2 holds
+/// `foreign/l`.
 fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
     use request_op::Request::{RequestDeleteRange, RequestPut, RequestRange, RequestTxn};
     let mut calls: Vec<(&'static str, Vec<u8>, Allowed, &'static str)> = Vec::new();
@@ -390,7 +392,7 @@ fn every_method_looks_at_who_calls() {
                 }
                 assert_eq!(refused(Some(&root)).await, None, "{path}: {why}: root");
             }
-            // It is off now.
+            // Authentication is now disabled.
             assert_eq!(
                 refusal(&connection, None, "/etcdserverpb.KV/Put", put("a").encode_to_vec()).await,
                 None
@@ -399,7 +401,7 @@ fn every_method_looks_at_who_calls() {
     );
 }
 
-/// The request as somebody with a token sends it.
+/// Wraps `message` in a request with a bearer token.
 fn by<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let token = MetadataValue::try_from(format!("Bearer {token}")).expect("text");
@@ -429,7 +431,7 @@ fn logins_end_with_their_reason_and_survive_a_restart() {
             };
             assert_eq!(may(&connection, &owner).await, Ok(()));
 
-            // Changes of others end nobody's login, and a role's permissions count at once.
+            // Unrelated changes invalidate no token, and changed permissions apply at once.
             let permission = pb::AuthRoleRevokePermissionRequest {
                 role: "writer".into(),
                 key: "own/".into(),
@@ -447,7 +449,7 @@ fn logins_end_with_their_reason_and_survive_a_restart() {
             let change = new_password("owner", "another");
             soon(auth.user_change_password(by(&root, change))).await.expect("changed");
             assert_eq!(may(&connection, &owner).await, Err(BAD_TOKEN.to_owned()), "the password is another");
-            // One of before the cluster was restored: its log was longer.
+            // A token from before a restore, whose index is beyond the current log.
             let token = format!("{}.{}", "a".repeat(16), u64::MAX);
             let refused = tokio::time::timeout(Duration::from_secs(2), may(&connection, &token)).await;
             assert_eq!(refused.expect("told at once, so that it logs in again"), Err(BAD_TOKEN.to_owned()));
@@ -543,7 +545,7 @@ fn signed_tokens_are_good_until_their_user_changes() {
         assert_eq!(may(&owner[1..]).await, Err((Code::Unauthenticated, BAD_TOKEN.to_owned())));
         let change = new_password("owner", "owner's");
         soon(auth.user_change_password(by(&root, change))).await.expect("changed");
-        // Clients log in again when they hear that.
+        // This error makes clients authenticate again.
         let old = "etcdserver: revision of auth store is old".to_owned();
         assert_eq!(may(&owner).await, Err((Code::InvalidArgument, old)));
         assert_eq!(may(&log_in(&connection, "owner").await).await, Ok(()));

@@ -1,4 +1,4 @@
-//! Backups of a member that serves, and what is made from them.
+//! Backups of a running member, and restores from them.
 
 #![allow(clippy::disallowed_methods, reason = "the real calendar, and somebody beside the test")]
 
@@ -25,7 +25,7 @@ fn now_ms() -> u64 {
     u64::try_from(now.as_millis()).expect("before long")
 }
 
-/// A member whose files are so small that it has many.
+/// Settings with small segments and memtables, so that the member has many files.
 fn small(dir: &Path) -> Settings {
     let mut settings = settings(dir);
     settings.wall_clock = now_ms;
@@ -51,7 +51,7 @@ async fn backup(running: &Running, folder: &Path) -> Saved {
     soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect("saved")
 }
 
-/// Puts `count` values of 3 KB on 200 keys, every seventh on lease 7; gives the last revision.
+/// Puts `count` values of 3 kB to 200 keys, every seventh with lease 7. Returns the last revision.
 async fn write(running: &Running, count: usize) -> i64 {
     let mut kv = KvClient::new(Connection::new(running.client).await);
     let mut revision = 0;
@@ -84,7 +84,7 @@ async fn hash(running: &Running, revision: i64) -> (u32, i64, i64) {
     (hash.hash, hash.compact_revision, hash.header.expect("a header").revision)
 }
 
-/// Restores a moment, and holds the new member against what the old one had.
+/// Restores to `at`, and checks the new member's revision and hash.
 fn check(folder: &Path, at: At, (revision, want): (i64, u32)) {
     let dir = tempfile::tempdir().expect("a directory");
     let restored = restore(folder, at, &small(dir.path()), &mut |_| ()).expect("restored");
@@ -116,7 +116,7 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
         let revision = write(running, 40).await;
         moments.push((At::Time(now_ms()), (revision, hash(running, revision).await.0)));
         tokio::time::sleep(Duration::from_millis(5)).await;
-        // The lease's end is no part of what was before.
+        // Restores to earlier points must not include this revocation.
         let mut leases = LeaseClient::new(Connection::new(running.client).await);
         leases.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.expect("revoked");
         grant(running).await;
@@ -126,7 +126,7 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
         let (copied, all) = (second.copied_bytes, second.backup.bytes());
         assert!(copied * 3 < all, "{copied} bytes of {all} were copied");
         moments.push((At::Newest, (revision, hash(running, revision).await.0)));
-        // What is written later, and what is no more, is nothing to the backups.
+        // Later writes and compactions must not affect the backups.
         compact(running, revision).await;
         write(running, 500).await;
         MaintenanceClient::new(Connection::new(running.client).await)
@@ -167,7 +167,7 @@ fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
                 halfway.send(()).expect("awaited");
             }
         };
-        // Slow enough to be caught.
+        // Limit the rate, so that the backup can be interrupted halfway.
         tokio::select! {
             saved = save(&client, &mut catalogue, Some(3_000_000), &mut told) => panic!("not cut off: {saved:?}"),
             told = soon(is_halfway) => told.expect("it goes on"),
@@ -291,7 +291,7 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
                 put(running.client, "own/k", &format!("{future}{value}"), 0).await;
                 revision += 1;
             }
-            // What the first one had is no longer in this one.
+            // Compact, so that this backup lacks the revisions of the first.
             compact(running, revision).await;
             backup(running, folder.path()).await;
         });
@@ -321,7 +321,7 @@ async fn put(address: std::net::SocketAddr, key: &str, value: &str, lease: i64) 
     KvClient::new(Connection::new(address).await).put(request).await.expect("put");
 }
 
-/// Reads the restore of `own/` from the newest backup.
+/// Plans the restore of `own/` from the newest backup.
 async fn plan(client: &Client, folder: &Path) -> Plan {
     let (backups, own) =
         (Catalogue::open_read_only(folder).expect("opened"), Selection::default().prefix(b"own/"));
@@ -515,7 +515,7 @@ fn a_backup_by_a_clock_that_was_ahead_is_not_the_newest_for_ever() {
         write(running, 10).await;
         backup(running, folder.path()).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
-        // As if the clock had said another year.
+        // Date a backup in the year 2100.
         let mut early = serde_json::to_value(&catalogue.backups()[0]).expect("plain data");
         early["made_ms"] = 4_102_444_800_123u64.into();
         let disk = engine::disk::MemoryDisk::new();

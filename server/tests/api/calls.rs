@@ -1,4 +1,4 @@
-//! What surrounds a call: compression, deadlines, metadata, and streams that are given up.
+//! gRPC call handling: compression, deadlines, metadata, and cancelled streams.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn range(key: &str, range_end: &str) -> RangeRequest {
     RangeRequest { key: bytes(key), range_end: bytes(range_end), ..Default::default() }
 }
 
-/// A stream of watches; it ends once what it is asked with is dropped.
+/// A watch stream, which stays open until its request sender is dropped.
 struct Watching {
     _requests: mpsc::UnboundedSender<WatchRequest>,
     answers: Streaming<WatchResponse>,
@@ -62,7 +62,7 @@ impl Watching {
     }
 }
 
-/// The number after `name` on the page of metrics.
+/// The current value of the metric `name`.
 async fn metric(running: &Running, name: &str) -> f64 {
     let text = page(running.metrics, "GET", "/metrics").await.text;
     let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_else(|| panic!("no {name}"));
@@ -148,7 +148,7 @@ fn metadata_may_be_long() {
     });
 }
 
-/// Begins 100 watches and 25 ranges, and gives all of them up at once.
+/// Starts 100 watches and 25 ranges, and cancels all of them at once.
 async fn burst(connection: &Connection) {
     let mut calls = tokio::task::JoinSet::new();
     for n in 0..125 {
@@ -179,19 +179,19 @@ fn a_watch_outlives_bursts_of_others_on_its_connection() {
             let told = watching.next().await;
             assert_eq!(told.events[0].kv.as_ref().expect("a pair").key, format!("k{n}"));
         }
-        // No watcher is left of those that were given up.
+        // The cancelled streams leave no watchers behind.
         crate::common::until(async || metric(running, "etcd_debugging_mvcc_watcher_total").await == 1.0)
             .await;
     });
 }
 
-/// A frame of HTTP/2.
+/// Encodes an HTTP/2 frame.
 fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
     let len = u32::try_from(body.len()).expect("short").to_be_bytes();
     [&len[1..], &[kind, flags], &stream.to_be_bytes(), body].concat()
 }
 
-/// What begins a watch and resets it at once, on one stream after the other.
+/// Frames that open a watch on each stream, and reset it at once.
 fn given_up(streams: std::ops::Range<u32>) -> Vec<u8> {
     let path = b"/etcdserverpb.Watch/Watch";
     let kind = b"application/grpc";

@@ -1,4 +1,4 @@
-//! Three servers on ports of their own, as `--initial-cluster` starts them.
+//! Three in-process members, started with `--initial-cluster`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -140,14 +140,14 @@ fn three_members_serve_and_go_on_without_one() {
         next
     });
 
-    // It hands over and goes; the others serve on.
+    // The leader transfers leadership and stops. The others keep serving.
     let gone = servers[leader].take().expect("it runs");
     gone.stop();
     gone.wait().expect("it ends well");
     let up: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
     runtime.block_on(put_and_get(&ports, &up, "second"));
 
-    // Without its data it is not let in again, whatever it says.
+    // Without its data the member cannot rejoin, whatever its `--initial-cluster-state`.
     let data = dir.path().join(format!("m{leader}"));
     let kept = dir.path().join("kept");
     std::fs::rename(&data, &kept).expect("moved away");
@@ -157,7 +157,7 @@ fn three_members_serve_and_go_on_without_one() {
         assert!(refused.to_string().contains("has already been bootstrapped"), "{state}: {refused}");
         assert!(!data.exists(), "{state}: nothing was made");
     }
-    // With it, it is, although the flags say that the cluster is new.
+    // With its data it rejoins, even though its flags describe a new cluster.
     std::fs::rename(&kept, &data).expect("moved back");
     servers[leader] = start(vec![settings(&ports, leader, dir.path(), "new")]).pop();
     runtime.block_on(put_and_get(&ports, &[0, 1, 2], "third"));
@@ -182,7 +182,7 @@ fn every_panel_has_its_series() {
         for n in 0..3 {
             scrapes.push(Scrape::new(&page(address(n), "GET", "/metrics").await.text));
         }
-        // Each member has its own; what only one was asked for, one shows.
+        // Some series exist only on the member that served the request, so one member's scrape is enough.
         for (place, query) in QUERIES {
             for selector in selectors(query) {
                 let shown = scrapes.iter().any(|scrape| !scrape.select(selector).is_empty());
@@ -218,7 +218,7 @@ fn a_new_cluster_is_made_of_one_member_that_has_data() {
     let ports = ports();
     let settings = |n| settings_among(&ports, 3, n, dir.path(), "new", &["--force-new-cluster"]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    // With those that have none yet they begin as always.
+    // On empty directories the flag has no effect, and the members bootstrap as usual.
     for (started, up) in [(vec![0, 1, 2], vec!["m0", "m1", "m2"]), (vec![1], vec!["m1"])] {
         let servers = start(started.iter().copied().map(settings).collect());
         let names = runtime.block_on(async {
@@ -240,7 +240,7 @@ fn a_new_cluster_is_made_of_one_member_that_has_data() {
 fn members_come_and_go_by_etcds_commands() {
     let dir = tempfile::tempdir().expect("a directory");
     let ports = ports();
-    // Otherwise each change waits until the one before has been healthy for 5 s.
+    // With the check, each change would have to wait until the cluster has been healthy for 5 s.
     let settings = |members, n, state| {
         settings_among(&ports, members, n, dir.path(), state, &["--strict-reconfig-check=false"])
     };
@@ -255,11 +255,11 @@ fn members_come_and_go_by_etcds_commands() {
     let refused = Server::start(settings(2, 1, "existing")).expect_err("nobody knows it");
     assert!(refused.to_string().contains("member count is unequal"), "{refused}");
 
-    // A voter.
+    // Add a voter.
     let added = runtime.block_on(async {
         put_and_get(&ports, &[0], "alone").await;
         let added = soon(cluster(0).await.member_add(add(1, false))).await.expect("added").into_inner();
-        // With another URL too it has another id, also within the same second.
+        // The extra URL gives the duplicate a different id, even within the same second.
         let mut again = add(1, false);
         again.peer_ur_ls.push("http://127.0.0.1:1".to_owned());
         let refused = soon(cluster(0).await.member_add(again)).await.expect_err("it is there");
@@ -267,7 +267,7 @@ fn members_come_and_go_by_etcds_commands() {
             (refused.code(), refused.message()),
             (Code::FailedPrecondition, "etcdserver: Peer URLs already exists")
         );
-        // It is not there yet, and nobody waits for it.
+        // The new member has not started, and the quorum does not need it yet.
         put_and_get(&ports, &[0], "still alone").await;
         added
     });
@@ -277,7 +277,7 @@ fn members_come_and_go_by_etcds_commands() {
     servers.extend(start(vec![settings(2, 1, "existing")]));
     runtime.block_on(put_and_get(&ports, &[0, 1], "two"));
 
-    // A learner, which answers little until it is promoted.
+    // Add a learner, which serves few requests until it is promoted.
     let learner = runtime.block_on(async {
         let added = soon(cluster(1).await.member_add(add(2, true))).await.expect("added").into_inner();
         added.member.expect("the new one").id
@@ -317,7 +317,7 @@ fn members_come_and_go_by_etcds_commands() {
         let members = soon(promoted).await.expect("promoted").into_inner().members;
         assert!(members.iter().all(|member| !member.is_learner && !member.name.is_empty()), "{members:?}");
         put_and_get(&ports, &[0, 1, 2], "three").await;
-        // The first one goes; it is told, and ends.
+        // Remove the first member, which then shuts down.
         let first = status(ports[0][0]).await.header.expect("a header").member_id;
         let members = soon(cluster(1).await.member_remove(MemberRemoveRequest { id: first })).await;
         assert_eq!(members.expect("removed").into_inner().members.len(), 2);
@@ -345,7 +345,7 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let connect = async |n: usize| Connection::new(([127, 0, 0, 1], ports[n][0]).into()).await;
 
-    // A transaction with a put and a range that cannot be: none of it is done anywhere.
+    // A transaction with a put and a failing range must have no effect on any member.
     runtime.block_on(async {
         put_and_get(&ports, &[0, 1, 2], "first").await;
         let newest = status(ports[0][0]).await.header.expect("a header").revision;
@@ -379,7 +379,7 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
     });
 
-    // Streams and calls that ask for a leader are told when there is none; others wait, or are served what is here.
+    // Without a leader, requests that require one fail. Others wait, or are served from local data.
     let mut watching = runtime.block_on(async {
         let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
         let create = watch_request::RequestUnion::CreateRequest(create);
@@ -407,7 +407,7 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
         let here = RangeRequest { serializable: true, ..get };
         soon(KvClient::new(connect(2).await).range(here)).await.expect("what this member has");
     });
-    // A connection that nobody drives would be waited for.
+    // Close the connections, or the graceful shutdown would wait for them.
     drop(runtime);
     let last = servers.pop().expect("one is left");
     last.stop();
@@ -442,7 +442,7 @@ fn users_are_the_same_at_every_member() {
             tokens.push(soon(members[n].authenticate(log_in)).await.expect("logged in").into_inner().token);
         }
         let refusal = async |n: usize, token: Option<&str>, writes: bool| {
-            // One that has not heard that it is on takes no token for what it is, as in etcd.
+            // As in etcd, a member ignores tokens until it has applied AuthEnable, so let it catch up.
             soon(AuthClient::new(connect(n).await).auth_status(AuthStatusRequest {})).await.expect("told");
             let mut kv = KvClient::new(connect(n).await);
             let key = bytes::Bytes::from("k");

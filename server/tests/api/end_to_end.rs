@@ -1,4 +1,4 @@
-//! A whole server, asked over gRPC by clients generated from the same `.proto` files.
+//! End-to-end tests of one server, with gRPC clients generated from the same `.proto` files.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn op(request: request_op::Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// The only value of an answer.
+/// The value of the only key in a response.
 fn value(answer: &pb::RangeResponse) -> &[u8] {
     assert_eq!(answer.kvs.len(), 1, "one pair");
     &answer.kvs[0].value
@@ -261,7 +261,7 @@ fn refusals_have_etcds_codes_and_texts() {
     });
 }
 
-/// Sends `message` as the one message of a call of `path`; gives the refusal.
+/// Sends raw bytes as a unary call to `path`, and returns the expected error.
 async fn refusal_of(running: &Running, path: &'static str, message: Vec<u8>) -> Status {
     let mut client = tonic::client::Grpc::new(Connection::new(running.client).await);
     client.ready().await.expect("connected");
@@ -544,7 +544,8 @@ fn keys_go_with_their_lease() {
     });
 }
 
-/// A client renews all its leases over one stream. One after the other, each would wait for the disk.
+/// A client renews all its leases over one stream. If renewals ran serially, each would wait for its own
+/// sync.
 #[test]
 fn renewals_of_many_leases_share_the_disk() {
     served(async |running| {
@@ -670,7 +671,7 @@ fn many_watchers_are_told_the_same() {
     });
 }
 
-/// How often memory was given back.
+/// How often the server has released memory to the system.
 static RELEASED: AtomicUsize = AtomicUsize::new(0);
 
 #[test]
@@ -683,7 +684,7 @@ fn a_client_that_leaves_holds_up_nobody_and_its_memory_is_given_back_when_all_re
         // A new replica set elects its leaders after its members have started.
         crate::common::until(async || page(running.client, "GET", "/health").await.status == 200).await;
         let until = Instant::now() + Duration::from_secs(5);
-        // So many that the shard has work at any time, however few of the cores are its.
+        // Enough readers to keep the shard busy, however little CPU it gets.
         let mut readers = JoinSet::new();
         for mut kv in vec![kv; 16] {
             readers.spawn(async move {

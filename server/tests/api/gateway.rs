@@ -1,6 +1,6 @@
-//! The JSON gateway, as curl and web pages use it.
+//! The JSON gateway, as curl and browsers use it.
 //!
-//! With GATEWAY=HOST:PORT a test asks that server instead: an etcd, say. It must be new for each test.
+//! With GATEWAY=HOST:PORT the tests run against that server, such as an etcd. Each test needs a fresh one.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -49,7 +49,8 @@ where
     soon(sender.send_request(request.body(body).expect("a request"))).await.expect("an answer")
 }
 
-/// What is answered, without headers of messages, which are never the same.
+/// Posts `body`. Returns the status and the JSON response, without the response headers that vary between
+/// runs.
 async fn post(address: SocketAddr, path: &str, body: impl ToString) -> (u16, Value) {
     let answer = ask(address, "POST", path, &[], Full::new(Bytes::from(body.to_string()))).await;
     let status = answer.status().as_u16();
@@ -149,7 +150,7 @@ fn requests_and_answers_are_json() {
             ("no/such/path", json!({}), 404, json!({"code": 5, "message": "Not Found"})),
         ] {
             let (got, mut answer) = post(address, &format!("/v3/{path}"), &body).await;
-            // Which value a number cannot have is told in other words.
+            // etcd and Keelson word the error for an invalid number differently.
             if want == json!({"code": 3}) {
                 answer.as_object_mut().expect("fields").remove("message");
             }
@@ -184,7 +185,7 @@ fn a_stream_is_a_line_for_each_message() {
         assert_eq!(put["result"]["events"][0]["type"], Value::Null, "a put is what is not said");
         assert_eq!(line(&mut watch).await["result"]["events"][0]["type"], "DELETE");
 
-        // Several requests, cut anywhere.
+        // Several requests, split across frames at arbitrary points.
         post(address, "/v3/lease/grant", json!({"ID": "9", "TTL": "60"})).await;
         let pieces = ["{\"ID\":", "9}", "{\"ID\":9}\n {\"ID\"", ":\"9\"}"];
         let frames = pieces.map(|text| Ok::<_, Infallible>(Frame::data(Bytes::from(text))));

@@ -1,4 +1,4 @@
-//! What a connection is allowed, and how long it may be silent.
+//! Limits on requests and connections, and idle timeouts.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ fn streams_beyond_the_limit_wait() {
 
 #[test]
 fn a_request_is_as_large_as_in_etcds_log() {
-    // The request's number and the tags and lengths around it, bytes.
+    // The bytes that etcd's log entry adds to a request: its id, tags and lengths.
     const AROUND: usize = 18;
     served(async |running| {
         let mut kv = KvClient::new(Connection::new(running.client).await);
@@ -74,7 +74,7 @@ fn a_request_is_as_large_as_in_etcds_log() {
     });
 }
 
-/// etcd#10705, etcd#7923: a limit that was raised was still the old one somewhere on the way.
+/// etcd#10705, etcd#7923: after a limit was raised, some layer still enforced the old one.
 #[test]
 fn limits_that_are_raised_are_raised_everywhere() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -123,7 +123,7 @@ fn limits_that_are_raised_are_raised_everywhere() {
     });
 }
 
-/// What every HTTP/2 client begins with: the preface and no settings.
+/// The HTTP/2 client preface and an empty SETTINGS frame.
 const BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const PING: &[u8] = &[0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
 
@@ -133,7 +133,7 @@ async fn all_of(stream: &mut TcpStream) -> Vec<u8> {
     let mut piece = [0; 1024];
     loop {
         match soon(stream.read(&mut piece)).await {
-            // One that was in the middle of sending is told so.
+            // A client that was still sending gets a reset instead of EOF.
             Ok(0) | Err(_) => return all,
             Ok(len) => all.extend_from_slice(&piece[..len]),
         }

@@ -1,6 +1,7 @@
-//! Servers inside the test's process, asked over real connections.
+//! Tests of in-process servers over real connections.
 //!
-//! One program, since each would have the clients compiled anew. `lists` and `vanished` weigh their process, and so have their own.
+//! They share one binary, because each binary would compile the clients again. `lists` and `vanished` measure
+//! their process's memory, so they have their own.
 
 #[path = "../common/mod.rs"]
 mod common;

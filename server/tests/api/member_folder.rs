@@ -1,4 +1,4 @@
-//! Moving in from the data directory of a stopped etcd: its database, and what its log has behind that.
+//! Import from a stopped etcd's data directory: its database, and the later entries in its WAL.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::wal::{WalFile, name};
 use crate::common::{Connection, served, served_with, settings};
 
-/// What of etcd's `InternalRaftRequest` is used here.
+/// The subset of etcd's `InternalRaftRequest` that these tests use.
 #[derive(Clone, PartialEq, Message)]
 struct Request {
     #[prost(message, optional, tag = "100")]
@@ -61,13 +61,13 @@ fn put(key: &str, lease: i64) -> Request {
     Request { put: Some(put), ..Request::default() }
 }
 
-/// `request` as a user asked it who proved its name at auth revision `revision`.
+/// Marks `request` as sent by a user who authenticated at auth revision `revision`.
 fn by(username: &str, revision: u64, mut request: Request) -> Request {
     request.header = Some(Header { username: username.to_owned(), auth_revision: revision });
     request
 }
 
-/// A database, and the raft index and the term that it is of.
+/// An etcd database, with the raft index and term of its last applied entry.
 struct Database {
     bytes: Vec<u8>,
     index: u64,
@@ -102,7 +102,8 @@ fn database() -> (Database, Vec<u8>) {
 }
 
 impl Database {
-    /// Writes a data directory whose log has `requests` behind the database; `agreed` of them are known to be agreed on.
+    /// Writes a data directory whose WAL has `requests` after the database's index. The first `agreed` are
+    /// marked committed.
     fn with_log(&self, directory: &Path, requests: &[Vec<u8>], agreed: usize) {
         let mut log = WalFile::after(0);
         log.entry(self.term, self.index, b"in the database");
@@ -170,7 +171,7 @@ fn the_end_of_the_log_is_what_clients_did() {
     let (database, copy) = database();
     let folder = tempfile::tempdir().expect("a directory");
     std::fs::write(folder.path().join("copy.db"), copy).expect("written");
-    // The same, asked by clients of a store that was made from the copy.
+    // For the expected state, send the same requests to a store imported from the snapshot.
     let dir = tempfile::tempdir().expect("a directory");
     import(&folder.path().join("copy.db"), dir.path()).expect("imported");
     let mut want = Vec::new();
@@ -178,7 +179,7 @@ fn the_end_of_the_log_is_what_clients_did() {
         let connection = Connection::new(running.client).await;
         let (mut kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection.clone()));
         for Request { put, delete, txn, compact, grant, revoke, .. } in requests() {
-            // Some are refused, and are to be.
+            // Some requests are meant to fail.
             if let Some(put) = put {
                 _ = kv.put(put).await;
             } else if let Some(delete) = delete {
@@ -196,7 +197,7 @@ fn the_end_of_the_log_is_what_clients_did() {
         want = seen(connection).await;
     });
     let etcd = folder.path().join("etcd");
-    // It is the only voter: what lies in its log counts, whether or not that is noted.
+    // With a single voter, every entry in the WAL counts, whatever the recorded commit index.
     for agreed in [12, 3] {
         database.with_log(&etcd, &encoded(&requests()), agreed);
         let dir = tempfile::tempdir().expect("a directory");

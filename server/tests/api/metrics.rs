@@ -1,4 +1,4 @@
-//! The metrics: whatever etcd's dashboards and alerts ask for is there, and nothing is called what it is not.
+//! The metrics that etcd's dashboards and alerts query exist, and mean what they do in etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use server::config::MetricsDetail;
 use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
 use crate::common::{page, served_with, settings};
 
-/// Runs `test` on what a member shows after a bit of everything.
+/// Sends a mix of requests to a member, and runs `test` on its metrics.
 fn scraped(test: impl FnOnce(&Scrape)) {
     let dir = tempfile::tempdir().expect("a directory");
     let mut settings = settings(dir.path());
@@ -83,7 +83,7 @@ fn what_happened_is_counted() {
     });
 }
 
-/// Families of etcd that are not here, and why. A quantity that does not exist is not shown, not even as 0.
+/// etcd's metric families that Keelson lacks, with the reason. They are omitted rather than reported as 0.
 const ABSENT: &[(&str, &str)] = &[
     ("etcd_debugging_auth_revision", "there are no users yet"),
     ("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", "a step of bbolt"),
@@ -125,7 +125,7 @@ const ABSENT: &[(&str, &str)] = &[
     ("etcd_snap_fsync_duration_seconds", "etcd's raft snapshots"),
 ];
 
-/// Every family that is shown is one of etcd's, of etcd's type, labels and buckets; the others have a reason.
+/// Families with etcd's names have etcd's type, labels and buckets. Missing ones must be in `ABSENT`.
 #[test]
 fn families_are_etcds() {
     const ETCDS: &str = include_str!("etcd-metrics.txt");

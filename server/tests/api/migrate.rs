@@ -1,4 +1,4 @@
-//! Moving in from a store that goes on serving, and what changed in one.
+//! Migration from a running store, mirroring, and diffs between revisions.
 
 #![allow(clippy::disallowed_methods, reason = "servers beside the test, whose start blocks")]
 
@@ -23,7 +23,7 @@ use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::{Connection, Running, served, served_with, settings, soon, topology};
 
 fn source(running: &Running) -> ClientOptions {
-    // The first is nobody's.
+    // Nothing listens at the first endpoint.
     let endpoints =
         vec![format!("http://127.0.0.1:{}", crate::common::program::port()), running.client.to_string()];
     ClientOptions { endpoints, ..ClientOptions::default() }
@@ -41,7 +41,7 @@ async fn delete(kv: &mut KvClient<Connection>, key: &'static str, range_end: &'s
     kv.delete_range(request).await.expect("deleted");
 }
 
-/// A past with all that a past may have.
+/// Writes a history with puts, a lease, a deletion and a compaction.
 async fn live(connection: &Connection) {
     let mut kv = KvClient::new(connection.clone());
     let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
@@ -84,7 +84,7 @@ fn a_store_moves_while_it_is_written_to() {
                 in_step.take().expect("told once").send(revision).expect("awaited");
             }
         };
-        // The source rests before the hand-over is asked for.
+        // Stop writing to the source before requesting the hand-over.
         let asked = async {
             let revision = is_in_step.await.expect("it comes to be in step");
             is_over.store(true, Ordering::Relaxed);
@@ -190,7 +190,7 @@ fn a_hand_over_that_fails_lets_the_source_take_puts_again() {
         let client = Client::connect(&source).await.expect("connected");
         let asked = async {
             is_in_step.await.expect("it comes to be in step");
-            // What a copy has not, no hand-over can bring.
+            // A user that is added after the snapshot cannot be migrated, so the hand-over must fail.
             let user =
                 pb::AuthUserAddRequest { name: "late".into(), password: "x".into(), ..Default::default() };
             client.auth().user_add(user).await.expect("added");
@@ -297,7 +297,7 @@ fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
     });
 }
 
-/// A second server, which lives until the sender goes.
+/// Starts a second server, which runs until the returned sender is dropped.
 fn beside(
     new: Settings,
     dir: tempfile::TempDir,
@@ -334,7 +334,7 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         for n in 0..40usize {
             put(&mut kv, format!("m{:02}", n % 17), n * 9, if n % 3 == 0 { 8 } else { 7 }).await;
         }
-        // More keys than the target takes operations: an interval, and what a lease holds among others.
+        // A range deletion and a lease revocation, each of more keys than the target allows operations.
         delete(&mut kv, "m02", "m09").await;
         leases.lease_revoke(pb::LeaseRevokeRequest { id: 8 }).await.expect("revoked");
         let op = |request| pb::RequestOp { request: Some(request) };
@@ -380,7 +380,7 @@ fn two_revisions_are_compared_key_by_key() {
     served_with(settings, dir, async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
-        // More than come at once.
+        // More keys than fit in one page.
         for n in 0..1200 {
             put(&mut kv, format!("a{n:04}"), 1, 0).await;
         }
@@ -418,7 +418,7 @@ fn two_revisions_are_compared_key_by_key() {
     });
 }
 
-/// More comes than a store may send ahead of what is read.
+/// The unread events exceed the flow-control window.
 #[test]
 fn a_watch_that_nobody_reads_holds_nothing_else_up() {
     served(async |running| {

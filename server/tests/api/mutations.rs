@@ -180,7 +180,7 @@ thread_local! {
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs the keepers of the storage as tasks.
+/// Runs the storage's background workers as tasks.
 struct Tasks;
 
 impl Host for Tasks {
@@ -211,7 +211,7 @@ impl Member {
         let (runtime, dir) = (runtime.expect("a runtime"), tempfile::tempdir().expect("a directory"));
         let (pole, (ready, port)) = (FlagPole::new(), tokio::sync::oneshot::channel());
         let (mut settings, stop) = (settings(dir.path()), pole.flag());
-        // The disk is memory.
+        // Small files, because the disk is in memory.
         let log = &mut settings.engine.log;
         (log.segment_bytes, log.prepare_after_bytes, log.reserve_bytes) = (1 << 20, 1 << 19, 1 << 20);
         runtime.spawn(async move {

@@ -1,4 +1,4 @@
-//! What is not gRPC, as an HTTP/1.1 client sees it.
+//! The HTTP endpoints other than gRPC, as an HTTP/1.1 client sees them.
 
 use server::pb::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 

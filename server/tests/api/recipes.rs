@@ -1,6 +1,7 @@
-//! Locks and elections: the same calls, with the same answers, to Keelson and to etcd.
+//! Locks and elections behave the same in Keelson and etcd.
 //!
-//! `cargo test` asks Keelson; `ETCD=PROGRAM cargo test --test api recipes -- --ignored` asks an etcd the same.
+//! `cargo test` tests Keelson. `ETCD=PROGRAM cargo test --test api recipes -- --ignored` runs the same tests
+//! against etcd.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::common::clients::v3electionpb::election_client::ElectionClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
 use crate::common::{Connection, served, soon};
 
-/// A server and what is asked of it.
+/// A client for the lock, election and lease services of one server.
 #[derive(Clone)]
 struct Asked {
     connection: Connection,
@@ -51,7 +52,7 @@ impl Asked {
         soon(LeaseClient::new(self.connection.clone()).lease_revoke(revoke)).await.expect("revoked");
     }
 
-    /// The key with which a lock is held.
+    /// Acquires a lock, and returns its key.
     async fn lock(&self, name: &'static str, lease: i64) -> Locked {
         let request = LockRequest { name: name.into(), lease };
         let answer = soon(LockClient::new(self.connection.clone()).lock(request)).await?;
@@ -62,7 +63,7 @@ impl Asked {
         soon(LockClient::new(self.connection.clone()).unlock(UnlockRequest { key })).await.map(drop)
     }
 
-    /// Begins to wait for a lock; ends once its key, the last of `count`, is there.
+    /// Spawns a lock request, and waits until the lock has `count` keys, including the new one.
     async fn wait_for(&self, name: &'static str, lease: i64, count: i64) -> JoinHandle<Locked> {
         let asked = self.clone();
         let waiting = tokio::spawn(async move { asked.lock(name, lease).await });
@@ -111,7 +112,7 @@ impl Asked {
         Ok(answer.into_inner().kv.expect("a leader").value)
     }
 
-    /// Begins to listen to who leads. etcd does not answer before there is somebody.
+    /// Observes an election in a task, because etcd does not respond until there is a leader.
     fn observe(&self, name: &'static str) -> mpsc::UnboundedReceiver<LeaderResponse> {
         let (told, leaders) = mpsc::unbounded_channel();
         let mut elections = self.elections();
@@ -126,7 +127,7 @@ impl Asked {
     }
 }
 
-/// The next leader that is told: its key, and what it proclaims.
+/// The key and proclaimed value of the next observed leader.
 async fn told(leaders: &mut mpsc::UnboundedReceiver<LeaderResponse>) -> (Bytes, Bytes) {
     let answer = soon(leaders.recv()).await.expect("more");
     assert!(answer.header.is_some_and(|header| header.revision > 1), "the header says when");
@@ -139,7 +140,7 @@ fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
     (status.code(), status.message().to_owned())
 }
 
-/// Who asks what there is not, or says too little.
+/// Requests that are incomplete, or name something that does not exist.
 async fn refusals(address: SocketAddr) {
     let asked = Asked::new(address).await;
     asked.lease(5, 60).await;
@@ -164,7 +165,7 @@ async fn refusals(address: SocketAddr) {
     asked.unlock("nothing".into()).await.expect("a lock that nobody holds may be released");
 }
 
-/// What keys are called, and whose lease they are on.
+/// The names and leases of the keys that locks create.
 async fn keys(address: SocketAddr) {
     let asked = Asked::new(address).await;
     for (lease, want) in [(0x7b, "a/7b"), (-0x7b, "b/-7b")] {
@@ -182,7 +183,7 @@ async fn keys(address: SocketAddr) {
     assert_eq!((lease.granted_ttl, &lease.keys[..]), (60, &[key][..]), "who has no lease gets one");
 }
 
-/// Fifty wait, and each has its turn in the order in which they came.
+/// Fifty waiters get the lock in their order of arrival.
 async fn order(address: SocketAddr) {
     let asked = Asked::new(address).await;
     const WAITERS: i64 = 50;
@@ -191,7 +192,7 @@ async fn order(address: SocketAddr) {
     }
     let mut held = asked.lock("many", 1001).await.expect("free");
     let mut waiting = Vec::new();
-    // Neither by their ids nor by their keys.
+    // The order of arrival differs from that of the lease ids and keys.
     for n in 0..WAITERS {
         let lease = 1002 + (n * 7) % WAITERS;
         waiting.push((lease, asked.wait_for("many", lease, n + 2).await));
@@ -205,7 +206,7 @@ async fn order(address: SocketAddr) {
     }
 }
 
-/// Those who die, whose lease ends, and who give up.
+/// Holders and waiters whose lease expires or is revoked, or who cancel their request.
 async fn departures(address: SocketAddr) {
     let asked = Asked::new(address).await;
     for lease in 2..=5 {
@@ -260,13 +261,13 @@ async fn elections(address: SocketAddr) {
             assert_eq!(told(leaders).await, (want.0.into(), want.1.into()));
         }
     }
-    // A leader that dies.
+    // The leader loses its lease.
     asked.revoke(2).await;
     asked.campaign("e", 3, "three").await.expect("elected");
     assert_eq!(told(&mut before).await, ("e/3".into(), "three".into()));
 }
 
-/// Each part as a test of Keelson and as one of etcd, on a server of its own.
+/// Defines two tests for each function, against a fresh Keelson and a fresh etcd.
 macro_rules! asked_of_both {
     ($($part:ident),*) => {
         mod keelson {
@@ -324,7 +325,7 @@ fn nobody_leads_without_a_key() {
         asked.until_count("e", 2).await;
         asked.revoke(2).await;
         asked.resign(Some(leader)).await.expect("resigned");
-        // etcd says that it is elected.
+        // etcd would report this candidate as elected.
         let answer = soon(second).await.expect("no panic");
         assert_eq!(refused(answer), (Code::Unknown, "election: not leader".to_owned()));
     });

@@ -1,4 +1,4 @@
-//! A copy of the store as etcd's database file.
+//! Snapshots in the format of etcd's database file.
 
 use server::import;
 use server::pb::etcdserverpb as pb;
@@ -30,7 +30,7 @@ fn a_copy_is_whole_and_of_one_moment() {
         let mut told = asked.expect("taken").into_inner();
         let mut file = soon(told.message()).await.expect("told").expect("it begins");
         let len = file.blob.len() as u64 + file.remaining_bytes;
-        // What happens now is no part of it, and takes nothing from it.
+        // Changes from here on must not affect the snapshot.
         for n in 0..300 {
             kv.put(put(n, 10)).await.expect("put");
         }
@@ -69,7 +69,7 @@ fn a_copy_is_whole_and_of_one_moment() {
             .iter()
             .map(|(key, _)| number(&key[4..8].iter().rev().copied().collect::<Vec<_>>(), 0, 4))
             .collect();
-        // Of each key the newest at revision 500, and all since.
+        // Each key's version at revision 500, and all later versions.
         assert_eq!(revisions, (201..=901).collect::<Vec<_>>());
         let last: KeyValue = prost::Message::decode(&changes[700].1[..]).expect("a pair");
         assert_eq!((&last.key[..], last.value.len(), last.version), (&b"k299"[..], 899 * 3, 3));
@@ -99,7 +99,7 @@ fn long_user_names_block_neither_snapshots_nor_hashes() {
     });
 }
 
-/// A copy of a store with a past, and what clients saw in that.
+/// A snapshot of a store with some history, and what clients saw in that store.
 fn example() -> (Vec<u8>, Vec<String>) {
     let mut example = None;
     served(async |running| {
@@ -178,11 +178,11 @@ fn what_is_no_copy_is_refused() {
         assert!(refused.contains(reason), "{refused}");
         assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 0, "{reason}: nothing was written");
     }
-    // Whatever is in it, it is imported or refused.
+    // A corrupt snapshot is imported or rejected, but causes no panic.
     let mut refusals = 0;
     for n in 0..60usize {
         let mut bytes = database.to_vec();
-        // Where pages say what is in them.
+        // Corrupt the page and element headers.
         let at = n % (bytes.len() / PAGE_BYTES) * PAGE_BYTES + n * 13 % 100;
         bytes[at..].iter_mut().take(4).for_each(|byte| *byte = byte.wrapping_add(n as u8 + 1));
         refusals += usize::from(import(&summed(bytes)).0.is_err());

@@ -1,4 +1,4 @@
-//! Where which kind of request is served, and for whom.
+//! Which listeners serve which kinds of request, and to which clients.
 
 use bytes::Bytes;
 use server::config::{Allowed, ListenUrl};
@@ -16,7 +16,7 @@ fn a_port_for_pages_takes_them_away_from_the_grpc_port() {
     settings.listen.client_http =
         std::mem::replace(&mut settings.listen.client, vec![ListenUrl::unix(&socket)]);
     served_with(settings, dir, async |running| {
-        // Of the TCP addresses the first is now that of the pages.
+        // The first TCP address is now the HTTP listener's.
         let pages = running.client;
         let stream = tokio::net::UnixStream::connect(&socket).await.expect("the socket is there");
         let mut kv = KvClient::new(Connection::over(stream).await);

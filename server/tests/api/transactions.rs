@@ -1,6 +1,6 @@
-//! The crate `client` against a store with one raft group and with three: what is allowed, and what is refused.
+//! Transactions of the `client` crate, against stores with one and three raft groups.
 //!
-//! With ENDPOINT=URL they run against that store instead; it may be etcd, and loses its keys.
+//! With ENDPOINT=URL the tests run against that store instead. It may be etcd, and its keys are deleted.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub(crate) async fn empty(url: String) -> Client {
     client
 }
 
-/// Gives keys their values, in one transaction.
+/// Puts all pairs in one transaction.
 pub(crate) async fn put(client: &Client, pairs: &[(&'static str, &'static str)]) {
     let mut transaction = client.begin(Isolation::Snapshot);
     for (key, value) in pairs {
@@ -156,7 +156,7 @@ fn what_came_into_a_range_or_left_it_is_noticed() {
     });
 }
 
-/// Four clients move what there is between accounts in all groups, and count how often.
+/// Four clients transfer amounts between accounts in all groups, and count their transfers.
 #[test]
 fn no_update_is_lost_and_the_sum_stays() {
     const ACCOUNTS: [&str; 4] = ["a1", "b1", "c1", "d1"];

@@ -1,4 +1,4 @@
-//! Certificates for tests, and clients that show them.
+//! Test certificates, and TLS clients that present them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, DEFAULT_VERSIONS, RootCertStore, SupportedProtocolVersion};
 
-/// Somebody who vouches for certificates.
+/// A certificate authority (CA).
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate in PEM.
+    /// The CA's certificate in PEM.
     pub pem: String,
 }
 
 /// A certificate with its key, both in PEM.
 #[derive(Debug, Clone)]
 pub struct Pair {
-    /// The certificate.
+    /// The certificate, signed by the CA.
     pub certificate: String,
-    /// The key.
+    /// The certificate's private key.
     pub key: String,
 }
 
 impl Authority {
-    /// A new one.
+    /// Creates a self-signed CA with the common name `name`.
     pub fn new(name: &str) -> Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -43,7 +43,7 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), pem }
     }
 
-    /// A certificate for `host` and the user `name`, with what `change` does to it.
+    /// Issues a certificate for `host` with the common name `name`. `change` can adjust its parameters.
     pub fn issue(&self, name: &str, host: &str, change: impl FnOnce(&mut CertificateParams)) -> Pair {
         let mut params = CertificateParams::new([host.to_owned()]).expect("a host");
         params.distinguished_name.push(DnType::CommonName, name);
@@ -55,7 +55,7 @@ impl Authority {
         Pair { certificate, key: key.serialize_pem() }
     }
 
-    /// A list that revokes the certificate with this serial number, in DER.
+    /// A CRL in DER that revokes the certificate with this serial number.
     pub fn revoke(&self, serial: u64) -> Vec<u8> {
         let revoked = RevokedCertParams {
             serial_number: SerialNumber::from(serial),
@@ -74,14 +74,14 @@ impl Authority {
         list.signed_by(&self.issuer).expect("signed").der().to_vec()
     }
 
-    /// A client that trusts this authority and shows `pair`.
+    /// A client that trusts this CA and presents `pair`.
     pub fn client(&self, pair: Option<&Pair>) -> Client {
         Client::new(&self.pem, pair, DEFAULT_VERSIONS)
     }
 }
 
 impl Pair {
-    /// Writes it to `dir` as `NAME.crt` and `NAME.key`; gives both paths.
+    /// Writes `NAME.crt` and `NAME.key` to `dir`, and returns both paths.
     pub fn write(&self, dir: &Path, name: &str) -> (PathBuf, PathBuf) {
         let (certificate, key) = (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
         std::fs::write(&certificate, &self.certificate).expect("written");
@@ -90,12 +90,12 @@ impl Pair {
     }
 }
 
-/// A client of a server with TLS.
+/// A TLS client configuration.
 #[derive(Debug, Clone)]
 pub struct Client(ClientConfig);
 
 impl Client {
-    /// One that trusts the certificate in `authority`, shows `pair` and speaks `versions`.
+    /// A client that trusts the CA in `authority`, presents `pair`, and offers these TLS versions.
     pub fn new(
         authority: &str,
         pair: Option<&Pair>,

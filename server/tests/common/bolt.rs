@@ -1,4 +1,4 @@
-//! Copies of a store as etcd's database, and what clients see of it.
+//! Helpers to save and parse snapshots in etcd's bbolt format, and to compare the content of stores.
 
 use super::clients::etcdserverpb::kv_client::KvClient;
 use super::clients::etcdserverpb::lease_client::LeaseClient;
@@ -6,15 +6,15 @@ use super::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use super::{Connection, soon};
 use server::pb::etcdserverpb as pb;
 
-/// Bytes of a page.
+/// bbolt's page size.
 pub const PAGE_BYTES: usize = 4096;
 
-/// A little-endian number.
+/// Reads a little-endian integer of `len` bytes at offset `at`.
 pub fn number(bytes: &[u8], at: usize, len: usize) -> usize {
     bytes[at..at + len].iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte))
 }
 
-/// Keys and values below a page, as bbolt finds them.
+/// Appends the keys and values of the subtree at page `id` to `out`.
 pub fn items(file: &[u8], id: usize, out: &mut Vec<(Vec<u8>, Vec<u8>)>) {
     let page = &file[id * PAGE_BYTES..];
     for item in 0..number(page, 10, 2) {
@@ -29,7 +29,7 @@ pub fn items(file: &[u8], id: usize, out: &mut Vec<(Vec<u8>, Vec<u8>)>) {
     }
 }
 
-/// A whole copy, as `etcdctl snapshot save` writes it.
+/// Downloads a snapshot, as `etcdctl snapshot save` does.
 pub async fn saved(connection: Connection) -> Vec<u8> {
     let asked = MaintenanceClient::new(connection).snapshot(pb::SnapshotRequest {}).await;
     let (mut told, mut bytes) = (asked.expect("taken").into_inner(), Vec::new());
@@ -39,7 +39,7 @@ pub async fn saved(connection: Connection) -> Vec<u8> {
     bytes
 }
 
-/// What clients can ask of the past and the present.
+/// What clients can read at the current and some past revisions, as text for comparison.
 pub async fn seen(connection: Connection) -> Vec<String> {
     let mut kv = KvClient::new(connection.clone());
     let mut seen = Vec::new();

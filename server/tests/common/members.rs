@@ -9,7 +9,7 @@ use super::program::{Lines, Running, keelson, port};
 pub struct Members {
     running: Vec<(Running, Lines)>,
     flags: Vec<String>,
-    /// For clients and for peers.
+    /// Each member's client port and peer port.
     ports: Vec<[u16; 2]>,
     dir: tempfile::TempDir,
 }

@@ -1,4 +1,4 @@
-//! A server in this process on ports of its own, and clients to it.
+//! An in-process server on free ports, and clients for it.
 
 #![allow(dead_code, unreachable_pub, reason = "each test file uses a part of this module of its own")]
 #![allow(clippy::disallowed_methods, reason = "the server runs beside the test, which waits for it")]
@@ -84,7 +84,7 @@ pub fn settings(data_dir: &Path) -> Settings {
         compare_ms: 0,
         wall_clock: || 0,
         progress_interval_ms: 600_000,
-        // The least work that bcrypt does.
+        // bcrypt's minimum cost, for speed.
         auth: server::auth::AuthSettings { bcrypt_cost: 4, ..Default::default() },
         observation: server::serve::Observation::default(),
         traces: None,
@@ -94,21 +94,21 @@ pub fn settings(data_dir: &Path) -> Settings {
     }
 }
 
-/// A server on data that goes with it.
+/// A running server and its temporary data directory.
 pub struct Running {
     server: Option<Server>,
     peers: Option<topology::Peers>,
-    /// For clients.
+    /// The address of the client listener.
     pub client: SocketAddr,
-    /// For metrics.
+    /// The address of the metrics listener.
     pub metrics: SocketAddr,
-    /// For peers.
+    /// The address of the peer listener.
     pub peer: SocketAddr,
     dir: tempfile::TempDir,
 }
 
-/// Runs `test` against a server on a new directory; the server must end well after it. The clients are gone by
-/// then, since they live in a runtime that ends with the test.
+/// Runs `test` against a server on a new directory, and checks that the server then stops cleanly. The test's
+/// runtime is dropped first, which closes its clients.
 pub fn served(test: impl AsyncFnOnce(&mut Running)) {
     let dir = tempfile::tempdir().expect("a directory");
     served_with(settings(dir.path()), dir, test);
@@ -133,7 +133,7 @@ fn end(server: Server) {
 }
 
 impl Running {
-    /// Ends it well and starts it again on the same data and, for clients, the same port.
+    /// Stops the server cleanly, and restarts it on the same data and client port.
     pub async fn restart(&mut self) {
         self.end().await;
         let mut settings = settings(self.dir.path());
@@ -147,7 +147,7 @@ impl Running {
         self.server = Some(server);
     }
 
-    /// Ends it; panics if it did not end well.
+    /// Stops the server, and panics unless it stops cleanly.
     pub async fn end(&mut self) {
         let server = self.server.take().expect("it runs");
         tokio::task::spawn_blocking(move || end(server)).await.expect("it ends well");
@@ -159,7 +159,7 @@ impl Running {
 pub struct Connection(http2::SendRequest<Body>);
 
 impl Connection {
-    /// Connects.
+    /// Opens a plaintext HTTP/2 connection.
     pub async fn new(address: SocketAddr) -> Connection {
         let stream = TcpStream::connect(address).await.expect("the server listens");
         // A request is written in two parts; the second would wait 40 ms for the first to be acknowledged.
@@ -167,10 +167,10 @@ impl Connection {
         Connection::over(stream).await
     }
 
-    /// Connects over `stream`.
+    /// Performs the HTTP/2 handshake on `stream`.
     pub async fn over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Connection {
         let mut builder = http2::Builder::new(TokioExecutor::new());
-        // What still comes for a call that was given up must not count as the server's mistake.
+        // Late frames for cancelled calls must not count as protocol errors.
         builder.max_concurrent_reset_streams(10_000);
         let handshake = builder.handshake(TokioIo::new(stream));
         let (sender, connection) = handshake.await.expect("it speaks HTTP/2");
@@ -196,7 +196,7 @@ impl Service<http::Request<Body>> for Connection {
     }
 }
 
-/// Messages as the bytes that they are on the wire.
+/// A gRPC codec that passes messages through as raw bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct RawCodec;
 
@@ -234,24 +234,24 @@ impl tonic::codec::Decoder for RawCodec {
     }
 }
 
-/// What a page answered.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Page {
-    /// The status code.
+    /// The HTTP status code.
     pub status: u16,
-    /// A header's value, if there is one.
+    /// The response headers.
     pub headers: http::HeaderMap,
-    /// The body.
+    /// The response body as text.
     pub text: String,
 }
 
-/// Asks for a page over HTTP/1.1.
+/// Sends an HTTP/1.1 request without a body.
 pub async fn page(address: SocketAddr, method: &str, path: &str) -> Page {
     let stream = TcpStream::connect(address).await.expect("the server listens");
     page_with(stream, method, path, &[("host", "localhost")]).await
 }
 
-/// Asks for a page over `stream` with `headers`.
+/// Sends an HTTP/1.1 request with `headers` over `stream`.
 pub async fn page_with(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     method: &str,
@@ -289,7 +289,8 @@ pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
     .await;
 }
 
-/// Memory of this process in use, bytes: without what its allocator keeps for later, which differs from run to run by 80 MiB.
+/// This process's resident memory. The allocator's free memory is released first, because it varies by 80 MiB
+/// between runs.
 pub fn resident_bytes() -> u64 {
     // SAFETY: it may be called by any thread at any time.
     unsafe { libc::malloc_trim(0) };

@@ -1,4 +1,4 @@
-//! The program in a process of its own.
+//! Runs the `keelson` binary as a child process.
 
 #![allow(clippy::disallowed_methods, reason = "the real program, seen from outside")]
 
@@ -17,14 +17,14 @@ pub use super::ports::port;
 /// How long a member may take to start, to log a line or to end.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The program with `args`, and nothing else of the tests' environment.
+/// A command for the binary, with `args` and an empty environment.
 pub fn keelson(args: &[String]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
     command.args(args).env_clear().stdin(Stdio::null()).stderr(Stdio::piped());
     command
 }
 
-/// What a member on `dir` is started with.
+/// The flags for a single member whose data is under `dir`.
 pub fn member(dir: &Path, client: u16, peer: u16) -> Vec<String> {
     [
         format!("--data-dir={}", dir.join("data").display()),
@@ -39,18 +39,18 @@ pub fn member(dir: &Path, client: u16, peer: u16) -> Vec<String> {
     .collect()
 }
 
-/// A program that runs; killed if the test fails before it ends well.
+/// A child process, which is killed on drop.
 pub struct Running(Child);
 
 impl Running {
-    /// Starts it and waits for the line that tools wait for; gives all lines from the first on, as they come.
+    /// Starts the process and waits for its ready line. The returned log still begins at the first line.
     pub fn ready(command: &mut Command) -> (Running, Lines) {
         let (running, lines) = Running::begin(command);
         lines.unread.replace(lines.through("ready to serve client requests"));
         (running, lines)
     }
 
-    /// Starts it; gives all its lines as they come.
+    /// Starts the process and follows its log, without waiting.
     pub fn begin(command: &mut Command) -> (Running, Lines) {
         let mut running = Running::spawn(command);
         let stderr = running.0.stderr.take().expect("piped");
@@ -62,7 +62,7 @@ impl Running {
         Running(command.spawn().expect("it runs"))
     }
 
-    /// The number that the system has for it.
+    /// The process id.
     pub fn id(&self) -> u32 {
         self.0.id()
     }
@@ -84,7 +84,7 @@ impl Running {
         kill_process(Pid::from_child(&self.0), signal).expect("the process exists");
     }
 
-    /// Ends it by `signal`; panics if that does not end it well.
+    /// Sends `signal`, and checks that the process exits with 0.
     pub fn end(self, signal: &str) {
         self.signal(signal);
         assert_eq!(self.exit_code(), Some(0), "{signal} ends it well");
@@ -101,7 +101,7 @@ impl Running {
     }
 }
 
-/// Lines of its log.
+/// The log lines of a child process.
 pub struct Lines {
     /// Taken from `coming`, but not yet given to the test.
     unread: RefCell<VecDeque<String>>,
@@ -109,7 +109,7 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// They are read on, so that the program can go on writing.
+    /// Drains `stderr` on a thread, so that the process never blocks on a full pipe.
     fn follow(stderr: ChildStderr) -> Lines {
         let (told, coming) = mpsc::channel();
         let read = move || {
@@ -126,7 +126,7 @@ impl Lines {
         self.through(part).pop_back().expect("the line that was found")
     }
 
-    /// All that there are once the program has ended.
+    /// Waits for the log to end, and returns all unread lines.
     pub fn rest(self) -> Vec<String> {
         let deadline = Instant::now() + DEADLINE;
         let lines = std::iter::from_fn(|| self.next(deadline).ok()).collect();
@@ -155,7 +155,7 @@ impl Lines {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It has ended already if all is well.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

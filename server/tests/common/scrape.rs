@@ -1,4 +1,4 @@
-//! What a member's metrics say, and what etcd's dashboards and alerts ask of them.
+//! A parser for a member's metrics, and the queries of etcd's dashboards and alerts.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use super::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use super::clients::etcdserverpb::watch_client::WatchClient;
 use super::{Connection, page, soon};
 
-/// One line of the page.
+/// One sample of `/metrics`.
 #[derive(Debug)]
 pub struct Series {
     pub name: String,
@@ -22,7 +22,7 @@ pub struct Series {
     pub value: f64,
 }
 
-/// What the page says.
+/// A parsed `/metrics` response.
 pub struct Scrape {
     pub series: Vec<Series>,
     /// Type by family.
@@ -77,7 +77,7 @@ impl Series {
         }
     }
 
-    /// The family it belongs to, whose type is `types`.
+    /// The name of this series' family. `types` is needed to recognize histograms.
     pub fn family<'a>(&'a self, types: &BTreeMap<String, String>) -> &'a str {
         let is_histogram = |family: &&str| types.get(*family).is_some_and(|kind| kind == "histogram");
         let suffixes = ["_bucket", "_sum", "_count"];
@@ -97,7 +97,7 @@ fn pairs(labels: &str) -> BTreeMap<String, String> {
     pairs
 }
 
-/// Asks a member that serves clients and pages at these addresses a bit of everything.
+/// Sends a mix of gRPC and HTTP requests, so that the member's metrics have samples.
 pub async fn traffic(client: SocketAddr, pages: SocketAddr) {
     let connection = Connection::new(client).await;
     let mut kv = KvClient::new(connection.clone());
@@ -138,8 +138,8 @@ pub async fn traffic(client: SocketAddr, pages: SocketAddr) {
     }
 }
 
-/// The queries of etcd's mixin (alerts, the dashboard and its Grafana 7 edition), and of what builds on it: where, and the
-/// query without the labels that Prometheus adds.
+/// The queries of etcd's mixin (alerts, the dashboard and its Grafana 7 edition) and its derivatives. Each
+/// entry has the source, and the query without the labels that Prometheus adds.
 pub const QUERIES: &[(&str, &str)] = &[
     ("alert etcdNoLeader", "etcd_server_has_leader == 0"),
     (
@@ -245,7 +245,7 @@ pub const QUERIES: &[(&str, &str)] = &[
     ("etcd on leases", "etcd_debugging_lease_granted_total - etcd_debugging_lease_revoked_total"),
 ];
 
-/// Queries about other members: one member has nobody to ask, and a single etcd shows none of these either.
+/// Queries about peers. As in etcd, a single member has none of these series.
 pub const QUERIES_OF_SEVERAL: &[(&str, &str)] = &[
     (
         "alert etcdMembersDown",
@@ -271,7 +271,7 @@ pub fn selectors(query: &str) -> Vec<&str> {
         if found[len..].starts_with('{') {
             len += found[len..].find('}').expect("a closing brace") + 1;
         }
-        // Names of labels look alike.
+        // These are label names, although they have a metric's prefix.
         if !matches!(&found[..len], "grpc_type" | "grpc_code") {
             selectors.push(&found[..len]);
         }

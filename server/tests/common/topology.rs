@@ -18,7 +18,7 @@ use super::ports::port;
 
 const GROUPS: u32 = 3;
 const SET_SIZE: u32 = 3;
-/// They lie among the keys that the tests use.
+/// Split keys, chosen to fall among the keys that the tests use.
 const BOUNDARIES: [&str; 10] = ["/registry/", "/registry/p", "b", "c", "k", "k05", "k1", "k5", "own/", "w"];
 
 /// How the keys are divided.
@@ -29,7 +29,7 @@ pub enum Topology {
     Sets,
 }
 
-/// That of this run.
+/// The topology that `TEST_TOPOLOGY` selects.
 pub fn topology() -> Topology {
     match std::env::var_os("TEST_TOPOLOGY") {
         None => Topology::OneGroup,
@@ -44,7 +44,7 @@ pub fn division() -> Division {
     if topology() == Topology::Groups { several_groups() } else { Division::default() }
 }
 
-/// The same as flags. Later flags override them.
+/// The flags that give the same groups as `division`. Later flags override them.
 pub fn flags() -> Vec<String> {
     if topology() != Topology::Groups {
         return Vec::new();

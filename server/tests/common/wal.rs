@@ -43,7 +43,7 @@ pub struct WalFile {
 }
 
 impl WalFile {
-    /// Begins a file behind one that ended with `crc`.
+    /// Starts a file that follows one whose final checksum was `crc`.
     pub fn after(crc: u32) -> WalFile {
         let mut file = WalFile::empty(crc);
         file.record(4, None);
@@ -51,7 +51,7 @@ impl WalFile {
         file
     }
 
-    /// The same without the records that etcd begins a file with.
+    /// Like `after`, but without etcd's initial records.
     pub fn empty(crc: u32) -> WalFile {
         WalFile { bytes: Vec::new(), crc }
     }
@@ -87,7 +87,7 @@ impl WalFile {
         self.crc
     }
 
-    /// The file with zeros behind what was written, as the last one has.
+    /// The file padded with zeros, like etcd's preallocated last file.
     pub fn allocated(&self) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         bytes.resize(bytes.len() + 20_000, 0);

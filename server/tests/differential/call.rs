@@ -1,7 +1,7 @@
-//! A call by its name: as one user or another, over gRPC or in JSON.
+//! Calls to any method by name, as any user, over gRPC or the JSON gateway.
 //!
-//! What no two servers have in common is taken out of answers: who gave them, tokens, sizes. Members are named by the order in which
-//! they were added, the server itself is member 0.
+//! Server-specific fields are removed from responses: the responder's identity, tokens and sizes. Members are
+//! numbered in the order in which they were added, and the server itself is member 0.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -24,21 +24,21 @@ use crate::step::Outcome;
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(server::pb::DESCRIPTORS).expect("descriptors"));
 
-/// See the module's text.
+/// A request to any method, with its user and transport.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Call {
     /// Service and method: `/etcdserverpb.Auth/UserAdd`.
     #[prost(string, tag = "1")]
     pub(crate) path: String,
-    /// Nobody if empty; somebody with a token that is none if `?`.
+    /// The user. Empty sends no token, and `?` sends an invalid one.
     #[prost(string, tag = "2")]
     pub(crate) by: String,
     #[prost(bytes = "vec", tag = "3")]
     pub(crate) request: Vec<u8>,
-    /// What comes behind `/v3/`, if it is asked in JSON.
+    /// The path after `/v3/` for the JSON gateway, or empty for gRPC.
     #[prost(string, tag = "4")]
     pub(crate) gateway: String,
-    /// So much of the JSON is left out at its end, bytes.
+    /// The number of bytes to cut from the end of the JSON.
     #[prost(uint32, tag = "5")]
     pub(crate) cut: u32,
 }
@@ -54,14 +54,14 @@ impl Call {
         DynamicMessage::decode(self.method().input(), &self.request[..]).expect("a request")
     }
 
-    /// For a person.
+    /// Formats the call for failure messages.
     pub(crate) fn text(&self) -> String {
         let way =
             if self.gateway.is_empty() { "gRPC".to_owned() } else { format!("JSON cut by {}", self.cut) };
         format!("{} by {:?} {} ({way})", self.path, self.by, self.message())
     }
 
-    /// An answer for a person.
+    /// Formats a response for failure messages.
     pub(crate) fn answer_text(&self, messages: &[Vec<u8>]) -> String {
         let one = |bytes: &Vec<u8>| match DynamicMessage::decode(self.method().output(), &bytes[..]) {
             Ok(message) if self.gateway.is_empty() => message.to_string(),
@@ -75,9 +75,9 @@ impl Call {
 pub(crate) struct Caller {
     address: SocketAddr,
     connection: Connection,
-    /// By user.
+    /// Auth tokens by user name.
     tokens: HashMap<String, String>,
-    /// The server itself, and those that were added, in order.
+    /// Member ids: the server's own, then the added members' in order.
     members: Vec<u64>,
 }
 
@@ -122,11 +122,10 @@ impl Caller {
         if call.by == "?" { Some("none.7") } else { self.tokens.get(&call.by).map(String::as_str) }
     }
 
-    /// The first answer.
+    /// Makes the call over gRPC, and returns the first response.
     async fn ask(&self, call: &Call, message: Vec<u8>) -> Result<Bytes, Status> {
         let mut client = tonic::client::Grpc::new(self.connection.clone());
         client.ready().await.expect("connected");
-        // A stream that ends with its first request would end the watch.
         let messages = tokio_stream::once(Bytes::from(message));
         let mut request = Request::new(messages);
         if let Some(token) = self.token(call) {
@@ -228,7 +227,7 @@ impl Caller {
                 header.retain(|field, _| field == "revision");
             }
             if call.cut > 0 {
-                // What is wrong with it is told in other words.
+                // etcd and Keelson word their JSON syntax errors differently.
                 fields.remove("message");
             }
         }

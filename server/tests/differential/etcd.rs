@@ -1,4 +1,4 @@
-//! A real etcd beside the test.
+//! Runs a real etcd as a child process.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use sha1::{Digest as _, Sha1};
 
-/// One member on an empty directory; it ends with the value.
+/// A single etcd member on an empty directory. It is killed on drop.
 pub(crate) struct Etcd {
     process: Child,
     pub(crate) address: SocketAddr,
     _dir: tempfile::TempDir,
 }
 
-/// The program, if the environment names one.
+/// The etcd binary that `ETCD` names, if any.
 pub(crate) fn program() -> Option<PathBuf> {
     std::env::var_os("ETCD").map(PathBuf::from)
 }
@@ -36,7 +36,7 @@ impl Etcd {
             .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
             .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
             .arg(format!("--initial-cluster=default={peer_url}"))
-            // What is compared does not hang on what a power cut leaves.
+            // The comparison does not depend on durability.
             .args(["--unsafe-no-fsync", "--log-level", "error", "--bcrypt-cost", "4"])
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -60,8 +60,8 @@ fn free_address() -> SocketAddr {
     ([127, 0, 0, 1], crate::common::program::port()).into()
 }
 
-/// Whether a member with this peer URL gives its requests numbers of ten bytes, not nine. They begin with the last two
-/// bytes of its id, and which request is too large hangs on them.
+/// Whether a member with this peer URL encodes its request ids in ten bytes rather than nine. They start with
+/// the last two bytes of the member id, and count towards the request size limit.
 fn numbers_requests_at_length(peer_url: &str) -> bool {
     let id = Sha1::digest(format!("{peer_url}etcd-cluster"));
     id[6] & 0x80 != 0

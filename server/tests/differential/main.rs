@@ -1,15 +1,16 @@
-//! The same requests to Keelson and to etcd, every answer compared.
+//! Sends the same requests to Keelson and etcd, and compares every response.
 //!
-//! * `story`: requests for keys, leases and watches, by chance from a seed; `office`: those that administer. Every third seed tells of
-//!   the latter.
-//! * `step`: one request and what came of it, as plain data; `call`: any request by its name, in JSON too.
-//! * `peer`, `watches`: one server, asked step by step.
-//! * `etcd`: a real etcd beside the test.
-//! * `recording`: what etcd answered, kept in files.
-//! * `sets`: the recordings against six members, while ranges move between their replica sets.
+//! * `story`: seeded random requests for keys, leases and watches.
+//! * `office`: seeded administrative requests, used for every third seed.
+//! * `step`: one request and its outcome, as plain data.
+//! * `call`: a request to any method by name, also as JSON.
+//! * `peer`, `watches`: run the steps against one server.
+//! * `etcd`: runs a real etcd.
+//! * `recording`: etcd's responses, saved in files.
+//! * `sets`: replays the recordings against six members, while ranges move between their replica sets.
 //!
-//! `cargo test` plays the recordings against a Keelson of its own: it needs no etcd. `scripts/tests/compat/differential.sh` runs
-//! the rest, with as many seeds as wanted, and makes the recordings.
+//! `cargo test` replays the recordings against Keelson, and needs no etcd.
+//! `scripts/tests/compat/differential.sh` runs any number of seeds against both, and makes the recordings.
 
 mod call;
 mod etcd;
@@ -48,13 +49,13 @@ struct Difference {
     text: String,
 }
 
-/// A calendar that goes on with each look: ids of members hang on it.
+/// A wall clock that advances by a second on each read, because member ids depend on the time.
 fn wall_clock() -> u64 {
     static LOOKS: AtomicU64 = AtomicU64::new(0);
     LOOKS.fetch_add(1000, Ordering::Relaxed)
 }
 
-/// As [`common::served`], with a calendar.
+/// As [`common::served`], with an advancing wall clock.
 fn served(test: impl AsyncFnOnce(&mut Running)) {
     let dir = tempfile::tempdir().expect("a directory");
     served_with(Settings { wall_clock, ..settings(dir.path()) }, dir, test);
@@ -108,7 +109,7 @@ fn keelson_answers_as_etcd_did() {
     }
 }
 
-/// A number or a range of numbers from the environment.
+/// The range of seeds in `SEEDS`.
 fn seeds() -> Range<u64> {
     let text = std::env::var("SEEDS").unwrap_or_else(|_| "1..4".to_owned());
     let (first, end) = text.split_once("..").expect("SEEDS is FIRST..END");
@@ -119,7 +120,7 @@ fn steps() -> usize {
     std::env::var("STEPS").map_or(2000, |text| text.parse().expect("STEPS is a number"))
 }
 
-/// Tells the story of `seed` to both; gives what was done and the first difference.
+/// Runs the requests of `seed` against both servers. Returns the steps taken and the first difference.
 async fn compare(
     seed: u64,
     etcd: SocketAddr,

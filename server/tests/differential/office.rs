@@ -1,7 +1,7 @@
-//! Requests that administer, by chance, from a seed: users and roles, members, upkeep, locks, elections; and the keys that users
-//! come for. Some are asked in JSON.
+//! Seeded random administrative requests: users, roles, members, maintenance, locks and elections, mixed with
+//! key requests by those users. Some go through the JSON gateway.
 //!
-//! Nobody is made to wait: a lock is asked for by whom it is free.
+//! No request blocks, because a lock is only requested when the caller can get it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,29 +19,30 @@ const USERS: [&str; 5] = ["root", "alice", "bob", "alice", ""];
 const ROLES: [&str; 4] = ["root", "app", "all", ""];
 const PASSWORDS: [&str; 3] = ["one", "two", ""];
 const KEYS: [&str; 6] = ["a", "aa", "b", "c", "d/1", "d/2"];
-/// What roles may permit. One range for each key: a second one makes etcd keep what was granted before for the first.
+/// The ranges that roles can be granted. Each start key has one range, because with a second one etcd keeps
+/// outdated grants for the first.
 const PERMITTED: [(&str, &str); 6] =
     [("a", ""), ("aa", "b"), ("b", "d"), ("c", ""), ("d/1", "d0"), ("d/2", "")];
 const LEASES: [i64; 3] = [1, 2, 0x7f];
-/// Names of locks and elections; no key begins so.
+/// Names of locks and elections. No other key has these prefixes.
 const NAMES: [&str; 3] = ["m", "n", "o"];
 
-/// See the module's text.
+/// Generates administrative requests, and tracks the state that they depend on.
 pub(crate) struct Office {
     chance: Chance,
     is_auth_on: bool,
     passwords: BTreeMap<String, String>,
     leases: BTreeSet<i64>,
-    /// Who holds which lock, and who leads where: by name, the lease.
+    /// The lease that holds each lock or leads each election, by name.
     held: BTreeMap<&'static str, i64>,
     leaders: Vec<election::LeaderKey>,
     members_added: u64,
-    /// URLs used so far.
+    /// The number of peer URLs generated so far.
     urls: u16,
     due: VecDeque<Step>,
 }
 
-/// Requests that may also be asked in JSON: the method, and the path there.
+/// The methods that can also be called as JSON, with their gateway paths.
 const IN_JSON: [(&str, &str); 26] = [
     ("/etcdserverpb.KV/Range", "kv/range"),
     ("/etcdserverpb.KV/Put", "kv/put"),
@@ -109,7 +110,7 @@ impl Office {
 
     fn text(&mut self, list: &[&str]) -> String {
         let text = self.chance.of(list);
-        // An empty name is refused before anything is looked at; it comes less often.
+        // Make empty names rare, because they are rejected before any other check.
         (if text.is_empty() && !self.chance.one_in(5) { list[0] } else { text }).to_owned()
     }
 
@@ -120,7 +121,7 @@ impl Office {
     fn interval(&mut self) -> (Bytes, Bytes) {
         let key = self.key();
         let end = if self.chance.one_in(3) { self.chance.of(&["b", "c", "d0", "e"]) } else { "" };
-        // Who may ask for an interval that is reversed hangs, in etcd, on the shape of a tree.
+        // Avoid reversed ranges: whether etcd permits one depends on the shape of its interval tree.
         let end = if key < end { end } else { "" };
         (key, Bytes::from_static(end.as_bytes()))
     }
@@ -286,10 +287,10 @@ impl Office {
     }
 
     fn members(&mut self) -> Step {
-        // One that there is, one that is gone, one that never was.
+        // Pick a current member, a removed one, or one that never existed.
         let id = self.chance.below(self.members_added + 2);
         let id = if id > self.members_added { 999 } else { id };
-        // Its id comes from its URL and the second in which it is added.
+        // Use a new URL each time, because a member's id derives from its URL and the current second.
         self.urls += 1;
         let peer_ur_ls = vec![format!("http://127.0.0.1:{}", self.urls)];
         match self.chance.below(12) {
@@ -422,7 +423,7 @@ impl Teller for Office {
             }
             "Resign" => {
                 let leader = request::<election::ResignRequest>(call).leader.expect("it was answered");
-                // One of an earlier election has nothing to give up.
+                // Resigning with the key of an earlier election has no effect.
                 if self.leaders.contains(&leader) {
                     self.free(|name, _| name.as_bytes() == &leader.name[..]);
                 }
@@ -434,7 +435,7 @@ impl Teller for Office {
 }
 
 impl Office {
-    /// Notes that nobody holds or leads what `is_free` says.
+    /// Marks the locks and elections that `is_free` selects as released.
     fn free(&mut self, is_free: impl Fn(&str, i64) -> bool) {
         let held = std::mem::take(&mut self.held);
         let (freed, held) = held.into_iter().partition(|(name, lease)| is_free(name, *lease));

@@ -1,7 +1,7 @@
-//! One server, asked step by step; what it answers with is made comparable.
+//! Runs steps against one server, and normalizes its responses for comparison.
 //!
-//! Who answered (cluster, member, raft term) is taken out of headers, and what hangs on the clock or on chance is
-//! made coarse: the seconds that a lease has left, ids that the server picked, the order of leases.
+//! The cluster id, member id and raft term are removed from headers. Values that depend on time or randomness
+//! are normalized: remaining TTLs, server-chosen ids, and the order of leases.
 
 use std::net::SocketAddr;
 
@@ -18,19 +18,19 @@ use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::step::{Outcome, Step};
 use crate::watches::Watches;
 
-/// Leases shorter than this may end while a test runs, seconds.
+/// Leases with a shorter TTL may expire during a test.
 const SHORT_LEASE_SECONDS: i64 = 60;
-/// No test runs so long, seconds.
+/// An upper bound on the duration of a test.
 const RUN_SECONDS_MAX: i64 = 600;
 
-/// See the module's text.
+/// The clients for one of the compared servers.
 pub(crate) struct Peer {
     kv: KvClient<Connection>,
     lease: LeaseClient<Connection>,
     maintenance: MaintenanceClient<Connection>,
     watches: Watches,
     caller: Caller,
-    /// Newest revision that an answer told.
+    /// The highest revision in any response so far.
     revision: i64,
 }
 
@@ -58,7 +58,7 @@ impl Peer {
         }
     }
 
-    /// Does one step.
+    /// Runs one step, and returns its normalized outcome.
     pub(crate) async fn take(&mut self, step: &Step) -> Outcome {
         match step {
             Step::Range(request) => {
@@ -140,7 +140,7 @@ impl Peer {
         }
     }
 
-    /// Takes out of an answer's header who gave it.
+    /// Removes the responder's identity from a response's header.
     fn clean<T>(
         &mut self,
         result: &mut Result<T, Status>,
@@ -152,7 +152,7 @@ impl Peer {
     }
 
     async fn range_stream(&mut self, request: pb::RangeRequest) -> Outcome {
-        // etcd sends all rows at once for a limit below zero; here they come in chunks nevertheless.
+        // For a negative limit, etcd sends all rows in one message, whereas Keelson still sends chunks.
         let at_once = request.limit < 0;
         let mut chunks = match self.kv.range_stream(request).await {
             Ok(chunks) => chunks.into_inner(),
@@ -172,7 +172,7 @@ impl Peer {
                 Err(status) => return Outcome::refused(&status),
             }
         }
-        // One message after the other is the one that has all their fields.
+        // Concatenated protobuf messages decode as one merged message.
         Outcome::Answered(if at_once { vec![merged(&messages)] } else { messages })
     }
 
@@ -205,13 +205,13 @@ impl Peer {
     }
 }
 
-/// The chunks of a range as one.
+/// Merges the chunks of a RangeStream into one message.
 fn merged(chunks: &[Vec<u8>]) -> Vec<u8> {
     let all = pb::RangeStreamResponse::decode(&chunks.concat()[..]).expect("they were messages");
     all.encode_to_vec()
 }
 
-/// Takes out of a header who answered; keeps the newest revision.
+/// Removes the responder's identity from a header, and updates `newest` with its revision.
 pub(crate) fn clean(header: &mut Option<pb::ResponseHeader>, newest: &mut i64) {
     let header = header.as_mut().expect("answers have a header");
     assert!(header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0, "{header:?}");
@@ -220,7 +220,7 @@ pub(crate) fn clean(header: &mut Option<pb::ResponseHeader>, newest: &mut i64) {
     *header = pb::ResponseHeader { revision: header.revision, ..Default::default() };
 }
 
-/// Headers inside a transaction say nothing of who answered.
+/// Checks that the headers inside a transaction's response do not identify the responder.
 fn assert_inner_headers(answer: &pb::TxnResponse) {
     for response in &answer.responses {
         let header = match &response.response {

@@ -1,7 +1,7 @@
-//! What etcd answered, in a file: `NAME.gz` holds steps and their outcomes in order, compressed.
+//! Recordings of etcd's responses: `NAME.gz` holds the steps and their outcomes in order.
 //!
-//! A recording begins on an empty store. It is made by this test against a real etcd, and holds the requests
-//! themselves, so that it stays good when the stories change.
+//! A recording is made against a real etcd, starting from an empty store. It includes the requests, so it
+//! stays valid when the generators change.
 
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,6 @@ use flate2::write::GzEncoder;
 
 use crate::step::{Outcome, Step};
 
-/// Where recordings are.
 pub(crate) fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/recordings")
 }
@@ -42,7 +41,7 @@ fn read(path: &Path) -> Vec<(Step, Outcome)> {
     steps
 }
 
-/// Keeps `steps` as the recording `name`.
+/// Saves `steps` as the recording `name`.
 pub(crate) fn write(name: &str, steps: &[(Step, Outcome)]) {
     let mut bytes = Vec::new();
     for (step, outcome) in steps {

@@ -13,9 +13,9 @@ use crate::peer::Peer;
 use crate::step::{Outcome, Step};
 use crate::{difference, recording};
 
-/// They lie among the keys of the stories.
+/// Split keys, chosen to fall among the recorded keys.
 const BOUNDARIES: [&str; 5] = ["aa", "c", "k/2", "k/30", "z"];
-/// A move starts every so many steps.
+/// The number of steps between the starts of two moves.
 const STEPS_PER_MOVE: usize = 10;
 
 #[tokio::test]
@@ -32,7 +32,7 @@ async fn replica_sets_respond_as_etcd_did_in_all_recordings() {
 /// Replays the first `steps_max` steps of `count` recordings.
 async fn replay_all(count: usize, steps_max: usize) {
     let mut recordings = recording::all();
-    // The others administer members, of which they expect one.
+    // Skip the administrative recordings, which assume a single member.
     recordings.retain(|(_, steps)| !steps.iter().any(|(step, _)| matches!(step, Step::Call(_))));
     assert!(recordings.len() >= 2, "recordings are part of the tests");
     for (number, (name, mut steps)) in recordings.into_iter().take(count).enumerate() {

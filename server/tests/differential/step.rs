@@ -1,4 +1,4 @@
-//! What is asked of a server, and what came of it: plain data that can be kept in a file.
+//! Requests and their outcomes, as plain data that can be recorded in a file.
 
 use bytes::{Buf, BufMut};
 use prost::Message;
@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use crate::call::Call;
 
-/// One thing to do.
+/// One request, or a wait for watch events.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
     Range(pb::RangeRequest),
@@ -16,7 +16,8 @@ pub(crate) enum Step {
     DeleteRange(pb::DeleteRangeRequest),
     Txn(pb::TxnRequest),
     Compact(pb::CompactionRequest),
-    /// A lease that the server names, or that ends soon, is revoked at once: nothing may depend on it.
+    /// A lease with a server-chosen id or a short TTL is revoked at once, so that no later step depends on
+    /// it.
     LeaseGrant(pb::LeaseGrantRequest),
     LeaseRevoke(pb::LeaseRevokeRequest),
     LeaseKeepAlive(pb::LeaseKeepAliveRequest),
@@ -27,7 +28,7 @@ pub(crate) enum Step {
     WatchCreate(OnStream<pb::WatchCreateRequest>),
     WatchCancel(OnStream<pb::WatchCancelRequest>),
     Call(Call),
-    /// Waits until every watcher has what it is due, and collects it.
+    /// Waits until every watcher has caught up, and collects the events.
     Settle,
 }
 
@@ -38,7 +39,7 @@ pub(crate) struct OnStream<T> {
     pub(crate) request: T,
 }
 
-/// What came of a [`Step`]: the messages of the answer, or the refusal.
+/// The result of a [`Step`]: the response messages, or the gRPC error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Answered(Vec<Vec<u8>>),
@@ -57,7 +58,7 @@ impl Outcome {
         Outcome::Refused { code: status.code() as i32, text: status.message().to_owned() }
     }
 
-    /// The only message of an answer.
+    /// Decodes the response, if it is exactly one message.
     pub(crate) fn answer<T: Message + Default>(&self) -> Option<T> {
         match self {
             Outcome::Answered(messages) if messages.len() == 1 => T::decode(&messages[0][..]).ok(),
@@ -67,7 +68,7 @@ impl Outcome {
 }
 
 impl Step {
-    /// It for a person.
+    /// Formats the step for failure messages.
     pub(crate) fn text(&self) -> String {
         match self {
             Step::Call(call) => call.text(),
@@ -75,7 +76,7 @@ impl Step {
         }
     }
 
-    /// `outcome` for a person.
+    /// Formats this step's `outcome` for failure messages.
     pub(crate) fn show(&self, outcome: &Outcome) -> String {
         fn as_text<T: Message + Default + std::fmt::Debug>(messages: &[Vec<u8>]) -> String {
             let one = |bytes: &Vec<u8>| {
@@ -131,7 +132,7 @@ impl Step {
         }
     }
 
-    /// Appends it to a recording.
+    /// Appends the step to a recording.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let (kind, stream, request) = self.parts();
         out.put_u8(kind);
@@ -139,7 +140,7 @@ impl Step {
         put_bytes(out, &request);
     }
 
-    /// Takes one from a recording.
+    /// Reads the next step from a recording.
     pub(crate) fn take(from: &mut &[u8]) -> Step {
         fn message<T: Message + Default>(bytes: &[u8]) -> T {
             T::decode(bytes).expect("a recorded request")
@@ -170,7 +171,7 @@ impl Step {
 }
 
 impl Outcome {
-    /// Appends it to a recording.
+    /// Appends the outcome to a recording.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         match self {
             Outcome::Answered(messages) => {
@@ -186,7 +187,7 @@ impl Outcome {
         }
     }
 
-    /// Takes one from a recording.
+    /// Reads the next outcome from a recording.
     pub(crate) fn take(from: &mut &[u8]) -> Outcome {
         match from.get_u8() {
             0 => {

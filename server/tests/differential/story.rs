@@ -1,7 +1,7 @@
-//! Requests by chance, from a seed: every shape, on few keys, so that they meet.
+//! Seeded random requests of every shape, on few keys so that they interact.
 //!
-//! What comes next hangs on the seed and on what the first server answered (which revision it is at, which leases
-//! there are), so the same seed tells the same story. The chance is our own: no library may change it.
+//! Each request depends only on the seed and on the first server's responses (its revision and its leases),
+//! so a seed is reproducible. The random generator is defined here, so that no library update can change it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +10,7 @@ use server::pb::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Req
 
 use crate::step::{OnStream, Outcome, Step};
 
-/// Keys: neighbours, prefixes of each other, the smallest and the largest bytes, and none.
+/// Edge-case keys: adjacent ones, prefixes of each other, the smallest and largest bytes, and the empty key.
 const KEYS: [&[u8]; 16] = [
     b"",
     b"\0",
@@ -29,32 +29,31 @@ const KEYS: [&[u8]; 16] = [
     b"\xff",
     b"\xff\xff",
 ];
-/// Leases that are asked for by name.
+/// Client-chosen lease ids.
 const LEASES: [i64; 6] = [1, 2, 7, -5, i64::MAX, i64::MIN];
-/// Streams whose watchers do not wait for the future.
+/// The number of shared watch streams. Watchers of future revisions get their own.
 const STREAMS: u32 = 3;
-/// Watchers that live at once.
+/// The maximum number of concurrent watchers.
 const WATCHERS_MAX: usize = 12;
-/// Intervals of at most twelve keys: etcd sorts more than that without regard to the order of equals, and after a chunk
-/// of ten that it sorted a stream loses its place.
+/// Ranges of at most twelve keys. etcd's sort is unstable beyond that, and a sorted stream loses its position
+/// after a chunk of ten.
 const SHORT: [(&str, &str); 6] =
     [("a", "b"), ("b", "k"), ("d", "k/12"), ("k/1", "k/18"), ("k/3", "k/37"), ("k/5", "z")];
-/// Compactions whose hashes etcd remembers while it runs.
+/// The number of recent compactions whose hashes etcd caches.
 const REMEMBERED_HASHES: usize = 10;
 
-/// Tells what to ask next, until it has been enough.
+/// A generator of steps.
 pub(crate) trait Teller {
-    /// The next step.
     fn next_step(&mut self) -> Step;
 
-    /// The last steps: what there is, once more.
+    /// The closing steps, which read the final state.
     fn last_steps(&mut self) -> Vec<Step>;
 
-    /// Learns from what the first server answered.
+    /// Updates the generator's state from the first server's response.
     fn learn(&mut self, step: &Step, outcome: &Outcome);
 }
 
-/// SplitMix64.
+/// A SplitMix64 random generator.
 pub(crate) struct Chance(u64);
 
 impl Chance {
@@ -70,12 +69,12 @@ impl Chance {
         z ^ (z >> 31)
     }
 
-    /// Below `n`.
+    /// A random number in `0..n`.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
         self.next() % n
     }
 
-    /// True once in `n`.
+    /// True with a probability of 1/`n`.
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
@@ -85,22 +84,22 @@ impl Chance {
     }
 }
 
-/// See the module's text.
+/// Generates key, lease and watch requests, and tracks the state that they depend on.
 pub(crate) struct Story {
     chance: Chance,
     revision: i64,
     compacted: i64,
-    /// Newest compactions.
+    /// The revisions of the most recent compactions.
     compactions: VecDeque<i64>,
-    /// The last compaction did not wait for the removal.
+    /// The last compaction was not physical, so etcd may still be removing versions.
     removing: bool,
     leases: BTreeSet<i64>,
-    /// First revisions of the watchers of each stream.
+    /// Each watcher's start revision, by stream and watch id.
     watchers: BTreeMap<(u32, i64), i64>,
     next_stream: u32,
-    /// Alarms that are on, and for how many more steps.
+    /// The active alarm, and the number of steps until it is cleared.
     alarm: Option<(pb::AlarmRequest, u32)>,
-    /// What must come next.
+    /// Queued steps, which run before any new random one.
     due: VecDeque<Step>,
 }
 
@@ -121,7 +120,7 @@ impl Story {
     }
 
     fn key(&mut self) -> Bytes {
-        // The empty key is refused before anything is looked at; it comes less often.
+        // Make the empty key rare, because it is rejected before any other check.
         let key = self.chance.of(&KEYS);
         let key = if key.is_empty() && !self.chance.one_in(4) { b"a" } else { key };
         if self.chance.one_in(6) {
@@ -149,14 +148,14 @@ impl Story {
             40..360 => 1 + self.chance.below(4),
             360..390 => self.chance.below(300),
             390..399 => self.chance.below(9000),
-            // Beyond etcd's limit for one request in one of four.
+            // A quarter of these exceed etcd's request size limit.
             _ => 1_572_864 - 300 + self.chance.below(400),
         };
         let byte = b'a' + self.chance.below(4) as u8;
         Bytes::from(vec![byte; len as usize])
     }
 
-    /// A revision: mostly one that can be read, also ones gone, to come, below zero.
+    /// A random revision: usually readable, sometimes compacted, future or negative.
     fn some_revision(&mut self) -> i64 {
         let span = (self.revision - self.compacted + 1).max(1) as u64;
         match self.chance.below(20) {
@@ -207,12 +206,12 @@ impl Story {
         }
     }
 
-    /// Streams refuse most orders and all bounds; they are asked for less often.
+    /// RangeStream rejects most sort orders and all revision filters, so these are made rare.
     fn range_stream(&mut self) -> pb::RangeRequest {
         let plain = !self.flag(5);
         let mut range = self.range();
         if range.sort_target != 0 {
-            // Behind a limit etcd counts from the row that came last, wherever its key is.
+            // After the limit, etcd resumes counting from the last returned row, wherever its key sorts.
             range.limit = 0;
         }
         if !plain {
@@ -228,7 +227,7 @@ impl Story {
         }
     }
 
-    /// A lease: one that is there, or any.
+    /// A random lease id, usually of an existing lease.
     fn lease(&mut self) -> i64 {
         let there: Vec<i64> = self.leases.iter().copied().collect();
         if there.is_empty() || self.flag(5) { self.chance.of(&LEASES) } else { self.chance.of(&there) }
@@ -248,7 +247,7 @@ impl Story {
 
     fn delete_range(&mut self) -> pb::DeleteRangeRequest {
         let (key, range_end) = self.interval();
-        // A store that is always emptied is a dull one.
+        // Mostly delete single keys, so that the store does not stay empty.
         let range_end = if self.flag(3) { range_end } else { Bytes::new() };
         pb::DeleteRangeRequest { key, range_end, prev_kv: self.flag(3) }
     }
@@ -287,7 +286,7 @@ impl Story {
             failure: self.operations(depth),
         };
         if self.flag(300) {
-            // Around the most that a list may have, in one that a deeper one shares.
+            // Probe the limit on operations, which nested transactions share.
             let many = 125 + self.chance.below(6) as usize;
             txn.success.resize(many, self.operation(depth));
         }
@@ -308,7 +307,7 @@ impl Story {
             0..16 => Some(Operation::RequestPut(self.put())),
             16..22 => Some(Operation::RequestDeleteRange(self.delete_range())),
             22..28 if depth > 0 => Some(Operation::RequestTxn(self.txn(depth - 1))),
-            // A range of a revision that is not there fails the whole; it comes less often.
+            // Make explicit revisions rare, because an unreadable one fails the whole transaction.
             _ => {
                 let range = self.range();
                 let revision = if self.flag(4) { range.revision } else { 0 };
@@ -318,8 +317,8 @@ impl Story {
         pb::RequestOp { request }
     }
 
-    /// Compactions move slowly, so that there is a history. What a watcher is due comes before: whether one that is
-    /// behind still gets it hangs on timing.
+    /// Compacts in small steps, so that some history remains. Watchers catch up first, because what a lagging
+    /// one receives would depend on timing.
     fn compact(&mut self) -> Step {
         let span = (self.revision - self.compacted).max(1) as u64;
         let revision = match self.chance.below(12) {
@@ -392,7 +391,8 @@ impl Story {
         }))
     }
 
-    /// etcd hashes what is there, so what a compaction hides must be gone.
+    /// etcd's hash includes compacted versions until they are physically removed, so avoid hashing before
+    /// that.
     fn hash(&mut self) -> Step {
         let revision = if self.flag(2) { 0 } else { self.some_revision() };
         if self.removing || self.compactions.contains(&revision) {
@@ -401,7 +401,8 @@ impl Story {
         Step::HashKv(pb::HashKvRequest { revision })
     }
 
-    /// Turns an alarm on, for a while. An action that there is not ends etcd.
+    /// A random alarm request. A raised alarm is cleared after some steps. Actions are always valid, because
+    /// an unknown one crashes etcd.
     fn raise(&mut self) -> Step {
         let alarm = pb::AlarmRequest {
             action: self.chance.of(&[0, 0, 1, 1, 1, 2]),
@@ -509,7 +510,8 @@ impl Teller for Story {
             Step::WatchCreate(on) => {
                 let created = outcome.answer::<pb::WatchResponse>().expect("it was answered");
                 let start = on.request.start_revision;
-                // One below the compaction is ended at once, and in etcd once more if that is asked for.
+                // A watcher of a compacted revision is cancelled at once. etcd would cancel it a second time
+                // on request.
                 if !created.canceled && (start == 0 || start >= self.compacted) {
                     self.watchers.insert((on.stream, created.watch_id), on.request.start_revision);
                 }
@@ -525,8 +527,8 @@ impl Teller for Story {
     }
 }
 
-/// Whether etcd spoils its own data on it: a deletion from a key on escapes its check for keys written twice, and
-/// then a key that is put in the same transaction comes after its own deletion (etcd issue 22376).
+/// Whether the transaction would corrupt etcd's data. An open-ended deletion escapes etcd's check for
+/// duplicate keys, so a key can be put after its deletion in the same transaction (etcd issue 22376).
 fn breaks_etcd(txn: &pb::TxnRequest) -> bool {
     fn collect<'a>(txn: &'a pb::TxnRequest, puts: &mut Vec<&'a [u8]>, deletes: &mut Vec<&'a [u8]>) {
         for operation in txn.success.iter().chain(&txn.failure) {

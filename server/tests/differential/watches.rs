@@ -1,11 +1,11 @@
 //! The watch streams of one server.
 //!
-//! How events are spread over messages hangs on timing, so what a watcher got is put together again; on the way
-//! it is checked that no revision is torn apart and that no message is older than what it tells.
+//! The batching of events depends on timing, so each watcher's responses are merged. Merging also checks that
+//! no revision is split across responses, and that no header is older than its events.
 //!
-//! When is everything there? A stream whose watchers have all caught up answers a progress request, with a revision
-//! up to which it has told everything. One with a watcher that waits for the future does not answer, in etcd; such
-//! watchers get streams of their own, which are not asked before their time.
+//! Progress requests show when all events have arrived: a stream responds once all its watchers have caught
+//! up. etcd does not respond while a watcher waits for a future revision, so such watchers get their own
+//! streams, which get no progress requests before that revision.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use crate::common::{Connection, soon};
 use crate::peer::clean;
 use crate::step::{OnStream, Outcome};
 
-/// How long an answer to a progress request is waited for before the next is sent.
+/// How long to wait for a progress response before repeating the request.
 const PATIENCE: Duration = Duration::from_millis(30);
 /// Progress requests until a stream counts as stuck.
 const ATTEMPTS_MAX: usize = 300;
 
-/// See the module's text.
+/// The open watch streams, by number.
 pub(crate) struct Watches {
     connection: Connection,
     streams: BTreeMap<u32, Stream>,
@@ -35,11 +35,11 @@ pub(crate) struct Watches {
 struct Stream {
     requests: mpsc::UnboundedSender<pb::WatchRequest>,
     answers: mpsc::UnboundedReceiver<Result<pb::WatchResponse, Status>>,
-    /// First revision of each watcher that lives.
+    /// The start revision of each active watcher, by watch id.
     live: BTreeMap<i64, i64>,
-    /// What came since the last collection, by watcher.
+    /// The responses since the last collection, by watch id.
     got: BTreeMap<i64, Vec<pb::WatchResponse>>,
-    /// Revision of the newest answer to a progress request.
+    /// The revision of the latest progress response.
     progress: i64,
 }
 
@@ -48,7 +48,7 @@ impl Watches {
         Watches { connection, streams: BTreeMap::new() }
     }
 
-    /// Creates a watcher; gives the answer to that.
+    /// Creates a watcher, and returns the create response.
     pub(crate) async fn create(
         &mut self,
         on: &OnStream<pb::WatchCreateRequest>,
@@ -74,7 +74,7 @@ impl Watches {
         }
     }
 
-    /// Cancels a watcher; gives the answer to that, if it lived.
+    /// Cancels a watcher, and returns the cancel response if it was active.
     pub(crate) async fn cancel(
         &mut self,
         on: &OnStream<pb::WatchCancelRequest>,
@@ -100,7 +100,7 @@ impl Watches {
         }
     }
 
-    /// Waits until all streams have told everything up to `revision`; gives what they told.
+    /// Waits until all streams have reached `revision`, and returns their responses.
     pub(crate) async fn settle(&mut self, revision: i64) -> Outcome {
         let mut messages = Vec::new();
         for (number, stream) in &mut self.streams {
@@ -112,7 +112,7 @@ impl Watches {
             }
             for (_, answers) in std::mem::take(&mut stream.got) {
                 for mut answer in together(answers) {
-                    // Which stream it was, where nothing else is.
+                    // Store the stream's number in the otherwise unused member id.
                     let header = answer.header.get_or_insert_default();
                     header.member_id = u64::from(*number);
                     messages.push(answer.encode_to_vec());
@@ -129,7 +129,7 @@ impl Stream {
         let (incoming, answers) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             let mut client = WatchClient::new(connection).max_decoding_message_size(usize::MAX);
-            // etcd sends nothing before the first answer.
+            // etcd sends no headers until its first response.
             let mut messages = match client.watch(UnboundedReceiverStream::new(outgoing)).await {
                 Ok(response) => response.into_inner(),
                 Err(status) => return drop(incoming.send(Err(status))),
@@ -148,7 +148,7 @@ impl Stream {
     }
 
     fn send(&self, request: RequestUnion) {
-        // A stream that has ended tells so when it is read.
+        // If the stream has ended, the next read reports it.
         let _ = self.requests.send(pb::WatchRequest { request_union: Some(request) });
     }
 
@@ -156,7 +156,7 @@ impl Stream {
         soon(self.answers.recv()).await.unwrap_or_else(|| Err(Status::unknown("the stream has ended")))
     }
 
-    /// Keeps an answer that is not to a request just sent.
+    /// Records a response that no request is waiting for.
     fn keep(&mut self, answer: pb::WatchResponse) {
         let header = answer.header.expect("answers have a header");
         if answer.events.is_empty() && !answer.canceled && !answer.created {
@@ -194,7 +194,7 @@ impl Stream {
     }
 }
 
-/// One message for all consecutive events of a watcher.
+/// Merges a watcher's consecutive event responses into one.
 fn together(answers: Vec<pb::WatchResponse>) -> Vec<pb::WatchResponse> {
     let mut whole: Vec<pb::WatchResponse> = Vec::new();
     for answer in answers {

@@ -21,7 +21,7 @@ const READY: &str = "ready to serve client requests";
 
 struct Cluster {
     running: Vec<Option<(Running, Lines)>>,
-    /// For clients and for peers.
+    /// Each member's client port and peer port.
     ports: Vec<[u16; 2]>,
     ca: Authority,
     dir: tempfile::TempDir,

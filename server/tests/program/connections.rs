@@ -100,7 +100,7 @@ async fn one_peer_address_may_be_spelled_in_several_ways() {
     let joiner =
         Running::ready(node(dir.path(), "b", b, &named_b, &named).arg("--initial-cluster-state=existing"));
 
-    // Restored by number, and started by name.
+    // Restore with the numeric address, and start with the name.
     let run = |args: &str| {
         let output = keelson(&[]).args(args.split(' ')).current_dir(dir.path()).output().unwrap();
         assert!(output.status.success(), "{output:?}");

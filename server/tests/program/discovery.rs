@@ -1,6 +1,6 @@
-//! Members that find each other by a registry in another store, as real processes.
+//! Discovery through a registry in another store, with real processes.
 //!
-//! With REGISTRY=HOST:PORT that store is asked instead: an etcd, say. It must be new.
+//! With REGISTRY=HOST:PORT that store is the registry, such as an etcd. It must be fresh.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::{Connection, served, soon};
 
-/// A member without data, told only of the registry.
+/// Starts a new member that knows only the registry's address.
 fn begin(dir: &Path, name: &str, client: u16, registry: SocketAddr) -> (Running, Lines) {
     let peer = format!("http://127.0.0.1:{}", port());
     let client = format!("http://127.0.0.1:{client}");

@@ -10,7 +10,7 @@ use crate::common::program::{Running, keelson, port};
 use crate::common::{Connection, page, soon};
 
 const READY: &str = "ready to serve client requests";
-/// Not in the order of the names.
+/// The order in `--initial-cluster`, deliberately not sorted by name.
 const ORDER: [usize; 6] = [0, 2, 4, 1, 3, 5];
 
 /// Member `n` of those in `order`; `ports` are those for clients and for peers of each member.

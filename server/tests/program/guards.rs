@@ -57,7 +57,7 @@ impl Row<'_> {
         outcome == self.want && log.contains(self.message)
     }
 
-    /// The outcome, and the log.
+    /// Runs the case, and returns its outcome and the process's log.
     async fn run(&self, fixtures: &Fixtures, etcd: Option<&str>) -> (String, String) {
         let (temporary, port) = (tempfile::tempdir().expect("a directory"), port());
         let dir = temporary.path();
@@ -229,7 +229,7 @@ struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,4 +1,4 @@
-//! What the program logs, where to, and of which requests.
+//! Logging: the content, the outputs, and which requests are logged.
 
 #![allow(clippy::disallowed_methods, reason = "the real program, seen from outside")]
 
@@ -210,13 +210,13 @@ fn a_line_goes_to_every_output_and_a_full_file_is_put_aside() {
     let (running, lines) = Running::ready(keelson(&args).stdout(Stdio::from(stdout)));
     let ready = lines.find("ready to serve client requests");
     for place in [&copy, &file] {
-        // One output has a line a moment before the next.
+        // The outputs are written one after the other, so poll.
         let is_there =
             || std::fs::read_to_string(place).is_ok_and(|text| text.lines().any(|line| line == ready));
         let mut tries = (0..200).map(|_| std::thread::sleep(Duration::from_millis(50)));
         assert!(is_there() || tries.any(|()| is_there()), "nothing in {}", place.display());
     }
-    // A line for each makes more than two megabytes.
+    // Each put is logged with its key, which adds up to more than 2 MB.
     with_client(client, async |mut kv| {
         let long = PutRequest { key: Bytes::from(vec![b'k'; 30_000]), ..PutRequest::default() };
         for _ in 0..80 {

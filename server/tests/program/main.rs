@@ -1,4 +1,4 @@
-//! The program `keelson`, started as a process and seen from outside.
+//! Black-box tests of the `keelson` binary as a process.
 
 #[path = "../common/mod.rs"]
 mod common;

@@ -29,7 +29,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Waits until it has caught up.
+    /// Starts a mirror, and waits until it has caught up.
     fn start(source: &[SocketAddr], target: &[SocketAddr]) -> Mirror {
         let mirror = Mirror::begin(source, target, &[]);
         mirror.lines.find("caught up");

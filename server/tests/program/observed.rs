@@ -1,7 +1,7 @@
-//! What others see of the program at work: traces at a collector, and a profile of its CPU time.
+//! Distributed tracing and CPU profiles.
 //!
-//! With TRACED=HOST:PORT the traces of that server are looked at, which must send them to 127.0.0.1:4317: an etcd started with
-//! `--enable-distributed-tracing`, say.
+//! With TRACED=HOST:PORT the test checks that server's traces, such as those of an etcd with
+//! `--enable-distributed-tracing`. The server must export them to 127.0.0.1:4317.
 
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{Connection, soon};
 
-/// A collector that gives away what comes.
+/// An OTLP collector that forwards spans to a channel.
 #[derive(Clone)]
 struct Collector(mpsc::UnboundedSender<Span>);
 
@@ -47,7 +47,7 @@ impl TraceService for Collector {
     }
 }
 
-/// A collector at `address`, and where its spans come out.
+/// Starts a collector at `address`. Returns its bound address and the received spans.
 async fn collector(address: &str) -> (SocketAddr, mpsc::UnboundedReceiver<Span>) {
     let (sender, spans) = mpsc::unbounded_channel();
     let listener = TcpListener::bind(address).await.expect("a port");
@@ -73,7 +73,7 @@ fn text(span: &Span) -> String {
     let mut attributes: Vec<String> = span
         .attributes
         .iter()
-        // The address that the client connected to is the test's own affair.
+        // The server's address differs between runs.
         .filter(|attribute| !attribute.key.starts_with("server."))
         .map(|attribute| {
             let known = attribute.value.as_ref().and_then(|known| known.value.as_ref());
@@ -93,7 +93,7 @@ async fn is_traced(server: SocketAddr, mut spans: mpsc::UnboundedReceiver<Span>)
         request.metadata_mut().insert("traceparent", parent.parse().expect("text"));
         request
     };
-    // Its client does not want it traced.
+    // This request's sampled flag is off, so it must not be traced.
     soon(kv.range(traced(RangeRequest { key: "no".into(), ..Default::default() }, "00")))
         .await
         .expect("read");

@@ -1,4 +1,4 @@
-//! Three members over mutual TLS, and whom they turn away.
+//! Three members over mutual TLS, and the peers that they reject.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,10 +12,10 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::{Connection, page_with, soon};
 
-/// A cluster whose members are reached at ports of their own.
+/// The directory and ports of a test cluster.
 struct Cluster<'a> {
     dir: &'a Path,
-    /// For clients and for peers, of each member.
+    /// Each member's client port and peer port.
     ports: Vec<[u16; 2]>,
 }
 
@@ -48,7 +48,7 @@ impl Cluster<'_> {
         keelson(&args)
     }
 
-    /// The flags of a member that shows `pair` and trusts what is in `ca.crt`.
+    /// Writes `pair` to files. Returns the flags to present it and to trust `ca.crt`.
     fn files(&self, name: &str, pair: &Pair) -> Vec<String> {
         let (certificate, key) = pair.write(self.dir, name);
         vec![
@@ -116,7 +116,7 @@ fn members_speak_only_to_those_who_belong_to_them() {
         drop(refused);
     }
 
-    // Its files are replaced while it tries.
+    // Replace the rejected member's certificate while it keeps retrying.
     let pair = theirs.issue("m2", "127.0.0.1", |_| {});
     let (third, lines) = cluster.start(2, &cluster.files("m2", &pair));
     lines.find("failed to reach peer");
@@ -130,7 +130,7 @@ fn members_speak_only_to_those_who_belong_to_them() {
         assert!(page.text.contains(r#""name":"m2""#), "{page:?}");
         soon(async {
             let stream = ours.client(None).connect(peer, "http/1.1").await;
-            // With TLS 1.3 who is turned away hears of it with the first answer.
+            // With TLS 1.3, a client learns of its rejection only at its first read.
             if let Ok(mut stream) = stream {
                 use tokio::io::AsyncReadExt as _;
                 stream.read_u8().await.expect_err("nobody without a certificate");

@@ -1,4 +1,4 @@
-//! The program itself: its ready line, its service manager, its signals, its port, and what it leaves when it refuses.
+//! The process: its ready line, systemd notifications, signals, ports, and what a failed start leaves behind.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -9,14 +9,14 @@ use std::time::Duration;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::surroundings::with_open_files;
 
-/// What the service manager is told next.
+/// The next notification that the service manager receives.
 fn told(manager: &UnixDatagram) -> String {
     let mut state = [0; 64];
     let len = manager.recv(&mut state).expect("the service manager hears of it");
     String::from_utf8_lossy(&state[..len]).into_owned()
 }
 
-/// The status of a page.
+/// The HTTP status of a GET request.
 fn get(port: u16, path: &str) -> u16 {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
@@ -38,7 +38,7 @@ fn it_is_ready_and_ends_and_comes_back_at_once() {
     let (running, _) = Running::ready(keelson(&args).env("NOTIFY_SOCKET", &socket));
     while told(&manager) != "READY=1" {}
 
-    // A connection that is open when it ends keeps neither the program nor its port.
+    // An open connection must neither block the shutdown nor keep the port busy.
     let mut open = TcpStream::connect(("127.0.0.1", client)).expect("it listens");
     open.write_all(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n").expect("sent");
     let mut answer = [0; 12];
@@ -134,7 +134,7 @@ fn what_it_refuses_it_says_and_leaves_alone() {
         ),
         (member(&etcds, port(), port()), 1, "is an etcd data directory", "etcd's directory"),
     ] {
-        // The one that runs writes on into its own.
+        // Ignore the running member's directory, which keeps changing.
         let watched = || -> Vec<_> {
             let used = used.display().to_string();
             content(dir.path()).into_iter().filter(|(name, _)| !name.starts_with(&used)).collect()
@@ -155,7 +155,7 @@ fn what_it_refuses_it_says_and_leaves_alone() {
     running.end("TERM");
 }
 
-/// etcd#872, etcd#2928: without files left, a server span in accepting, and wrote a log of nothing else.
+/// etcd#872, etcd#2928: without free file descriptors, the server spun in accept and flooded its log.
 #[test]
 fn connections_beyond_the_files_that_there_are_wait() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -213,7 +213,7 @@ fn all_files_that_there_may_be_are_used() {
     running.end("TERM");
 }
 
-/// A WebSocket is no HTTP any more, but a connection all the same.
+/// An upgraded WebSocket still counts towards the connection limit.
 #[test]
 fn web_sockets_need_room_too() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -259,12 +259,12 @@ fn memory_is_locked_or_the_log_says_what_is_missing() {
     running.end("TERM");
 }
 
-/// A copy of a large store takes its time, and nobody must end the member for that.
+/// Installing a large snapshot takes long, and a liveness probe must not kill the member meanwhile.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the other member is beside the test")]
 fn a_member_that_waits_for_its_data_lives() {
     let dir = tempfile::tempdir().expect("a directory");
-    // A member that tells who is in the cluster, and gives nothing.
+    // A mock peer that lists the members, but never sends a snapshot.
     let other = TcpListener::bind("127.0.0.1:0").expect("some port is free");
     let (peer, theirs, metrics) = (port(), other.local_addr().expect("bound").port(), port());
     std::thread::spawn(move || {

@@ -22,7 +22,7 @@ fn start(dir: &Path, ports: &[[u16; 2]; 3], n: usize) -> (Running, Lines) {
     start_with(dir, ports, n, &["--max-cluster-version=2"])
 }
 
-/// The same with other flags.
+/// Like `start`, with the given flags.
 fn start_with(dir: &Path, ports: &[[u16; 2]; 3], n: usize, flags: &[&str]) -> (Running, Lines) {
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let cluster: Vec<_> =

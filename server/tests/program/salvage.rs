@@ -31,7 +31,7 @@ type Files = BTreeMap<String, Vec<u8>>;
 /// Value, lease and modification revision by escaped key.
 type Keys = BTreeMap<String, (Vec<u8>, i64, i64)>;
 
-/// A stopped member.
+/// The files of a stopped member, and the keys that it served.
 #[derive(Clone)]
 struct Store {
     files: Files,
@@ -114,7 +114,7 @@ impl Store {
         Store { files: files(&dir.path().join("data")), keys }
     }
 
-    /// Without the files that have `part` in their name.
+    /// A copy without the files whose names contain `part`.
     fn without(&self, part: &str) -> Store {
         let mut store = self.clone();
         store.files.retain(|name, _| !name.contains(part));
@@ -122,7 +122,7 @@ impl Store {
         store
     }
 
-    /// With a flipped bit at the first `text` in each of those files.
+    /// A copy with a bit flipped at the first `text` in each file whose name contains `part`.
     fn flipped(&self, part: &str, text: &str) -> Store {
         let mut store = self.clone();
         for (_, bytes) in store.files.iter_mut().filter(|(name, _)| name.contains(part)) {

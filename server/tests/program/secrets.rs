@@ -1,4 +1,4 @@
-//! What must stay secret does: it is in no log line, no error and no metric, whatever goes wrong and however much is logged.
+//! No secret appears in a log line, an error or a metric, even on failures and at the most verbose log level.
 
 use bytes::Bytes;
 use server::pb::authpb::{Permission, permission::Type};
@@ -27,7 +27,7 @@ fn by<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-/// Runs a member with `more` flags; gives what it told, and the secrets that it was told.
+/// Exercises a member with `more` flags. Returns all its output, and the secrets that it was given.
 fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
     let dir = tempfile::tempdir().expect("a directory");
     let (authority, client, metrics) = (Authority::new("ours"), port(), port());
@@ -43,7 +43,7 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
         format!("--cert-file={}", certificate.display()),
         format!("--key-file={}", key.display()),
         "--bcrypt-cost=4".to_owned(),
-        // Every call is a slow one, and told of.
+        // Log every call as a slow request.
         "--log-level=debug".to_owned(),
         "--metrics=extensive".to_owned(),
         "--warning-apply-duration=1ns".to_owned(),
@@ -53,7 +53,7 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
     let (running, lines) = Running::ready(&mut keelson(&args));
     let mut secrets: Vec<String> =
         PASSWORDS.iter().chain([&SIGNING, &VALUE]).map(|&s| s.to_owned()).collect();
-    // A line of each key is enough to find it, and what a hash of bcrypt begins with.
+    // Search for one line of each private key, and for the prefixes of bcrypt hashes.
     secrets.extend([&own, &alices].map(|pair| pair.key.lines().nth(1).expect("a line").to_owned()));
     secrets.extend(["PRIVATE KEY", "$2b$", "$2a$"].map(str::to_owned));
     let mut told = Vec::new();
@@ -91,7 +91,7 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
             |key: &'static str| PutRequest { key: key.into(), value: VALUE.into(), ..Default::default() };
         soon(kv.put(by(alice, put("k")))).await.expect("hers");
         errors.extend(soon(kv.put(by(alice, put("other")))).await.err());
-        // A token with its last letter changed is a secret nearly as good.
+        // An invalid token that differs only in its last character is almost as sensitive.
         let mut bent = alice.clone();
         bent.pop();
         bent.push('~');
@@ -114,7 +114,7 @@ fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
         assert!(page.text.contains("grpc_server_handling_seconds"), "all that there is");
         told.extend(page.text.lines().map(str::to_owned));
         for token in tokens {
-            // The first part of a signed one is no secret, nor is the number at the end of a simple one.
+            // A JWT's header and a simple token's index are not secret, so take the longest part.
             let secret = token.split('.').max_by_key(|part| part.len()).expect("a part");
             secrets.push(secret.to_owned());
         }
@@ -136,7 +136,7 @@ fn no_secret_is_told() {
             assert!(line.is_none(), "{secret:?} is told: {}", line.expect("it is"));
         }
 
-        // What administers leaves its line, whether it was allowed or not.
+        // Administrative requests are logged, whether or not they were allowed.
         let lines: Vec<&String> =
             told.iter().filter(|line| line.contains("administrative request")).collect();
         for (user, method, request, code) in [

@@ -44,7 +44,7 @@ async fn get_json(port: u16, path: &str) -> Value {
     serde_json::from_str(&page.text).expect("JSON")
 }
 
-/// The token, or the whole response.
+/// Logs in. Returns the token, or the whole response on failure.
 async fn log_in(port: u16, user: &str, password: &str) -> Result<String, String> {
     let body = json!({ "user": user, "password": password }).to_string();
     let head =
@@ -188,7 +188,7 @@ async fn members_report_their_state_and_a_missing_one_is_named() {
     drop(second);
     let other = other_member().await;
     assert_eq!((&other["missing"], &other["state"]), (&json!("did not respond within 1 s"), &Value::Null));
-    // Without a quorum.
+    // The data is still served without a quorum.
     for path in DATA {
         get_json(ports[0][2], path).await;
     }

@@ -26,9 +26,9 @@ const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,c";
 struct Etcd {
     dir: tempfile::TempDir,
     voters: u8,
-    /// For clients and for peers.
+    /// Each member's client port and peer port.
     ports: Vec<[u16; 2]>,
-    /// Of the peer URLs.
+    /// The scheme of the peer URLs.
     scheme: &'static str,
     /// What was written to each of etcd's files.
     files: Vec<(PathBuf, Vec<u8>)>,

@@ -1,4 +1,4 @@
-//! The program with TLS: whom it lets in, what it says of the others, and that its files change while it runs.
+//! Client TLS: which clients are accepted, how rejections are logged, and certificate reloads.
 
 use std::path::Path;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn files(pair: &Pair, dir: &Path) -> Vec<String> {
     vec![format!("--cert-file={}", certificate.display()), format!("--key-file={}", key.display())]
 }
 
-/// Asks for /health over HTTP/1.1; gives the status line.
+/// Requests /health over HTTP/1.1, and returns the status line.
 async fn health(client: &Client, port: u16) -> std::io::Result<String> {
     page(client, port, "GET /health").await
 }
@@ -118,7 +118,7 @@ fn only_those_with_a_good_certificate_are_let_in() {
             assert!(line.contains(r#""remedy":""#), "{why}: {line}");
         }
 
-        // What is no handshake at all, and what never becomes one.
+        // Connections that stay silent, and one that sends plaintext.
         let mut silent = Vec::new();
         for _ in 0..50 {
             silent.push(TcpStream::connect(("127.0.0.1", client)).await.expect("it listens"));
@@ -126,7 +126,7 @@ fn only_those_with_a_good_certificate_are_let_in() {
         let mut text = TcpStream::connect(("127.0.0.1", client)).await.expect("it listens");
         text.write_all(b"GET /health HTTP/1.1\r\nhost: a\r\n\r\n").await.expect("sent");
         let mut answer = Vec::new();
-        // It ends, one way or the other.
+        // The server may close or reset the connection.
         let _ = soon(text.read_to_end(&mut answer)).await;
         assert!(!answer.starts_with(b"HTTP"), "nothing is told in the clear");
         lines.find("first record does not look like a TLS handshake");
@@ -185,7 +185,7 @@ fn files_are_replaced_while_a_watch_goes_on() {
         let mut events = soon(watch.watch(requests)).await.expect("a stream").into_inner();
         assert!(soon(events.message()).await.expect("an answer").expect("one").created);
 
-        // First a certificate without its key: whoever comes meanwhile meets the old pair.
+        // Replace only the certificate at first. Until its key follows, clients get the old pair.
         let pair = new.issue("", "127.0.0.1", |_| {});
         std::fs::write(dir.path().join("server.crt"), &pair.certificate).expect("written");
         tokio::time::sleep(Duration::from_millis(1100)).await;
@@ -194,7 +194,7 @@ fn files_are_replaced_while_a_watch_goes_on() {
 
         pair.write(dir.path(), "server");
         std::fs::write(&ca, &new.pem).expect("written");
-        // It looks once a second, when somebody comes.
+        // New connections trigger a reload check, at most once a second.
         let replaced = async {
             while health(&alice(&new), client).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -281,7 +281,7 @@ fn the_name_in_a_certificate_is_a_user() {
     });
 }
 
-/// Without `--client-cert-auth` certificates let in whoever has one, and say no more.
+/// Without `--client-cert-auth`, a certificate admits the client but does not identify a user.
 #[test]
 fn the_name_in_a_certificate_may_be_nobodys() {
     let dir = tempfile::tempdir().expect("a directory");

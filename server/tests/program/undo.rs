@@ -26,7 +26,7 @@ const SHOP: &str = "/registry/namespaces/shop";
 
 struct Cluster {
     members: Members,
-    /// Of the last member.
+    /// A client of the last member.
     client: Client,
     dir: tempfile::TempDir,
 }

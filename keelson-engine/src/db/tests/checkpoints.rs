@@ -1,4 +1,4 @@
-//! Checkpoints: stores that share files, each of which goes its own way.
+//! Checkpoints share files with their store, and both can then change independently.
 
 use std::io;
 use std::path::Path;
@@ -15,7 +15,7 @@ fn value(revision: i64) -> String {
     format!("{revision} {}", "v".repeat(200 + revision as usize * 31 % 700))
 }
 
-/// Writes `count` revisions; each of twenty keys gets its own in it.
+/// Writes `count` revisions to twenty keys in turn. Each value encodes its revision.
 fn write(db: &Db, count: i64) {
     for _ in 0..count {
         let revision = db.revision() + 1;
@@ -24,7 +24,7 @@ fn write(db: &Db, count: i64) {
     }
 }
 
-/// All the newest values are there, and those of a revision that is kept.
+/// Checks all twenty keys at the latest revision and at the oldest retained one.
 fn check(db: &Db) {
     let latest = db.revision();
     for at in [latest, db.compacted().max(20)] {
@@ -36,7 +36,7 @@ fn check(db: &Db) {
     }
 }
 
-/// Lets everything that was written before go, and its files be used again.
+/// Overwrites and compacts until all earlier data is dead and its files have been reused.
 fn churn(db: &Db) {
     for _ in 0..4 {
         write(db, 150);
@@ -73,7 +73,7 @@ fn a_checkpoint_stays_as_it_was_while_the_store_goes_on_and_the_other_way_round(
         feed.next_within(std::time::Duration::ZERO).unwrap().unwrap().keys[0].value.as_deref(),
         Some(value(251).as_bytes())
     );
-    // From here on both go on, with files that they still have in common.
+    // From here on the stores diverge, while they still share files.
     db.checkpoint(Path::new("/second")).unwrap();
     let second = open(&disk.directory(Path::new("/second")).unwrap());
     let before = db.revision();
@@ -130,7 +130,7 @@ fn on_real_files_a_checkpoint_is_links_and_opens_beside_the_store() {
     write(&db, 400);
     let written = db.stats().db_size_bytes;
     std::thread::scope(|scope| {
-        // Checkpoints do not mind that there is much to do.
+        // Checkpoints must succeed under concurrent writes.
         scope.spawn(|| write(&db, 300));
         for number in 0..5 {
             let before = db.revision();

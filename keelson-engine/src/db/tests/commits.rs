@@ -52,7 +52,7 @@ fn every_image_of_a_power_cut_has_what_was_acknowledged_and_no_gap() {
         let disk = CutDisk::new(memory.clone(), seed);
         let db = open_on(Arc::new(disk.clone()));
         for revision in 1..=400i64 {
-            // Each key has its last revision in it, so that a prefix is told from anything else.
+            // Each value contains its revision, so the test can check that a prefix of the commits survived.
             let key = format!("{:02}", revision % 37);
             let value = format!("{revision} {}", "x".repeat(revision as usize * 7 % 900));
             assert_eq!(db.put(key, value).unwrap(), revision);
@@ -81,7 +81,7 @@ fn every_image_of_a_power_cut_has_what_was_acknowledged_and_no_gap() {
     assert!(images > 200 && ahead > 50 && flushed > 10, "{images} images, {ahead} ahead, {flushed} flushes");
 }
 
-/// A disk whose syncs take long; counts them.
+/// A disk that delays and counts its syncs.
 #[derive(Debug)]
 struct SlowDisk(MemoryDisk, Arc<AtomicU64>);
 
@@ -194,7 +194,7 @@ fn after_a_failed_sync_nothing_is_accepted_and_what_was_acknowledged_is_kept() {
         let disk = MemoryDisk::new();
         let db = Db::open_on(Arc::new(disk.clone()), DbOptions { threads, ..DbOptions::default() }).unwrap();
         db.put("a", "1").unwrap();
-        // With threads the upkeep may meet the failure first.
+        // With threads, background maintenance may hit the failure first.
         disk.fail_writes(true);
         assert!(matches!(db.put("a", "2"), Err(Error::Io { .. })));
         disk.fail_writes(false);
@@ -219,7 +219,7 @@ fn a_full_disk_takes_deletions_and_then_more() {
         if let Err(error) = db.put(format!("{key}"), "z".repeat(3000)) {
             break error;
         }
-        // Its failures are what the store tells of by refusing puts.
+        // Maintenance may fail on the full disk. The store reports that by rejecting puts.
         let _ = db.upkeep_step(1 << 20);
     };
     assert!(matches!(error, Error::Full(_)) && key > 20, "{error} at {key}");

@@ -21,7 +21,7 @@ pub(super) fn dictionary_ids(db: &Db) -> Vec<u32> {
     db.sequencer().engine.dictionaries().iter().map(|kept| kept.id()).collect()
 }
 
-/// Writes `count` objects of a kind to 20 keys, with upkeep in between.
+/// Writes `count` objects of one kind to 20 keys, with maintenance in between.
 fn write(db: &Db, kind: u64, count: u64) {
     for number in 0..count {
         db.put(format!("jobs/ready/{}", number % 20), object_of_kind(kind, number)).unwrap();

@@ -1,6 +1,7 @@
-//! Stores with bytes changed in any of their files: what is read is true, or an error; nothing panics.
+//! Random corruption of a store's files: every read returns correct data or an error, and nothing panics.
 //!
-//! A plain run has a few hundred cases. `KEELSON_DAMAGES=1000..9000` runs those with these numbers, `scripts/tests/faults/damages.sh` millions.
+//! A few hundred cases run by default. `KEELSON_DAMAGES=1000..9000` selects a range of seeds, and
+//! `scripts/tests/faults/damages.sh` runs millions.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,12 +19,13 @@ use crate::engine::Options;
 use crate::error::{Error, Result};
 use crate::log::LogOptions;
 
-/// Cases of a plain run.
+/// The seeds to run unless `KEELSON_DAMAGES` is set.
 const CASES: Range<u64> = 1..501;
 
 type Content = BTreeMap<Bytes, Bytes>;
 
-/// A store with tables, runs, full segments and a rest in the log, and what it has at each revision.
+/// An intact store with tables, runs, full segments and unflushed log entries, and its expected content at
+/// each revision.
 struct Whole {
     options: DbOptions,
     keys: u64,
@@ -32,18 +34,18 @@ struct Whole {
     contents: Vec<Content>,
 }
 
-/// How the cases ended, so that a test that tests nothing is seen.
+/// Counts the outcomes of the cases, to show that the test reaches each of them.
 #[derive(Debug, Default)]
 struct Coverage {
-    /// The store was not opened.
+    /// The store failed to open.
     refused: u64,
-    /// It was, and something could not be read.
+    /// The store opened, but a read failed.
     failed: u64,
-    /// Everything could.
+    /// The store opened, and every read succeeded.
     harmless: u64,
 }
 
-/// As small as a store can be that has every kind of file: a case takes some tenths of a millisecond.
+/// Options for the smallest store that has every kind of file. A case then takes less than a millisecond.
 fn tiny() -> DbOptions {
     let log = LogOptions {
         segment_bytes: 8 << 10,
@@ -64,7 +66,7 @@ fn tiny() -> DbOptions {
     DbOptions { engine, ..small() }
 }
 
-/// Writes so many revisions, and leaves the last ones to the log.
+/// Builds an intact store with `revisions` revisions, the last of which are only in the log.
 fn whole(options: DbOptions, revisions: i64, keys: u64, value_bytes_max: u64) -> Whole {
     let mut dice = Dice(5);
     let disk = MemoryDisk::new();
@@ -100,13 +102,13 @@ fn whole(options: DbOptions, revisions: i64, keys: u64, value_bytes_max: u64) ->
     Whole { options, keys, disk, compacted, contents }
 }
 
-/// Changes some bytes of a file, or its length. Returns what was done.
+/// Corrupts some bytes of a random file, or changes its length. Returns a description of the change.
 fn damage(disk: &MemoryDisk, dice: &mut Dice) -> String {
     let names = disk.list().unwrap();
     let name = &names[dice.below(names.len() as u64) as usize];
     let mut bytes = disk.file_bytes(name).unwrap();
     let len = bytes.len() as u64;
-    // Headers lie at the beginning, footers at the end.
+    // Favour both ends of the file, where its header and footer are.
     let at = match dice.below(4) {
         0 => dice.below(len.clamp(1, 200)),
         1 => len.saturating_sub(1 + dice.below(200)),
@@ -120,7 +122,7 @@ fn damage(disk: &MemoryDisk, dice: &mut Dice) -> String {
         2 => bytes.truncate(at),
         3 => bytes.extend((0..=dice.below(5000)).map(|_| dice.below(256) as u8)),
         4 => {
-            // A write that went to the wrong place.
+            // A misdirected write.
             let from = dice.below(len.max(1)) as usize;
             let to = bytes.len().min(from + end - at);
             let moved = bytes[from..to].to_vec();
@@ -133,7 +135,7 @@ fn damage(disk: &MemoryDisk, dice: &mut Dice) -> String {
     format!("{name}: kind {kind} at {at} of {len}")
 }
 
-/// Reads everything at one revision; an error, or the truth.
+/// Reads everything in the snapshot. Returns read errors, and panics on wrong data.
 fn read(snapshot: &Snapshot, want: &Content, keys: u64) -> Result<()> {
     let mut left = want.iter();
     let mut found = snapshot.range(..);
@@ -158,7 +160,7 @@ fn read(snapshot: &Snapshot, want: &Content, keys: u64) -> Result<()> {
     result
 }
 
-/// Reads all that the store has; an error, or the truth.
+/// Reads the whole store at several revisions. Returns read errors, and panics on wrong data.
 fn read_all(db: &Db, whole: &Whole, dice: &mut Dice) -> Result<()> {
     let (oldest, latest) = (db.compacted(), db.revision());
     let mut result = Ok(());
@@ -203,7 +205,7 @@ fn case(whole: &Whole, dice: &mut Dice, done: &mut String, coverage: &mut Covera
     );
     assert!(db.compacted() <= whole.compacted);
     let mut result = read_all(&db, whole, dice);
-    // Upkeep meets what is damaged too, and goes on with the rest. That takes most of the time, so not every case has it.
+    // Maintenance must survive the corruption too. It is slow, so only one case in five runs it.
     if dice.below(5) == 0 {
         for _ in 0..20 {
             let _ = db.upkeep_step(1 << 20);
@@ -219,7 +221,7 @@ fn with_any_bytes_changed_a_store_tells_the_truth_or_an_error() {
         let (first, end) = text.split_once("..").expect("FIRST..END");
         first.parse().expect("a number")..end.parse().expect("a number")
     });
-    // Tables so short that there are several, however they were merged.
+    // Small tables, so that several remain after any merge.
     let small = DbOptions { engine: Options { table_bytes: 4 << 10, ..small().engine }, ..small() };
     let wholes = [whole(small, 900, 60, 900), whole(tiny(), 200, 20, 150)];
     let seeds = wanted.unwrap_or(CASES);

@@ -1,7 +1,8 @@
-//! Random histories of transactions that overlap, against a plain model: a map for each revision. With power cuts at any operation
-//! on the disk: what is found afterwards is one of these maps, and not an older one than was acknowledged.
+//! Random histories of overlapping transactions, checked against a model with one map per revision. Power
+//! cuts can hit any disk operation. The recovered store must equal one of the maps, no older than the last
+//! acknowledged commit.
 //!
-//! A plain run has a few dozen histories; `KEELSON_DB_HISTORIES=1000` so many.
+//! A few dozen histories run by default. `KEELSON_DB_HISTORIES=1000` sets the number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use crate::disk::cut::{CutDisk, Dice};
 use crate::error::Error;
 use crate::table::KeyRange;
 
-/// Histories of a plain run.
+/// The default for `KEELSON_DB_HISTORIES`.
 const HISTORIES: u64 = 40;
 
 type Content = BTreeMap<String, String>;
 
-/// What the store should be.
+/// The expected state of the store.
 struct Model {
     /// The content at each revision.
     contents: Vec<Content>,
@@ -26,25 +27,25 @@ struct Model {
     changes: Vec<BTreeSet<String>>,
 }
 
-/// A transaction under way.
+/// An open transaction, with the model's record of its reads and writes.
 struct Open {
     transaction: Transaction,
     is_serializable: bool,
     writes: BTreeMap<String, Option<String>>,
-    /// Keys that it relies on.
+    /// The read set.
     relies_on: BTreeSet<String>,
 }
 
-/// What happened, so that a test that tests nothing is seen.
+/// Counts events, to show that the random histories reach each of them.
 #[derive(Debug, Default)]
 struct Coverage {
     commits: u64,
     conflicts: u64,
     compactions: u64,
     images: u64,
-    /// Images in which more was found than had been acknowledged.
+    /// Crash images in which unacknowledged commits survived.
     ahead: u64,
-    /// Images of which a part was in tables.
+    /// Crash images with flushed tables.
     flushed: u64,
 }
 
@@ -52,7 +53,6 @@ fn key(dice: &mut Dice) -> String {
     format!("{:02}", dice.below(30))
 }
 
-/// Every key that there can be.
 fn keys() -> impl Iterator<Item = String> {
     (0..30).map(|number| format!("{number:02}"))
 }
@@ -64,7 +64,7 @@ impl Open {
         Open { transaction, is_serializable, writes: BTreeMap::new(), relies_on: BTreeSet::new() }
     }
 
-    /// What it should see.
+    /// The content that the transaction should see: its snapshot plus its own writes.
     fn content(&self, model: &Model) -> Content {
         let mut content = model.contents[self.transaction.revision() as usize].clone();
         for (key, value) in &self.writes {
@@ -101,7 +101,7 @@ impl Open {
         }
     }
 
-    /// Walks a range from both ends by turns, to the end or not.
+    /// Scans a random range from both ends, and sometimes stops early.
     fn walk(&mut self, model: &Model, dice: &mut Dice) {
         let (start, end) = (key(dice), key(dice));
         let range = if dice.below(4) == 0 { KeyRange::all() } else { KeyRange::from(start..end) };
@@ -126,7 +126,7 @@ impl Open {
         }
     }
 
-    /// Commits; the outcome must be the right one.
+    /// Commits, and checks that there is a conflict exactly if the model predicts one.
     fn commit(self, model: &mut Model, coverage: &mut Coverage) -> Option<Commit> {
         let mut relies_on: BTreeSet<String> = self.writes.keys().cloned().collect();
         if self.is_serializable && !relies_on.is_empty() {
@@ -162,7 +162,7 @@ impl Open {
     }
 }
 
-/// Compares all that there is at a revision: the newest, or any that is kept.
+/// Compares the whole store with the model, at the latest revision or a random retained one.
 fn check(db: &Db, model: &Model, dice: &mut Dice) {
     let (oldest, latest) = (db.compacted(), db.revision());
     let back = if dice.below(3) == 0 { 0 } else { dice.below((latest - oldest + 1).cast_unsigned()) };

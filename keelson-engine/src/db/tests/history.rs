@@ -1,4 +1,4 @@
-//! What becomes of the past: time travel, compaction, the space that it gives back, and feeds.
+//! Reads at past revisions, compaction and the space that it reclaims, and change feeds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn what_is_compacted_cannot_be_read_and_gives_its_space_back_after_a_restart_too
     assert_eq!(under_way.commit().unwrap(), 1001, "and so does a transaction");
     drop(old);
     for number in 0..200 {
-        // The log's segments give way to others.
+        // Write enough to replace the log's old segments.
         db.put(format!("{}", number % 20), value(number)).unwrap();
         db.upkeep_step(1 << 20).unwrap();
     }

@@ -20,7 +20,7 @@ fn key(dice: &mut Dice) -> Bytes {
     format!("{:o}", dice.below(600)).into()
 }
 
-/// Empty, inline, cached, or too long for the cache.
+/// A random value: empty, inline, cacheable, or too long for the cache.
 fn value(dice: &mut Dice) -> Bytes {
     let repeats = if dice.below(40) == 0 { 400 } else { dice.below(30) };
     format!("{:08}", dice.below(1 << 24)).repeat(repeats as usize).into()

@@ -1,4 +1,5 @@
-//! Everything at once, on real threads: transactions, readers of the past, a feed, compaction, checkpoints, upkeep.
+//! Concurrent transactions, historical reads, a change feed, compaction, checkpoints and maintenance, on real
+//! threads.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,18 +27,18 @@ fn amount(value: &[u8]) -> i64 {
     text.split(' ').next().unwrap().parse().unwrap()
 }
 
-/// A value with an amount in it; some lie in the log, some in the index.
+/// Encodes an amount with random padding, so that some values are stored in the log and some inline.
 fn value(amount: i64, dice: &mut Dice) -> String {
     format!("{amount} {}", "v".repeat(dice.below(400) as usize))
 }
 
-/// The amounts of all keys always add up to nothing.
+/// Checks that the amounts of all keys sum to zero.
 fn check(snapshot: &Snapshot) {
     let amounts = snapshot.range(..).map(|pair| pair.map(|(_, value)| amount(&value)));
     assert_eq!(amounts.sum::<Result<i64>>().unwrap(), 0, "at {}", snapshot.revision());
 }
 
-/// Moves amounts between keys; a key without any is deleted.
+/// Transfers amounts between keys, and deletes a key whose amount reaches zero.
 fn write(db: &Db, seed: u64) {
     let mut dice = Dice(seed);
     for _ in 0..TRANSACTIONS {
@@ -53,7 +54,7 @@ fn write(db: &Db, seed: u64) {
     }
 }
 
-/// Reads what is kept of the past.
+/// Checks a random retained revision.
 fn read(db: &Db, seed: u64) {
     let mut dice = Dice(seed);
     let (oldest, latest) = (db.compacted(), db.revision());
@@ -67,7 +68,7 @@ fn read(db: &Db, seed: u64) {
     }
 }
 
-/// Follows the feed from the beginning, and compares what it makes of it.
+/// Rebuilds the content from the change feed, and compares it with the store.
 fn follow(db: &Db, done: &AtomicBool) -> i64 {
     let mut feed = db.changes_after(0).unwrap();
     let mut content = BTreeMap::<Bytes, Bytes>::new();
@@ -84,7 +85,7 @@ fn follow(db: &Db, done: &AtomicBool) -> i64 {
             Ok(None) if done.load(Ordering::Acquire) && feed.revision() == db.revision() => break,
             Ok(None) => {}
             Err(Error::Compacted { .. }) => {
-                // As after the start of a program: what there is, and then what changes.
+                // Recover as an application would: read a snapshot, then follow the changes after it.
                 let now = db.snapshot();
                 content = now.range(..).collect::<Result<_>>().unwrap();
                 feed = db.changes_after(now.revision()).unwrap();

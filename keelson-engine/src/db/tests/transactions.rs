@@ -1,4 +1,4 @@
-//! Transactions by example; at random in `histories`.
+//! Examples of transactions. The randomized tests are in `histories`.
 
 use super::open;
 use crate::db::{Db, DbOptions};
@@ -37,7 +37,8 @@ fn a_transaction_sees_its_own_changes_and_nobody_else_does_before_the_commit() {
     assert_eq!(nothing.commit().unwrap(), 5, "nor does deleting nothing");
 }
 
-/// Two doctors may go off call if the other one stays; returns how many are left.
+/// Write skew: two doctors each go off call if the other stays. Returns the second commit's result, and how
+/// many remain on call.
 fn both_leave(begin: impl Fn(&Db) -> crate::db::Transaction) -> (crate::error::Result<i64>, u64) {
     let db = open(&MemoryDisk::new());
     db.put("on call/ann", "").unwrap();

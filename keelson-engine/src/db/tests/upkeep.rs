@@ -1,4 +1,4 @@
-//! Upkeep: space comes back on a full disk and under load, and a start has little to read.
+//! Maintenance reclaims space on a full disk and under load, and keeps recovery short.
 
 use super::{open, settle, small};
 use crate::db::Db;
@@ -7,7 +7,8 @@ use crate::engine::Work;
 use crate::error::Error;
 use std::sync::Arc;
 
-/// Fills a store with values of `len` bytes, and deletes these of its keys, whose number is given.
+/// Fills the disk with values of `len` bytes, and checks that deletions free space. `deleted` selects the
+/// keys to delete, given the number of keys.
 fn what_is_deleted_makes_room<K: Iterator<Item = usize>>(
     limit: impl Fn(&MemoryDisk, u64),
     len: usize,
@@ -20,7 +21,7 @@ fn what_is_deleted_makes_room<K: Iterator<Item = usize>>(
     let mut keys = 0;
     while db.put(format!("{keys}"), "z".repeat(len)).is_ok() {
         keys += 1;
-        // Its failures are what the store tells of by refusing puts.
+        // Maintenance may fail on the full disk. The store reports that by rejecting puts.
         let _ = db.upkeep_step(4 << 10);
     }
     let mut transaction = db.begin();

@@ -1,4 +1,4 @@
-//! Whole stores, damaged ones, and stores that are none.
+//! The offline check, on intact stores, corrupt stores, and directories without a store.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ fn everything(disk: &MemoryDisk) -> Vec<(String, Option<Vec<u8>>)> {
     disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.file_bytes(&name))).collect()
 }
 
-/// A store with tables, merged and not, segments sealed and not, compacted versions, and a rest in the log.
+/// A store with merged and unmerged tables, sealed and open segments, compacted versions, and unflushed log
+/// entries.
 fn filled() -> World {
     let mut world = World::new();
     for round in 0..12u16 {
@@ -112,7 +113,7 @@ fn all_damage_is_told_not_the_first_alone() {
         disk.flip_bit(table, 40, 1);
     }
     let oldest = &segments[0];
-    // Both of its frames.
+    // Corrupt both frames of the segment.
     for offset in [4200, oldest.used_bytes / 2, oldest.used_bytes - 200] {
         disk.flip_bit(&oldest.file, offset, 2);
     }

@@ -1,8 +1,8 @@
-//! Power cuts at every point: a disk that keeps an image of what a cut would leave, drawn anew, before and
-//! after operations on it, while random writes, flushes, merges and reuse of segments go on. Each image must
-//! start, with exactly what was acknowledged, and at most whole entries behind it.
+//! Power cuts during random writes, flushes, merges and segment reuse. Before and after its operations, the
+//! disk records a random crash image: what a power cut at that point could leave. Each image must open and
+//! contain everything that was acknowledged, followed only by complete entries.
 //!
-//! A plain run looks at a few hundred images; `KEELSON_CRASH_IMAGES=10000` at so many.
+//! A few hundred images are checked by default. `KEELSON_CRASH_IMAGES=10000` sets the number.
 
 use std::sync::Arc;
 
@@ -13,29 +13,29 @@ use crate::engine::Options;
 use crate::log::LogOptions;
 use crate::table::KeyRange;
 
-/// Images that a plain run looks at.
+/// The default for `KEELSON_CRASH_IMAGES`.
 const IMAGES: u64 = 400;
-/// Images taken of one history, at most.
+/// The maximum number of crash images checked per history.
 const IMAGES_PER_HISTORY: u64 = 100;
 
-/// What the images showed, so that a test that tests nothing is seen.
+/// Counts crash images by kind, to show that the test reaches each kind.
 #[derive(Debug, Default)]
 struct Coverage {
     images: u64,
-    /// With bytes that were written and not synced.
+    /// Images taken while written bytes were unsynced.
     at_stake: u64,
-    /// In which entries survived that were not acknowledged.
+    /// Images in which unacknowledged entries survived.
     ahead: u64,
-    /// Taken in the middle of a flush or merge.
+    /// Images taken during a flush or merge.
     of_tables: u64,
     of_manifest: u64,
-    /// Of stores with segments that were used again.
+    /// Images of stores that had reused segments.
     reused: u64,
-    /// Of stores with values that were moved to runs.
+    /// Images of stores that had moved values to runs.
     moved: u64,
-    /// Taken while a run was written or removed.
+    /// Images taken while a run was being written or removed.
     of_runs: u64,
-    /// That went on, and were cut again.
+    /// Images that took more writes after recovery, and crashed again.
     continued: u64,
 }
 
@@ -67,7 +67,7 @@ fn random_txns(dice: &mut Dice) -> Vec<Vec<Wish>> {
     (0..=dice.below(2)).map(|_| (0..=dice.below(3)).map(|_| wish(dice)).collect()).collect()
 }
 
-/// One random step; `acknowledged` is told how far the log is durable.
+/// Takes one random step. Calls `acknowledged` with the position up to which the log is durable.
 fn step(world: &mut World, dice: &mut Dice, mut acknowledged: impl FnMut(u64)) {
     match dice.below(20) {
         0..10 => {
@@ -93,7 +93,7 @@ fn step(world: &mut World, dice: &mut Dice, mut acknowledged: impl FnMut(u64)) {
     }
 }
 
-/// Runs one history of about a hundred steps and looks at the images taken on the way.
+/// Runs one history of about a hundred steps, and checks its crash images.
 fn history(seed: u64, coverage: &mut Coverage) {
     let mut dice = Dice(seed);
     let memory = MemoryDisk::new();
@@ -104,7 +104,7 @@ fn history(seed: u64, coverage: &mut Coverage) {
         step(&mut world, &mut dice, |acked| disk.acknowledge(acked));
         let images = disk.take_images();
         for image in images {
-            // Not all: the late ones of a history are as interesting as the early ones.
+            // Sample the images, so that the early ones do not use up the history's limit.
             if coverage.images < wanted && dice.below(4) == 0 {
                 look_at(&world, image, &mut dice, coverage);
             }

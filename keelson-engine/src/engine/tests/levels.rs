@@ -1,7 +1,7 @@
-//! How often the index is written again: the bytes that merges write for each byte that flushes wrote.
+//! Write amplification of the index: the bytes that merges write per byte flushed.
 //!
-//! Sizes are a thousandth of the real ones, so that 100,000 keys here stand for 100 million. A plain run looks at fewer;
-//! `KEELSON_LEVEL_KEYS=100000` at so many.
+//! Sizes are a thousandth of the real ones, so 100,000 keys here stand for 100 million. The default is fewer;
+//! `KEELSON_LEVEL_KEYS=100000` sets the number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::table::choice::NEWEST_CROWDED;
 use crate::table::{Applied, KeyRange, Write};
 use crate::types::{Revision, Space, Value};
 
-/// Keys of a plain run.
+/// The default for `KEELSON_LEVEL_KEYS`.
 const KEYS: u64 = 10_000;
-/// Keys that a flush brings.
+/// Keys per flush.
 const FLUSH_KEYS: u64 = 300;
 
 fn engine() -> Engine {
@@ -40,13 +40,13 @@ fn put(number: u64, main: i64, is_new: bool) -> Write {
         version: 1,
         lease: 0,
         weight: i8::from(is_new),
-        // As long as a pointer.
+        // The same length as a pointer into the log.
         value: Some(Value::Inline(Bytes::from_static(b"segment offset"))),
     }
 }
 
-/// Writes `numbers`, flushes as often as a thousandth of a memtable is full, and merges to the end each time. Returns index
-/// bytes written by merges for each byte flushed.
+/// Writes `numbers`, with a flush and all due merges after every `FLUSH_KEYS` keys. Returns the index bytes
+/// written by merges per byte flushed.
 fn amplification(engine: &Engine, numbers: impl Iterator<Item = u64>) -> f64 {
     let mut exists = std::collections::BTreeSet::new();
     let (mut main, mut level_max) = (1, 0);

@@ -48,7 +48,8 @@ fn copied() -> (World, Files) {
     (world, old)
 }
 
-/// The file that a start names, or `None` if it succeeds. A rejected start changes nothing, and the offline check agrees with it.
+/// Opens the store, and returns the file that is reported as corrupt, if any. Checks that a failed open
+/// changes nothing, and that the offline check agrees with it.
 fn rejected(disk: &MemoryDisk) -> Option<String> {
     let (before, seam): (_, Arc<dyn Disk>) = (files(disk), Arc::new(disk.clone()));
     let error = Engine::open(Arc::clone(&seam), options()).err()?;

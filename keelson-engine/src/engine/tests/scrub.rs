@@ -1,4 +1,4 @@
-//! Reading everything again while the store is used.
+//! The scrub, which verifies all files while the store is in use.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::check::Damage;
 use crate::table::{KeyRange, Write};
 use crate::types::{Revision, Space, Value};
 
-/// A round of the scrub in steps of `budget`; what it found, and the steps it took.
+/// Runs one scrub round in steps of `budget`. Returns the corruption found and the number of steps.
 fn round(world: &World, budget: u64) -> (Vec<Damage>, u64) {
     let (mut damages, mut steps) = (Vec::new(), 0);
     loop {
@@ -78,7 +78,7 @@ fn counts_go_through_the_keys_once_sums_are_wrong() {
     let revision = world.model.revision + 1;
     let count = |world: &World| world.engine.count(Space::Kv, &KeyRange::all(), revision).unwrap();
     let want = world.engine.count(Space::Kv, &KeyRange::all(), revision - 1).unwrap();
-    // A key that is there is changed, and weighs as if it were new.
+    // Update an existing key with the weight of a new one, which makes the sums wrong.
     let value = Some(Value::Inline(Bytes::new()));
     let (at, version) = (Revision { main: revision, sub: 0 }, 9);
     let write =

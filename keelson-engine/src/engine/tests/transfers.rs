@@ -21,19 +21,19 @@ const KEYS: u16 = 24;
 enum Step {
     /// A transaction: each key's number, and the length of its value; `None` deletes.
     Change(BTreeMap<u16, Option<usize>>),
-    /// The keys of so many neighbouring slots go to an engine.
+    /// Moves the keys of `slots` adjacent slots to engine `to`.
     Move {
         first: u16,
         slots: u16,
         to: usize,
     },
-    /// So far behind the latest revision.
+    /// Compacts this many revisions behind the latest.
     Compact(i64),
     Flush(usize),
     Restart(usize),
 }
 
-/// What an engine was given. Values are inline here, whatever their length.
+/// An input to an engine, kept for replay. Values are inline here, whatever their length.
 #[derive(Debug, Clone)]
 enum Given {
     Apply(Vec<Write>, i64),
@@ -46,7 +46,7 @@ struct Store {
     disk: MemoryDisk,
     engine: Engine,
     given: Vec<Given>,
-    /// How many of `given` the tables have.
+    /// How many entries of `given` have been flushed to tables.
     flushed: usize,
     index: u64,
 }
@@ -127,7 +127,7 @@ impl Store {
         }
     }
 
-    /// Appends the long values to the log, and points there.
+    /// Appends the long values to the log, and replaces them with pointers.
     fn logged(&mut self, mut writes: Vec<Write>) -> Vec<Write> {
         let log = self.engine.log();
         for value in writes.iter_mut().filter_map(|write| write.value.as_mut()) {
@@ -146,7 +146,7 @@ impl Store {
         writes
     }
 
-    /// Also gives up the log, so that values move and segments go.
+    /// Flushes and purges the log, so that values move to runs and segments are freed.
     fn flush(&mut self) {
         self.engine.log().purge(0, 1, self.index);
         self.engine.set_history_floor(0, self.index + 1);
@@ -154,7 +154,8 @@ impl Store {
         self.flushed = self.given.len();
     }
 
-    /// The compaction revision is ahead of what is applied again, as after a merge.
+    /// Reopens the engine and replays the unflushed inputs. The compaction revision is ahead of them, as
+    /// after a merge.
     fn restart(&mut self) {
         let compacted = self.engine.compacted();
         self.engine = Engine::open(Arc::new(self.disk.clone()), options()).unwrap().engine;
@@ -164,7 +165,7 @@ impl Store {
         }
     }
 
-    /// A store made of this one's image and of what was given after that.
+    /// Builds a store from this one's image and the inputs that followed it.
     fn copy(&self) -> Store {
         let (mut copy, image) = (Store::new(), self.engine.image().unwrap());
         let compacted = image.revision();

@@ -1,4 +1,4 @@
-//! A log whose end was taken away while nobody looked.
+//! Detection of a log that lost its tail while it was closed.
 
 use super::{commit_all, entry, open};
 use crate::disk::{Disk, MemoryDisk};
@@ -18,13 +18,13 @@ fn everything(disk: &MemoryDisk) -> Vec<(String, Vec<u8>)> {
     disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.file_bytes(&name).unwrap())).collect()
 }
 
-/// How the process that wrote the log came to its end.
+/// How the process that wrote the log stopped.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Stop {
     Clean,
-    /// After a step of background work.
+    /// Killed after a step of background work.
     Killed,
-    /// Before one.
+    /// Killed before any background work.
     KilledAtOnce,
     PowerCut,
 }
@@ -86,7 +86,7 @@ fn what_is_missing_at_the_end_is_named_and_nothing_is_changed() {
                 let case = format!("{name} cut to {cut_to:?} after {stop:?}: {why}");
                 match Log::open(std::sync::Arc::new(disk.clone()), super::options(2), checkpoint.as_ref()) {
                     Err(Error::Corrupt { file, .. }) => {
-                        // Without a checkpoint it may be the second segment alone that tells of the first.
+                        // Without a checkpoint, only the second segment may show that the first is missing.
                         let told_by_second = name == "00000001.seg" && !with_checkpoint && file == newest;
                         assert!(file == name || told_by_second, "{file}: {case}");
                         assert_eq!(everything(&disk), before, "{case}");

@@ -35,7 +35,7 @@ fn controller(cluster: &Cluster, may_force: bool) -> Controller {
     Controller::new(client, clock, limits, providers, report, Rc::new(Metrics::default()))
 }
 
-/// Lets an operator work for so many seconds, or until `is_over`; then it is gone, whatever it was doing.
+/// Runs an operator for `seconds` or until `is_over`, then kills it. Returns whether `is_over` held.
 async fn operate(
     cluster: &Cluster,
     may_force: bool,
@@ -53,7 +53,7 @@ async fn operate(
         false
     };
     tokio::select! {
-        // So that a seed tells the same story each time.
+        // A fixed polling order makes each seed reproducible.
         biased;
         () = cluster.live() => unreachable!("it lives for ever"),
         () = controller.lead() => unreachable!("it never ends"),
@@ -95,7 +95,7 @@ fn all(cluster: &Cluster, kind: &str) -> Vec<Value> {
     cluster.with(|world| world.objects.iter().filter_map(of_kind).collect())
 }
 
-/// How everything stands, for who looks at a failure.
+/// Describes the cluster's state, for failure messages.
 fn summary(cluster: &Cluster) -> String {
     let drains = all(cluster, "nodedrains").into_iter().map(|drain| {
         let (name, status) = (&drain["metadata"]["name"], &drain["status"]);
@@ -151,7 +151,7 @@ async fn a_migration_replaces_all_nodes_within_its_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn whatever_fails_and_whenever_it_dies_each_machine_is_replaced_once() {
-    // More of them: SEEDS=100
+    // Set SEEDS=100 to run more seeds.
     let seeds = std::env::var("SEEDS").map_or(6, |seeds| seeds.parse().expect("a number"));
     let first = std::env::var("SEED").map_or(0, |seed| seed.parse().expect("a number"));
     for seed in first..first + seeds {
@@ -198,7 +198,7 @@ async fn what_never_goes_blocks_its_node_only_and_force_ends_it() {
     };
     assert!(operate(&cluster, true, 20_000, stuck).await, "{}", summary(&cluster));
     cluster.with(|world| assert!(world.deleted_by_force.is_empty()));
-    // Now pods may be deleted once the time is over, by an operator that may do so.
+    // The policy now forces deletion after the deadline, but only if the operator is allowed to force.
     let deadline = json!({ "after": "10m", "late": "Force" });
     policy(&cluster, json!({ "provider": "cloud", "deadline": deadline }));
     assert!(!operate(&cluster, false, 3_000, is_completed).await, "it was not allowed to");
@@ -230,7 +230,7 @@ async fn a_provider_that_fails_is_left_alone_and_its_pool_begins_nothing_until_i
         "{condition}"
     );
     cluster.with(|world| {
-        // Ten errors, then seven pauses that grow to ten minutes, then one question each.
+        // Ten errors, then seven backoffs that grow to ten minutes, then one probe per ten minutes.
         assert!((10..30).contains(&world.provider_asked), "asked {} times in an hour", world.provider_asked);
         assert!(world.away_most <= 3, "{} were away at once", world.away_most);
         world.provider_fails = false;
@@ -282,7 +282,7 @@ async fn an_operator_that_only_observes_rests_though_something_is_due() {
     cluster.with(|world| assert!(world.told.iter().any(|line| line.contains("by-me is Done"))));
 }
 
-/// Definitions of other versions admit what this one does not know.
+/// The CRDs of another release may admit objects that this one cannot parse.
 #[tokio::test(start_paused = true)]
 async fn an_object_that_cannot_be_read_hides_no_others() {
     let cluster = Cluster::new(9);
@@ -422,7 +422,7 @@ async fn of_two_replicas_one_works_and_the_other_goes_on_when_it_dies() {
     let (one, other) = if leads(&one) { (one, other) } else { (other, one) };
     assert!(leads(&one) && !leads(&other));
     assert_eq!((one.answer("/readyz").0, other.answer("/readyz").0, one.answer("/livez").0), (200, 200, 200));
-    // It dies without a word, in the middle of its work.
+    // The leader crashes in the middle of its work, without releasing its lease.
     drop(one);
     assert!(!is_completed(&cluster));
     let over = async {

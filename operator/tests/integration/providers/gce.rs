@@ -15,7 +15,7 @@ const REGIONAL: &str = "projects/7/regions/eu/instanceGroupManagers/pool";
 const BEFORE: &str = "2026-12-01T01:02:03.456-08:00";
 const AFTER: &str = "2026-12-17T04:11:00.000-08:00";
 
-/// What the API responds.
+/// The stub's responses, as status and body.
 struct State {
     instance: (u16, Value),
     operation: (u16, Value),
@@ -33,7 +33,7 @@ fn not_found() -> (u16, Value) {
 }
 
 impl Compute {
-    /// With a running instance, created by `group`.
+    /// Starts a stub with one running instance, created by `group`.
     async fn new(group: &str) -> Self {
         let instance = json!({
             "creationTimestamp": BEFORE, "lastStartTimestamp": BEFORE, "status": "RUNNING",

@@ -1,6 +1,8 @@
-//! Those that turn machines off, against stubs of their APIs: what they are asked, word by word, and what is made of their answers.
+//! The providers that terminate machines, against stubs of their APIs: the exact requests, and the handling
+//! of responses.
 //!
-//! Providers see only the environment that a test passes, and every endpoint and metadata address is a stub on loopback.
+//! Providers see only the environment that a test passes, and every endpoint and metadata address is a stub
+//! on loopback.
 
 pub(crate) mod ec2;
 mod exec;
@@ -22,10 +24,10 @@ use operator::provider::{Provider, Providers, Request};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-/// `METHOD /path?query body`, and the headers.
+/// The requests that a stub received, each as `METHOD /path?query body` and its headers.
 type Asked = Arc<Mutex<Vec<(String, http::HeaderMap)>>>;
 
-/// A server that answers each request with what `answer` makes of its text.
+/// Starts an HTTP server that responds with `answer`. Returns its URL and its request log.
 async fn stub(answer: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> (String, Asked) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));

@@ -24,31 +24,32 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) disks: Vec<MemoryDisk>,
     pub(crate) servers: Vec<Option<Server>>,
-    /// How each came to be.
+    /// How each member founded or joined the cluster.
     origins: Vec<Origin>,
-    /// Quotas of members, from their next opening on; none for those that are not here.
+    /// Backend quotas by member, applied at its next start. Unlisted members have none.
     pub(crate) quotas: BTreeMap<u64, i64>,
-    /// The highest cluster version that members allow, from their next opening on; the newest for those that are not here.
+    /// The highest cluster version that each member allows, applied at its next start. Unlisted members allow
+    /// the newest.
     pub(crate) max_versions: BTreeMap<u64, FormatVersion>,
-    /// Bytes of the log kept for members that are away, from the next opening on.
+    /// Bytes of log retained for absent members. Applies from a member's next start.
     pub(crate) kept_log_bytes: u64,
-    /// Interval of comparisons, from the next opening on.
+    /// The interval at which members compare their data. Applies from a member's next start.
     pub(crate) compare_ms: u64,
-    /// Interval of periodic progress notifications, from the next opening on.
+    /// The interval of periodic progress notifications. Applies from a member's next start.
     pub(crate) progress_interval_ms: u64,
-    /// What keeps people from losing the cluster.
+    /// The safety checks for membership changes.
     pub(crate) rules: MemberRules,
-    /// Members go on alone, from their next opening on.
+    /// Whether members start as with `--force-new-cluster`.
     pub(crate) forces_new_cluster: bool,
-    /// How the engines of members are set, from their next opening on.
+    /// Engine options. They apply from a member's next start.
     pub(crate) options: Options,
     /// The shards for the groups other than home, from the next opening on. All members share them.
     pub(crate) spawners: Vec<Spawner>,
     /// The founders' replication factor.
     pub(crate) replication_factor: Option<u32>,
-    /// For the members that are opened from now on.
+    /// Compression options. They apply from a member's next start.
     pub(crate) compression: engine::CompressionOptions,
-    /// The number that each member's store has.
+    /// Each member's store id, which changes when the member is wiped.
     stores: Vec<u64>,
     starts: u64,
 }
@@ -71,12 +72,12 @@ impl Cluster {
         cluster
     }
 
-    /// Members that are still down.
+    /// Creates a cluster without starting its members.
     pub(crate) fn new(members: u64) -> Cluster {
         Cluster::divided(members, &Division::default())
     }
 
-    /// The same, with several raft groups.
+    /// Like `new`, with several raft groups.
     pub(crate) fn divided(members: u64, division: &Division) -> Cluster {
         let origin = |id| Origin {
             division: division.clone(),
@@ -147,7 +148,7 @@ impl Cluster {
             .with_compression(self.compression.clone())
     }
 
-    /// Has a member added, who does not come yet; gives its id.
+    /// Adds a member without starting it. Returns its id.
     pub(crate) async fn add(&mut self, is_learner: bool) -> raft::Result<u64> {
         let leader = self.leader().await;
         let added = MemberChange::Add(Member { is_learner, ..member(self.next_id()) });
@@ -155,12 +156,11 @@ impl Cluster {
         Ok(self.expect(members))
     }
 
-    /// The id of the next member.
     pub(crate) fn next_id(&self) -> u64 {
         self.stores.len() as u64 + 1
     }
 
-    /// Makes room for the next member, which was added to `members`; gives its id.
+    /// Prepares a disk for the next member, which `members` already includes. Returns its id.
     pub(crate) fn expect(&mut self, members: Vec<Member>) -> u64 {
         let id = self.next_id();
         self.origins.push(Origin { member_id: id, founds: false, members, ..self.identity(1).origin });
@@ -170,13 +170,13 @@ impl Cluster {
         id
     }
 
-    /// Lets a member that was added come: it gets what the others have, and starts.
+    /// Installs a snapshot on an added member, and starts it.
     pub(crate) async fn join(&mut self, id: u64) {
         self.copy_to(id).await;
         self.open(id).await;
     }
 
-    /// Gives a member that was added what the others have. May be cut off, and called again.
+    /// Installs a snapshot from the peers on a member. May be cancelled and called again.
     pub(crate) async fn copy_to(&self, id: u64) {
         self.try_copy_to(id).await.expect("the others give it all");
     }
@@ -188,8 +188,8 @@ impl Cluster {
         raft::join(disk, self.options.clone(), &identity, self.dialer(id), 1000).await
     }
 
-    /// Waits until a member knows that it needs a new store, for being too far behind or damaged, and ends it; the others are to
-    /// give it one.
+    /// Waits until a member reports that it is too far behind or corrupt, and stops it. It then needs a
+    /// snapshot.
     pub(crate) async fn give_up(&mut self, id: u64) {
         let ended = tokio::time::timeout(Duration::from_secs(60), self.store(id).failed()).await;
         let needs_one = matches!(ended, Ok(raft::Error::Behind { .. } | raft::Error::Damaged));
@@ -200,7 +200,7 @@ impl Cluster {
         store.give_up(&self.disks[at]).expect("marked");
     }
 
-    /// Marks the store of a member that cannot be opened, for this reason, to be rebuilt.
+    /// Marks a member's store for rebuilding, after it failed to open with `reason`.
     pub(crate) async fn renew(&self, id: u64, reason: &engine::Error) -> raft::Result<bool> {
         let at = usize::try_from(id - 1).expect("small");
         let identity = self.identity(id);
@@ -208,7 +208,7 @@ impl Cluster {
         raft::renew_damaged(&disk, &self.options, &identity, self.dialer(id), 1000, reason).await
     }
 
-    /// Waits until exactly these decide, as each of them knows.
+    /// Waits until each of `voters` sees exactly this set of voters.
     pub(crate) async fn decided_by(&self, voters: &[u64]) {
         let voters: BTreeSet<u64> = voters.iter().copied().collect();
         for _ in 0..2_000 {
@@ -221,7 +221,7 @@ impl Cluster {
         panic!("{voters:?} should decide: {seen:?}");
     }
 
-    /// Loses the data of a member that is down.
+    /// Erases the data of a stopped member.
     pub(crate) fn wipe(&mut self, id: u64) {
         let at = usize::try_from(id - 1).expect("small");
         self.disks[at] = MemoryDisk::new();
@@ -234,7 +234,7 @@ impl Cluster {
         joined.expect("it serves in time").expect("it serves");
     }
 
-    /// Ends a member at once, and its connections.
+    /// Kills a member and closes its connections.
     pub(crate) async fn kill(&mut self, id: u64) {
         self.network.close(&format!("http://m{id}"));
         self.network.cut(id, true);
@@ -250,7 +250,7 @@ impl Cluster {
         &self.server(id).store
     }
 
-    /// The member that leads, as the members that are up know; waits until there is one.
+    /// Waits until a running member considers itself the leader, and returns its id.
     pub(crate) async fn leader(&self) -> u64 {
         for _ in 0..2_000 {
             let up = self.servers.iter().flatten();

@@ -1,4 +1,4 @@
-//! Keys that three raft groups share.
+//! Helpers for clusters whose keyspace is divided among three raft groups.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(crate) fn three() -> Division {
     Division { groups: 3, boundaries: ["b", "c", "d"].map(str::to_owned).into() }
 }
 
-/// Three members with these groups, all of which serve.
+/// Starts three members with three groups, and waits until all serve.
 pub(crate) async fn started() -> Cluster {
     let mut cluster = Cluster::divided(3, &three());
     for id in 1..=3 {
@@ -26,7 +26,7 @@ pub(crate) async fn started() -> Cluster {
     cluster
 }
 
-/// The same at cluster version 3, with leaders as after [`spread`].
+/// Like `started`, at cluster version 3 and with leaders as after [`spread`].
 pub(crate) async fn settled() -> Cluster {
     let cluster = started().await;
     for id in 1..=3 {
@@ -36,7 +36,7 @@ pub(crate) async fn settled() -> Cluster {
     cluster
 }
 
-/// Waits until each group is led by the member that its number says, and home by the first.
+/// Waits until member `g + 1` leads each group `g`. The home group is group 0.
 pub(crate) async fn spread(cluster: &Cluster) {
     for _ in 0..1_000 {
         let groups = cluster.store(1).groups().expect("they are known");
@@ -45,7 +45,7 @@ pub(crate) async fn spread(cluster: &Cluster) {
             return;
         }
         if leaders[0] > 1 {
-            // If it fails, another look tells.
+            // The next iteration retries a failed transfer.
             let _ = cluster.store(leaders[0]).move_leader(1).await;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -69,7 +69,7 @@ pub(crate) async fn told(stream: &mut WatchStream, count: usize) -> Vec<String> 
     told
 }
 
-/// A range goes to another group.
+/// A request to move the range at `key` to group `to`.
 pub(crate) fn to(key: &str, to: u32) -> RangeChange {
     RangeChange::Move { key: bytes(key), to }
 }

@@ -1,4 +1,4 @@
-//! Connections between members, in memory: they can be cut, delayed, held up in one direction, and repeated.
+//! An in-memory peer network. Connections can be cut, delayed, stalled in one direction, and replayed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Du
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// Who hears whom.
+/// A shared handle to the connections between members and their faults.
 #[derive(Clone, Default)]
 pub(crate) struct Network(Arc<Mutex<Wires>>);
 
@@ -22,11 +22,11 @@ struct Wires {
     listening: BTreeMap<String, (u64, Store)>,
     /// Raised to end all connections of a member.
     cuts: BTreeMap<u64, watch::Sender<bool>>,
-    /// From whom to whom nothing gets through. What was sent arrives afterwards, unless the connection ends before.
+    /// Stalled links, as (from, to). Their bytes arrive after the stall, unless the connection closes first.
     held: watch::Sender<BTreeSet<(u64, u64)>>,
     /// One-way delay of the connections of a member.
     delays: watch::Sender<BTreeMap<u64, Duration>>,
-    /// What was said on each connection by who dialled it: from, to, bytes. Only if it is wanted.
+    /// If recording is on, the bytes that the dialer sent on each connection, as (from, to, bytes).
     recorded: Option<Vec<(u64, u64, Said)>>,
 }
 
@@ -91,7 +91,7 @@ impl Network {
         wires.cuts.entry(member).or_insert_with(|| watch::Sender::new(false)).send_replace(cut);
     }
 
-    /// Lets nothing through from one member to another, or all of it again.
+    /// Stalls or resumes the traffic from one member to another.
     pub(crate) fn hold(&self, from: u64, to: u64, hold: bool) {
         self.0.lock().held.send_modify(|held| {
             if hold {
@@ -107,20 +107,21 @@ impl Network {
         self.0.lock().delays.send_modify(|delays| _ = delays.insert(member, one_way));
     }
 
-    /// From now on connections are recorded from their beginning.
+    /// Records all connections that are opened from now on.
     pub(crate) fn record(&self) {
         self.0.lock().recorded = Some(Vec::new());
     }
 
-    /// What `from` said to `to` on each connection that was recorded.
+    /// The bytes that `from` sent to `to` on each recorded connection.
     pub(crate) fn said(&self, from: u64, to: u64) -> Vec<Vec<u8>> {
         let wires = self.0.lock();
         let recorded = wires.recorded.iter().flatten();
         recorded.filter(|(f, t, _)| (*f, *t) == (from, to)).map(|(_, _, said)| said.lock().clone()).collect()
     }
 
-    /// Says `hello` to a member on a connection of its own, and once that is answered the rest; ends when the member ends it,
-    /// or after `patience`. Gives whether the member did, and how many bytes came back.
+    /// Connects to a member, sends `hello`, waits for the response, and sends `rest`. Then waits up to
+    /// `patience` for the member to close the connection. Returns whether it did, and the number of bytes
+    /// received.
     pub(crate) async fn say(&self, to: u64, hello: &[u8], rest: &[u8], patience: Duration) -> (bool, usize) {
         let store = self.0.lock().listening.values().find(|(id, _)| *id == to).expect("it is up").1.clone();
         let (near, far) = tokio::io::duplex(256 * 1024);
@@ -141,7 +142,7 @@ impl Network {
             }
         };
         let speaking = async {
-            // It may end the connection before it has heard all.
+            // The member may close the connection before it has read everything.
             let _ = writer.write_all(hello).await;
             welcome.notified().await;
             let _ = writer.write_all(rest).await;

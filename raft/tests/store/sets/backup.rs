@@ -12,7 +12,7 @@ use super::{move_range, refusal, six, start};
 use crate::harness::cluster::Cluster;
 use crate::harness::{Server, bytes, config, put, small};
 
-/// What a member has now.
+/// Flushes a member, and returns a copy of its disk.
 async fn checkpoint(cluster: &Cluster, member: u64) -> MemoryDisk {
     cluster.store(member).flush().await.expect("flushed");
     cluster.disks[member as usize - 1].crash(1)

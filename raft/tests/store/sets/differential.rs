@@ -106,7 +106,7 @@ impl Requests {
     }
 }
 
-/// The rows in small pieces, with the count and what the limit cut off. The size that is announced must be theirs.
+/// Reads a range in small chunks, and checks the announced size. Returns the rows, the count and `more`.
 async fn list(store: &Store, range: Range) -> raft::Result<(Vec<KeyValue>, i64, bool)> {
     let mut pieces = match store.range_read(range).await?.answer {
         RangeRead::Whole(whole) => return Ok((whole.kvs, whole.count, whole.more)),

@@ -1,4 +1,4 @@
-//! The events that sets and moves leave.
+//! The event log's entries for replica sets and moves.
 
 use std::time::Duration;
 

@@ -19,7 +19,8 @@ fn if_x_is(value: &str, success: Vec<TxnOp>, failure: Vec<TxnOp>) -> Txn {
     txn(vec![compare("x", CompareResult::Equal, CompareTarget::Value(bytes(value)))], success, failure)
 }
 
-/// Runs `request` while a follower in set 0, which it is given, does not reach set 1. Meanwhile `event` happens.
+/// Runs `request` on a follower in set 0 whose traffic to set 1 is stalled, and runs `event` during the
+/// stall.
 async fn delayed<T>(
     cluster: &Cluster,
     request: impl AsyncFnOnce(&raft::Store) -> T,

@@ -21,7 +21,7 @@ struct Twins {
     single: Server,
 }
 
-/// All that a hash or a snapshot reads.
+/// Everything that a hash or a snapshot reads.
 #[derive(Debug, PartialEq)]
 struct Read {
     /// The revision that it ends with, the newest one, and the compaction revision.
@@ -92,7 +92,7 @@ impl Twins {
     }
 
     async fn caught_up(&self, member: u64) -> &Store {
-        // A linearizable read.
+        // A linearizable read brings the member up to date.
         self.cluster.server(member).get("a", 0).await;
         self.cluster.store(member)
     }

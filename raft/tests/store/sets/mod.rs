@@ -32,7 +32,7 @@ pub(crate) fn unstarted() -> Cluster {
     cluster
 }
 
-/// The same, once all serve.
+/// Starts the six members of `unstarted`, and waits until all serve.
 pub(crate) async fn six() -> Cluster {
     start(unstarted()).await
 }

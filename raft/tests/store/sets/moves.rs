@@ -1,4 +1,4 @@
-//! Ranges on their way between two sets: pacing, failures, draining, and the space that comes back.
+//! Range moves between two sets: pacing, failures, draining, and reclaimed space.
 
 use std::time::Duration;
 

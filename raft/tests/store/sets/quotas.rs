@@ -1,4 +1,4 @@
-//! Quotas by prefix are the cluster's, wherever their keys are.
+//! Prefix quotas apply to the whole cluster, whichever sets hold their keys.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ async fn usage(store: &Store) -> (u64, u64, bool) {
     (usage.keys, usage.bytes, usage.is_exact)
 }
 
-/// With a new lease, so that the home leader evaluates it.
+/// Puts `key` with a new lease, so that the home leader evaluates the put.
 async fn leased_put(cluster: &Cluster, key: &str, lease: i64) -> raft::Result<()> {
     cluster.server(1).grant(lease, 600).await;
     cluster.store(1).put(Put { lease, ..put(key, "v") }).await.map(drop)

@@ -11,7 +11,7 @@ use super::{grow, six, start, unstarted, until};
 use crate::harness::cluster::Cluster;
 use crate::harness::{bytes, config, put, small};
 
-/// Writes more than the log is kept for to the keys with `prefix`, and compacts.
+/// Overwrites keys under `prefix` with more data than the log retains, and compacts.
 async fn outrun(cluster: &Cluster, prefix: &str) {
     let value = "v".repeat(32 * 1024);
     for _ in 0..2 {

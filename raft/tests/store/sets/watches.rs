@@ -125,7 +125,7 @@ async fn watches_follow_moves_there_and_back_live_and_from_the_past() {
             move_range(&cluster, "k", *group).await;
         }
         let (server, value, began) = (cluster.server(1), step.to_string(), Instant::now());
-        // Every other one is in the home log.
+        // Every second write goes through the home log.
         let revision = put_all(server, &["k", "a"][..1 + step % 2], &value).await;
         want.push(format!("k@{revision} {previous}>{value}"));
         previous = value;

@@ -1,5 +1,5 @@
-//! Every flag of etcd, one by one: known here, of the same type and default, and honest about what it does, whether it
-//! comes as a flag, as a variable or from a file.
+//! Checks that each of etcd's flags is accepted with the same type and default, and has the effect that its
+//! help states, whether it is set on the command line, in the environment or in a file.
 
 use clap::CommandFactory;
 
@@ -8,7 +8,7 @@ use crate::config::flags::{Flags, IGNORED, OWN_SECTION};
 use crate::config::support::no_effect_reason;
 use crate::values::{Kind, kind_of};
 
-/// See the file's first lines.
+/// etcd's flags, one per line. The file's header describes it.
 const ETCDS: &str = include_str!("etcd-flags.txt");
 
 /// Name, Go type and default of each of etcd's flags.
@@ -72,7 +72,7 @@ fn no_flag_is_taken_for_etcds() {
     }
 }
 
-/// A value that is not the default, for flags that take not just any of their type.
+/// Valid non-default values, for flags that do not accept every value of their type.
 const SAMPLES: [(&str, &str); 31] = [
     ("advertise-client-urls", "http://h:1"),
     ("auth-token", "jwt,sign-method=HS256,priv-key=/k"),
@@ -107,7 +107,7 @@ const SAMPLES: [(&str, &str); 31] = [
     ("cipher-suites", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"),
 ];
 
-/// What else must be set for the flag to be allowed, as a flag and as the file has it.
+/// The other settings that `flag` requires.
 fn company(flag: &str) -> &'static [(&'static str, &'static str)] {
     match flag {
         "listen-client-urls" => &[("advertise-client-urls", "http://h:1")],
@@ -120,7 +120,7 @@ fn company(flag: &str) -> &'static [(&'static str, &'static str)] {
     }
 }
 
-/// What becomes of a setting.
+/// Whether an accepted setting has an effect.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Works,
@@ -159,7 +159,8 @@ fn every_flag_does_what_help_says_of_it_from_every_source() {
         kind_of(argument.unwrap_or_else(|| panic!("--{flag} is no flag")))
     };
     for (flag, go, default) in etcds() {
-        // The first two are about the program, the last has one value that etcd takes: its default.
+        // `config-file` and `version` are not server settings, and etcd accepts only the default for
+        // `discovery-fallback`.
         if go == "flags.IgnoredFlag" || matches!(flag, "config-file" | "version" | "discovery-fallback") {
             continue;
         }

@@ -1,4 +1,5 @@
-//! TLS for clients and between members: when there is any, what is in it, and what is refused.
+//! TLS configuration for clients and peers: when it is enabled, the resulting settings, and invalid
+//! combinations.
 
 use super::*;
 use crate::tls::{AllowedNames, Certificate, PemFiles};

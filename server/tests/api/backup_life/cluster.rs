@@ -17,7 +17,7 @@ use crate::common::program::port;
 
 /// Segment files that a member keeps for reuse.
 pub(super) const SPARE_SEGMENTS: usize = 2;
-/// How long anything may take.
+/// The timeout for any single step.
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The error of the members' clocks.
@@ -56,7 +56,7 @@ pub(super) struct Cluster {
     root: PathBuf,
     groups: usize,
     pub(super) segment_bytes: u32,
-    /// For clients and for peers.
+    /// Each member's client port and peer port.
     ports: Vec<[u16; 2]>,
     states: Vec<State>,
 }
@@ -79,7 +79,7 @@ impl Cluster {
         self.root.join(format!("m{n}"))
     }
 
-    /// For member `n` of `members`.
+    /// The settings of member `n` in a cluster of `members`.
     pub(super) fn settings(&self, n: usize, members: &[usize], flags: &str) -> Settings {
         let cluster: Vec<_> = members.iter().map(|n| format!("m{n}={}", self.peer_url(*n))).collect();
         let (client, peer) = (format!("http://127.0.0.1:{}", self.ports[n][0]), self.peer_url(n));

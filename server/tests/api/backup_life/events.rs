@@ -1,4 +1,4 @@
-//! The events of a life. Each begins and ends with all members serving.
+//! The random events of a run. Each begins and ends with all members serving.
 
 use std::num::NonZeroUsize;
 use std::os::unix::fs::FileExt as _;
@@ -107,7 +107,7 @@ impl Life {
                 Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() })
             }
         };
-        // So that a retry writes nothing.
+        // The comparison makes retries idempotent.
         let unchanged = pb::Compare {
             key: key.clone(),
             target: pb::compare::CompareTarget::Mod.into(),
@@ -435,7 +435,7 @@ impl Life {
         self.backup(n).await;
     }
 
-    /// Any byte of the location rots for a while.
+    /// Temporarily corrupts a random byte in the backup location.
     fn rot_location(&mut self) {
         let (mut all, (file, offset)) =
             (files(&self.location()), (self.random.usize(..), self.random.usize(..)));

@@ -23,7 +23,7 @@ use model::Model;
 
 /// The hard limit on open files, for all members and tools of a seed together.
 const DESCRIPTORS_MAX: usize = 512;
-/// Events of one seed.
+/// The number of events per seed.
 const EVENTS: usize = 30;
 
 /// Each seed runs in a process of its own, which has its own clocks and limit on open files.

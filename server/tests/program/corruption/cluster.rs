@@ -80,7 +80,7 @@ impl Cluster {
         ([127, 0, 0, 1], self.ports[n][0]).into()
     }
 
-    /// Retries, since the leader may change.
+    /// Puts a key with retries, since the leader may change.
     pub(super) async fn put(&mut self, n: usize, key: String, value: String) {
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         let mut kv = KvClient::new(Connection::new(self.address(n)).await);

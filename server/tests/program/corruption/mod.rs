@@ -68,7 +68,7 @@ async fn a_leader_repairs_the_entry_that_a_follower_needs() {
     let mut cluster = Cluster::found();
     cluster.stop(2);
     cluster.put_secrets(0..100).await;
-    // Either may lead.
+    // Corrupt both members, since either may be the leader.
     for n in [0, 1] {
         Fault::FlippedBit.inject(&cluster.place(n, ".seg", 10 + n));
     }

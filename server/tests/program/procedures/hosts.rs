@@ -21,7 +21,7 @@ const FLAGS: &str = "--log-segment-bytes=1MiB --memtable-bytes=128KiB --kept-log
 
 pub(super) struct Hosts {
     running: [Option<(Running, Lines)>; 5],
-    /// For clients and for peers.
+    /// Each member's client port and peer port.
     ports: [[u16; 2]; 5],
     root: tempfile::TempDir,
 }
@@ -39,7 +39,7 @@ impl Drop for Hosts {
 }
 
 impl Hosts {
-    /// Without a member.
+    /// Reserves ports and a directory, without starting a member.
     pub(super) fn new() -> Hosts {
         let ports = [(); 5].map(|()| [port(), port()]);
         Hosts { running: Default::default(), ports, root: tempfile::tempdir().unwrap() }

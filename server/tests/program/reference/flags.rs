@@ -1,4 +1,4 @@
-//! flags.md, from `keelson --help`.
+//! Generates flags.md from `keelson --help`.
 
 use super::{check_page, code, header, help, row};
 

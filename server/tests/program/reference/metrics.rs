@@ -1,4 +1,4 @@
-//! metrics.md, from the `/metrics` of a member of a two-member cluster.
+//! Generates metrics.md from the `/metrics` of a member of a two-member cluster.
 
 #![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
 

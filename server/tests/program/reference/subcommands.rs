@@ -1,4 +1,4 @@
-//! subcommands.md, from the `--help` of each subcommand.
+//! Generates subcommands.md from the `--help` of each subcommand.
 
 use server::config::COMMANDS;
 

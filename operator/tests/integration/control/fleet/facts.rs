@@ -53,11 +53,11 @@ pub(super) struct Facts {
     pub(super) now: i64,
     pub(super) cluster_limit: Limit,
     pub(super) pools: Vec<Pool>,
-    /// Indexed like `pools`.
+    /// The node group of each pool, indexed like `pools`.
     pub(super) groups: Vec<Group>,
     /// By node name, which is also the provider ID.
     pub(super) machines: BTreeMap<String, Machine>,
-    /// From these times on, no fault of the API server or a takeover, and none of the provider, excuses a delay.
+    /// The times from which API server faults or takeovers, and provider faults, no longer excuse a delay.
     pub(super) api_recovered: i64,
     pub(super) provider_recovered: i64,
     /// How often each event and check occurred.

@@ -171,7 +171,7 @@ impl Pool {
         }
     }
 
-    /// As users write it. A kubelet reports it with a leading `v`.
+    /// The version as users write it. A kubelet reports it with a leading `v`.
     pub(super) fn version(&self, release: u32) -> String {
         format!("1.31.{release}{}", self.version_suffix)
     }

@@ -42,7 +42,7 @@ enum Event {
 
 pub(super) struct Scenario {
     rng: Rng,
-    /// By time, with the pool's index.
+    /// Scheduled events by time, each with its pool's index.
     events: BTreeMap<i64, Vec<(usize, Event)>>,
     launched: usize,
     /// Since when the provider has failed without a recovery.
@@ -96,7 +96,7 @@ impl Scenario {
         self.events.keys().next().copied()
     }
 
-    /// Carries out what is due.
+    /// Carries out the events that are due.
     pub(super) fn step(&mut self, facts: &mut Facts, world: &mut World) {
         for name in world.terminated.values() {
             self.replace(facts, name);

@@ -1,5 +1,5 @@
-//! What works behind the API server, once a second: pods end and are made again, find nodes and become ready; budgets are
-//! counted; machines end and others come.
+//! The simulated controllers, which run once a second. They terminate, recreate and schedule pods, mark them
+//! ready, update PDBs, and replace machines.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ pub(crate) fn ready(is: bool) -> Value {
 }
 
 impl World {
-    /// A node with a machine that has just started.
+    /// Adds a node whose machine has just booted.
     pub(crate) fn add_node(&mut self, name: &str, labels: &Value, kernel: &str, machine: &str) {
         let taints = json!([{ "key": "example.com/theirs", "effect": "PreferNoSchedule" }]);
         let node = json!({
@@ -34,7 +34,7 @@ impl World {
         self.put(&Id::new("nodes", "", name), node);
     }
 
-    /// So many pods of an app, of which at most `unavailable` may be away.
+    /// Runs `replicas` pods of an app, with a PDB that allows `unavailable` disruptions.
     pub(crate) fn run(&mut self, app: &str, replicas: usize, unavailable: i64) {
         self.replicas.insert(app.to_owned(), replicas);
         let spec = json!({ "maxUnavailable": unavailable, "selector": { "matchLabels": { "app": app } } });
@@ -44,7 +44,7 @@ impl World {
         );
     }
 
-    /// A volume of each node, as if a pod there used it.
+    /// Attaches a volume to each node, as if a pod there used it.
     pub(crate) fn attach_volumes(&mut self) {
         for (node, _) in self.all("nodes") {
             let source = json!({ "persistentVolumeName": format!("volume-of-{}", node.name) });
@@ -53,7 +53,7 @@ impl World {
         }
     }
 
-    /// Volumes follow the pods that used them, a while later.
+    /// Detaches the volumes of nodes without pods, after a random delay.
     fn detach_volumes(&mut self) {
         let pods = self.all("pods");
         for (id, attachment) in self.all("volumeattachments") {
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// The provider is told to turn a machine off.
+    /// Handles a termination request to the provider. Returns the HTTP status.
     pub(super) fn terminate(&mut self, asked: &Value) -> u16 {
         self.provider_asked += 1;
         self.provider_request = asked.clone();
@@ -209,7 +209,7 @@ impl World {
         if self.ends.contains_key(&machine) { 202 } else { 200 }
     }
 
-    /// A group of machines replaces each that is gone.
+    /// Terminates the machines that are due, and replaces them as a node group would.
     pub(crate) fn end_machines(&mut self) {
         let now = self.now();
         let over: Vec<String> =
@@ -221,14 +221,14 @@ impl World {
             self.created += 1;
             let new = format!("machine-{}", self.created);
             if self.reuses_names {
-                // The kubelet of the new machine finds the node of the old one, with all that is written on it.
+                // The new kubelet takes over the old Node object, including its taints and annotations.
                 node["spec"]["providerID"] = new.as_str().into();
                 node["status"]["nodeInfo"]["bootID"] = format!("{new}-boot").into();
                 node["status"]["nodeInfo"]["kernelVersion"] = self.kernel.into();
                 self.put(&id, node);
             } else {
                 if self.never_ends.is_empty() && self.chance.bool() {
-                    // Else the operator is to see to it.
+                    // Sometimes the cloud deletes the Node. Otherwise the operator must.
                     self.take(&id);
                 } else {
                     node["status"]["conditions"] = ready(false);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::World;
 
-/// Where an object is.
+/// The address of an object in the API.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id {
     pub(crate) kind: String,
@@ -45,7 +45,7 @@ pub(crate) fn failure(code: u16, reason: &str, message: &str) -> Value {
     })
 }
 
-/// RFC 7386.
+/// Applies a JSON merge patch (RFC 7386).
 pub(crate) fn merge(into: &mut Value, patch: &Value) {
     let Value::Object(changes) = patch else {
         *into = patch.clone();
@@ -72,7 +72,7 @@ fn conflict(message: &str) -> (u16, Value) {
 }
 
 impl World {
-    /// Stores an object, and tells watches.
+    /// Stores an object, and records a watch event.
     pub(crate) fn put(&mut self, id: &Id, mut object: Value) {
         self.version += 1;
         let happened = if self.objects.contains_key(id) { "MODIFIED" } else { "ADDED" };
@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    /// Lines for a watch, and the version up to which they tell.
+    /// Returns the watch events after `from` as JSON lines, and the resource version that they reach.
     pub(super) fn since(&self, kind: &str, from: u64) -> (String, u64) {
         let start = self.history.partition_point(|(version, ..)| *version <= from);
         let news = self.history[start..].iter().filter(|(_, _, id, _)| id.kind == kind);
@@ -130,7 +130,7 @@ impl World {
                     return conflict("it exists already");
                 }
                 let mut new = body.clone();
-                // It has a path of its own.
+                // The status can only be written through its subresource.
                 new.as_object_mut().expect("an object").remove("status");
                 self.put(&object, new);
                 (201, self.objects[&object].clone())
@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    /// What the operator must never do to a node.
+    /// Panics if the operator makes a forbidden change to a node.
     fn check(&self, id: &Id, old: &Value, new: &Value) {
         if id.kind == "nodes" {
             let theirs = |node: &Value| {
@@ -211,7 +211,7 @@ impl World {
         (200, old)
     }
 
-    /// Tells a pod to end within so many seconds.
+    /// Starts a pod's termination, with a grace period in seconds.
     fn end(&mut self, id: &Id, grace: u64) {
         let mut pod = self.objects[id].clone();
         if pod["metadata"]["deletionTimestamp"].is_null() {

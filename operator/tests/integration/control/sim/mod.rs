@@ -1,7 +1,7 @@
-//! A cluster in the process: an API server that a real client talks to, and what works behind one: scheduler, kubelets,
-//! controllers, and a provider of machines. Time is tokio's, and paused, so hours take a moment.
+//! An in-process cluster: an API server for a real client, with a simulated scheduler, kubelets, controllers
+//! and machine provider. Tokio's clock is paused, so hours pass in a moment.
 //!
-//! Whatever the operator must never do is checked where it would be done.
+//! The request handlers assert that the operator does nothing forbidden.
 
 mod actors;
 mod api;
@@ -27,14 +27,14 @@ type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 pub(crate) use actors::{is_ready, ready};
 pub(crate) use api::{Id, failure, merge};
 
-/// What it was like at the begin of all.
+/// The wall-clock time at which the simulation starts.
 pub(crate) const BEGIN: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
-/// All that there is.
+/// The whole state of the simulated cluster.
 pub(crate) struct World {
     pub(crate) objects: BTreeMap<Id, Value>,
     pub(crate) version: u64,
-    /// Changes by version, with the kind and what happened.
+    /// All changes, as resource version, watch event type, object id and object.
     pub(crate) history: Vec<(u64, &'static str, Id, Value)>,
     start: Instant,
     /// How far the wall clock has been set ahead of tokio's.
@@ -44,7 +44,7 @@ pub(crate) struct World {
     /// How long watch events are in transit.
     pub(crate) watch_delay: Duration,
     pub(crate) chance: fastrand::Rng,
-    /// Of a hundred calls, so many fail, and so many again succeed without an answer.
+    /// The percentage of calls that fail. The same percentage succeed but lose their response.
     pub(crate) faults: u32,
     /// The API server responds with 429 to the requests that this selects.
     pub(crate) throttles: fn(&Method, &Id) -> bool,
@@ -53,18 +53,18 @@ pub(crate) struct World {
     /// How long the response to a list of nodes is in transit.
     pub(crate) node_list_delay: Duration,
     pub(crate) replicas: BTreeMap<String, usize>,
-    /// Machines that end, by their names at the provider, with the time.
+    /// When each terminating machine will be gone, by provider ID.
     ends: BTreeMap<String, Timestamp>,
     pub(crate) terminated: BTreeMap<String, String>,
     /// New machines get the names of old ones.
     pub(crate) reuses_names: bool,
     /// Replacements with new names register as nodes.
     pub(crate) replacements_join: bool,
-    /// The provider answers nothing but errors.
+    /// Every request to the provider fails.
     pub(crate) provider_fails: bool,
-    /// How often it was asked.
+    /// The number of requests to the provider.
     pub(crate) provider_asked: u32,
-    /// Its latest request.
+    /// The latest request to the provider.
     pub(crate) provider_request: Value,
     /// The app whose pods an admission webhook lets nobody evict.
     pub(crate) denied: &'static str,
@@ -80,15 +80,15 @@ pub(crate) struct World {
     pub(crate) undeletable: &'static str,
     pub(crate) kernel: &'static str,
     created: u64,
-    /// Most nodes that could not take pods at one time.
+    /// The peak number of nodes that could not take pods.
     pub(crate) away_most: usize,
     pub(crate) deleted_by_force: BTreeSet<String>,
     pub(crate) calls: BTreeMap<String, usize>,
-    /// What the operator has told people.
+    /// The operator's log lines.
     pub(crate) told: Vec<String>,
 }
 
-/// Shared by all who talk to it.
+/// A shared handle to the simulated cluster.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     world: Arc<Mutex<World>>,
@@ -144,7 +144,7 @@ impl Cluster {
         result
     }
 
-    /// Lets everything behind the API server work, for ever.
+    /// Runs the simulated controllers. Never returns.
     pub(crate) async fn live(&self) {
         loop {
             self.with(World::tick);
@@ -178,7 +178,7 @@ impl Cluster {
         Client::new(service, "default")
     }
 
-    /// Fails instead of answering, now and then.
+    /// Simulates a lost connection, at the configured fault rate.
     fn lose(&self, may_be_lost: bool) -> Result<(), tower::BoxError> {
         let is_lost = self.with(|world| world.chance.u32(0..100) < world.faults);
         if is_lost && may_be_lost { Err("the connection is lost".into()) } else { Ok(()) }
