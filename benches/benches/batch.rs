@@ -1,4 +1,4 @@
-//! The batch codec: what an entry of the log says, written once and read by every replica.
+//! Encoding and decoding of batches, the log entries that are written once and read by every replica.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -73,7 +73,8 @@ fn tables() -> Node {
     node
 }
 
-/// As [`tables`]; behind these keys are four times as many that were put since, in the memtable. With the revision before them.
+/// As [`tables`], followed by four times as many newer keys in the memtable. Also returns the revision before
+/// those.
 fn tables_before_newer() -> (Node, i64) {
     let mut node = tables();
     let revision = node.engine.revision();
@@ -129,7 +130,7 @@ fn scan_500(node: Node) -> Node {
     node
 }
 
-// A step of a long list: all that was put since it began is newer.
+// One step of a long list, which must skip everything written since the list began.
 #[library_benchmark]
 #[bench::before_newer(setup = tables_before_newer)]
 fn scan_50_old((node, revision): (Node, i64)) -> Node {

@@ -18,7 +18,7 @@ fn new_log() -> Log {
     let disk = MemoryDisk::new();
     Log::create(&disk).expect("an empty disk");
     let log = Log::open(Arc::new(disk), LogOptions::default(), None).expect("a new log");
-    // The first frame makes the file and gives it room for all that follow here.
+    // The first frame creates the file, and allocates space for all measured frames.
     log.append([record(1, &Bytes::from_static(b"first"))]).expect("memory only");
     log.commit_step().expect("the disk works");
     log

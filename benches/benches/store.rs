@@ -85,7 +85,7 @@ fn put(number: u64) -> Put {
     Put { key: data::key(number), value: data::value(number), ..Put::default() }
 }
 
-/// Who has many roles.
+/// The user with many roles.
 const USER: &str = "many";
 
 /// Turns authentication on, with a user who has 100 roles of 100 permissions each.

@@ -1,7 +1,6 @@
-//! One layer beside two: the engine, and the two-layer design on sled, doing the same on the same disk.
+//! Compares the engine with the two-layer design on sled, with the same operations on the same disk.
 //!
-//! A put is durable when it returns: the engine commits a frame, sled flushes; both with an fdatasync. Reads find everything in memory or in the
-//! system's cache.
+//! In both, a put returns after an fdatasync. Reads are served from memory or the page cache.
 
 use std::hint::black_box;
 use std::path::Path;

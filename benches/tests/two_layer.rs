@@ -1,4 +1,4 @@
-//! The two-layer baseline gives the right answers: what it is slower or faster at, it must also do.
+//! Checks that the two-layer baseline returns correct results, so that comparing its speed is fair.
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,7 @@ const TABLE: redb::TableDefinition<&[u8], &[u8]> = redb::TableDefinition::new("d
 impl Engine {
     pub(crate) const ALL: [Engine; 4] = [Engine::Keelson, Engine::Fjall, Engine::Redb, Engine::Sled];
 
-    /// With the version that Cargo.toml pins.
+    /// The engine's name, with the version that Cargo.toml pins.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Engine::Keelson => "Keelson",

@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 
-/// Bytes of a key.
 pub(crate) const KEY_BYTES: usize = 60;
-/// Bytes of a value.
 pub(crate) const VALUE_BYTES: usize = 1024;
 
 /// Key number `number`; numbers and keys have the same order.

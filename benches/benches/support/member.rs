@@ -36,7 +36,7 @@ const KEYS: usize = 1024;
 /// Longer than a member holds events back.
 const SILENCE: Duration = Duration::from_millis(20);
 
-/// The load that the member takes itself to be under.
+/// The request rate that is simulated for the member's accounting.
 const REQUESTS_PER_SECOND: usize = 20_000;
 
 /// Runs the storage's background work as tasks.

@@ -1,5 +1,5 @@
-//! An engine with a minimal owner: evaluates puts, appends them as one batch, commits, applies. What the raft layer does,
-//! without raft: the price of the engine alone.
+//! Drives an engine as the raft layer does: evaluates puts, appends them as one batch, commits and applies.
+//! There is no raft, so this measures the engine alone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,6 @@ const GROUP: u32 = 1;
 
 /// An engine and the index of its last entry.
 pub(crate) struct Node {
-    /// The engine.
     pub(crate) engine: Engine,
     index: u64,
 }

@@ -13,7 +13,7 @@
 use std::fs::File;
 use std::path::Path;
 
-/// The store.
+/// A versioned key-value store on two sled trees.
 pub(crate) struct TwoLayer {
     db: sled::Db,
     /// The file that sled writes: see [`TwoLayer::sync`].
@@ -90,7 +90,7 @@ impl TwoLayer {
         Ok(revision)
     }
 
-    /// Deletes a key; whether there was one.
+    /// Deletes a key. Returns whether it existed.
     pub(crate) fn delete(&mut self, key: &[u8]) -> sled::Result<bool> {
         let Some(known) = self.index.get(key)? else { return Ok(false) };
         if parse(&known).1 {
@@ -103,14 +103,14 @@ impl TwoLayer {
         Ok(true)
     }
 
-    /// Makes durable what was written, as the engine does: sled alone hands its writes to the disk by `sync_file_range`, which
-    /// leaves them in the disk's own cache and the file's new length nowhere.
+    /// Makes all writes durable, as the engine does. sled only calls `sync_file_range`, which neither flushes
+    /// the disk's cache nor persists the file's length.
     pub(crate) fn sync(&self) -> sled::Result<()> {
         self.db.flush()?;
         Ok(self.file.sync_data()?)
     }
 
-    /// The value of a key, now.
+    /// The current value of a key.
     pub(crate) fn get(&self, key: &[u8]) -> sled::Result<Option<sled::IVec>> {
         let Some(known) = self.index.get(key)? else { return Ok(None) };
         match parse(&known) {
@@ -119,7 +119,7 @@ impl TwoLayer {
         }
     }
 
-    /// Calls `each` with the live rows of `start..end` in order until it says that it has enough.
+    /// Calls `each` with the live rows of `start..end` in order, until it returns false.
     fn walk(
         &self,
         start: &[u8],

@@ -1,4 +1,4 @@
-//! The background works: what each needs beforehand and what one piece of it is.
+//! The kinds of background work: the data that each needs, and what one step of it does.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -16,21 +16,20 @@ use crate::load::payload::{Keys, Values, slot_random};
 use crate::load::work::Fill;
 use crate::rounds::server::head_revision;
 
-/// All keys of the background begin so.
+/// The prefix of all keys that the background work uses.
 const PREFIX: &str = "/beside/";
-/// Bytes of a key.
 const KEY_BYTES: usize = 60;
-/// Keys of a transaction while preparing.
+/// Keys per transaction during the preparation.
 const KEYS_PER_TXN: u64 = 64;
-/// Different keys of a history; more changes than that go over them again.
+/// The number of distinct keys in a history. Further changes overwrite them.
 const HISTORY_KEYS: u64 = 100_000;
-/// A piece of doing nothing.
+/// The duration of an idle step.
 const IDLE_PIECE: Duration = Duration::from_secs(1);
-/// A store that was compacted and has not become smaller for so long has given back what it can.
+/// A compaction counts as finished once the store has not shrunk for this long.
 const SHRINKS_WITHIN: Duration = Duration::from_secs(1);
-/// How often its size is looked at.
+/// The interval at which the store's size is polled.
 const SIZE_GLANCE: Duration = Duration::from_millis(100);
-/// A lease that does not end by itself.
+/// Long enough that no lease expires during a run.
 const TTL_SECONDS: i64 = 86_400;
 
 /// A background work.
@@ -75,28 +74,25 @@ impl Kind {
         }
     }
 
-    /// How much of it, if nothing is said.
+    /// The default for `--amount`.
     pub(crate) fn amount_default(self) -> u64 {
         if self == Kind::CatchUp { 500_000 } else { 100_000 }
     }
 }
 
-/// How a store is prepared.
+/// The kind and size of the background work.
 #[derive(Debug, Clone)]
 pub(crate) struct Amount {
-    /// What for.
     pub(crate) kind: Kind,
-    /// Keys or changes.
+    /// The number of keys, or of changes for the kinds that need a history.
     pub(crate) amount: u64,
-    /// Pieces of work wanted, of those kinds that use up what was prepared.
+    /// The number of steps, for the kinds that consume their prepared data.
     pub(crate) pieces: u32,
-    /// Bytes of a value.
     pub(crate) value_bytes: usize,
-    /// Seed of values.
     pub(crate) seed: u64,
 }
 
-/// One piece of work.
+/// One step of background work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Revoke { lease: i64 },
@@ -110,10 +106,10 @@ enum Piece {
     Nothing,
 }
 
-/// A prepared background.
+/// Background work whose data has been written.
 #[derive(Debug, Clone)]
 pub(crate) struct Background {
-    /// Used up from the end; the last one stays if `endless`.
+    /// The remaining steps, taken from the end. If `endless`, the last one repeats.
     pieces: Vec<Piece>,
     endless: bool,
 }
@@ -147,10 +143,10 @@ async fn write(
     }
 }
 
-/// Writes what the work needs.
+/// Writes the data that the work needs.
 ///
 /// # Errors
-/// As the calls'.
+/// If a request fails.
 pub(crate) async fn prepare(endpoint: &Endpoint, amount: &Amount) -> Result<Background, Failure> {
     let mut connection = Connection::open(endpoint).await?;
     let before = head_revision(endpoint).await?;
@@ -212,10 +208,10 @@ pub(crate) async fn prepare(endpoint: &Endpoint, amount: &Amount) -> Result<Back
 }
 
 impl Background {
-    /// Does the next piece of work; whether there was one.
+    /// Runs the next step. Returns false if none is left.
     ///
     /// # Errors
-    /// As the calls'.
+    /// If a request fails.
     pub(crate) async fn step(&mut self, connection: &mut Connection) -> Result<bool, Failure> {
         let Some(piece) = (if self.endless { self.pieces.last().cloned() } else { self.pieces.pop() }) else {
             return Ok(false);
@@ -249,7 +245,7 @@ impl Background {
             }
             Piece::Checkpoint => {
                 connection.drain(path::CHECKPOINT, frame(&())).await?;
-                // What it leaves to be done, such as the next segment's file, belongs to it.
+                // Include the checkpoint's follow-up work, such as creating the next segment.
                 tokio::time::sleep(IDLE_PIECE).await;
             }
             Piece::Nothing => tokio::time::sleep(IDLE_PIECE).await,
@@ -258,10 +254,10 @@ impl Background {
     }
 }
 
-/// Waits until the store gets no smaller: the work of a compaction may go on when it has answered.
+/// Waits until the store stops shrinking, because a compaction may continue after its response.
 ///
 /// # Errors
-/// As the calls'.
+/// If a request fails.
 pub(crate) async fn space_is_back(connection: &mut Connection) -> Result<(), Failure> {
     let (mut least, mut since) = (i64::MAX, clock::now());
     while clock::now().saturating_duration_since(since) < SHRINKS_WITHIN {
@@ -276,7 +272,7 @@ pub(crate) async fn space_is_back(connection: &mut Connection) -> Result<(), Fai
     Ok(())
 }
 
-/// Watches from revision `from` on until `changes` have come.
+/// Watches from revision `from` until `changes` events have arrived.
 async fn catch_up(connection: &mut Connection, from: i64, changes: u64) -> Result<(), Failure> {
     let (_requests, mut answers) = watch(connection, WatchCreateRequest::prefix(PREFIX, from)).await?;
     let mut told = 0;

@@ -1,11 +1,11 @@
-//! Puts beside background work: what a big list, the end of a lease, a watcher that catches up or a compaction does to
-//! everybody else's latency, against an idle window of the same run.
+//! Put latency during background work, such as a large list, a lease revocation, a watcher's catch-up or a
+//! compaction, compared with an idle window of the same run.
 //!
-//! The puts are an open loop that runs through both windows. A put counts as *beside* if it was meant to start
-//! while the background was at work, and as *idle* if it was meant to start in the idle window. The background has a thread, a runtime and a connection of its own, so that reading a large answer does not
-//! hold up the answers of the puts in this process.
+//! The puts run in an open loop through both windows. A put counts as *beside* if it was scheduled during
+//! background work, and as *idle* if it was scheduled in the idle window. The background work has its own
+//! thread, runtime and connection, so that reading a large response does not delay the puts in this process.
 //!
-//! Reading order: [`spans`] (when the background was at work), [`background`], [`run`], [`report`].
+//! Reading order: [`spans`] (when the background work ran), [`background`], [`run`], [`report`].
 
 pub(crate) mod background;
 pub(crate) mod report;

@@ -1,4 +1,4 @@
-//! The figures of puts beside a background, as text for people or as JSON.
+//! The results of `beside`, as text or JSON.
 
 use std::collections::BTreeMap;
 
@@ -10,45 +10,44 @@ use crate::load::driver::{Plan, Tally};
 use crate::load::process::Used;
 use crate::load::report::{Kind, Server, cpu_us_per};
 
-/// The figures of one run.
+/// The results of one run.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
-    /// The subcommand.
+    /// The name of the subcommand.
     pub(crate) load: &'static str,
-    /// The background.
+    /// The kind of background work.
     pub(crate) background: &'static str,
-    /// Its keys or changes.
+    /// The number of keys or changes that the background work covers.
     pub(crate) amount: u64,
-    /// Seconds of each piece of it.
+    /// The duration of each step of background work.
     pub(crate) piece_seconds: Vec<f64>,
-    /// Puts a second asked for.
+    /// The target rate in puts per second.
     pub(crate) rate: Option<f64>,
     /// Puts that succeeded.
     pub(crate) operations: u64,
     /// Puts that failed.
     pub(crate) errors: u64,
-    /// Why they failed.
+    /// Failed puts by kind of error.
     pub(crate) error_kinds: BTreeMap<String, u64>,
     /// Length of the run.
     pub(crate) seconds: f64,
-    /// Puts of the idle window.
+    /// Latency of the puts scheduled in the idle window.
     pub(crate) idle: Option<Kind>,
-    /// Puts meant to start while the background was at work.
+    /// Latency of the puts scheduled during background work.
     pub(crate) beside: Option<Kind>,
-    /// Puts of neither.
+    /// Latency of all other puts.
     pub(crate) between: Option<Kind>,
-    /// 99th percentile beside by idle.
+    /// The p99 of `beside` divided by that of `idle`.
     pub(crate) p99_ratio: Option<f64>,
-    /// Median beside by idle.
+    /// The median of `beside` divided by that of `idle`.
     pub(crate) p50_ratio: Option<f64>,
-    /// CPU of this client by put, background included.
+    /// This client's CPU time per put, including the background work.
     pub(crate) client_cpu_us_per_operation: f64,
-    /// The server's side, background included.
+    /// The server's resource usage, including the background work.
     pub(crate) server: Option<Server>,
 }
 
 impl Report {
-    /// Puts the figures together.
     pub(crate) fn new(
         amount: &Amount,
         plan: &Plan,
@@ -80,7 +79,7 @@ impl Report {
         }
     }
 
-    /// A few lines for people.
+    /// Formats the report for the terminal.
     pub(crate) fn text(&self) -> String {
         let mut lines = vec![format!(
             "{} {} of {}: {} puts at {:.0}/s, {} errors, {:.2} s",

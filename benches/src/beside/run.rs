@@ -1,4 +1,4 @@
-//! A run: prepare, then puts through an idle window and a window with the background at work.
+//! One run: prepares the data, then sends puts through an idle window and a window with background work.
 
 #![allow(clippy::disallowed_methods, reason = "a load tool runs in real time")]
 
@@ -18,35 +18,31 @@ use crate::load::payload::{Keys, Values, slot_random};
 use crate::load::process::{Meter, Processes};
 use crate::load::work::{Put, Work};
 
-/// Puts before the idle window, not counted.
+/// How long puts run before the idle window starts.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// Between preparing and the first put: what the server still does for the preparation should not meet the idle window.
+/// The pause after the preparation, so that the server's follow-up work ends before the idle window.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Between two pieces of background work.
+/// The pause between two steps of background work.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How often the end of the background is looked for.
+/// The interval at which the background thread is polled for completion.
 const GLANCE: Duration = Duration::from_millis(5);
 
-/// What to do.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
-    /// The puts; its limit is replaced by the windows.
+    /// The plan for the puts. The length of the windows overrides its limit.
     pub(crate) puts: Plan,
     /// Length of each window.
     pub(crate) window: Duration,
-    /// The background.
     pub(crate) amount: Amount,
-    /// Keys of the puts.
     pub(crate) keys: Keys,
-    /// Values of the puts.
     pub(crate) values: Values,
     /// Seed of keys and values.
     pub(crate) seed: u64,
-    /// The server's process.
     pub(crate) server_pid: Option<Processes>,
 }
 
-/// A put that knows whether the background was at work.
+/// A put that is classified by whether background work was running.
 struct WatchedPut {
     put: Put,
     spans: Arc<Spans>,
@@ -62,10 +58,10 @@ impl Work for WatchedPut {
     }
 }
 
-/// What a background thread gives back: the seconds of each piece, or why it ended.
+/// The background thread's result: the seconds that each step took.
 type Pieces = Result<Vec<f64>, Failure>;
 
-/// Starts the background's thread; it begins after the idle window and starts no piece after `until`.
+/// Spawns the background thread, which starts work after the idle window and starts no step after `until`.
 fn start(
     spans: Arc<Spans>,
     endpoint: Endpoint,
@@ -93,10 +89,10 @@ fn start(
     })
 }
 
-/// Runs it.
+/// Prepares the data, and measures both windows.
 ///
 /// # Errors
-/// [`Failure`] if it cannot be prepared or the background fails. Failed puts are in the report.
+/// [`Failure`] if the preparation or the background work fails. Failed puts are counted in the report.
 pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     let endpoint = &options.puts.endpoint;
     let background = prepare(endpoint, &options.amount).await?;

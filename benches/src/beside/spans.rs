@@ -1,28 +1,28 @@
-//! When the background was at work, told by its thread to the puts.
+//! The periods of background work, which its thread records so that puts can be classified.
 //!
-//! A put belongs to the time at which it was meant to start. Counting every put that overlaps the work would pick the slow
-//! ones: the longer a put takes, the more likely it meets a short piece of work somewhere.
+//! A put is classified by its scheduled start. Counting every put that overlaps the work would favour slow
+//! puts: the longer one takes, the more likely it overlaps a short step.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::clock;
 
-/// A put that was meant to start in the idle window.
+/// A put that was scheduled in the idle window.
 pub(crate) const IDLE: &str = "idle";
-/// A put that was meant to start while the background was at work.
+/// A put that was scheduled during background work.
 pub(crate) const BESIDE: &str = "beside";
-/// Any other: while the run warms up, and between two pieces of background work.
+/// A put that was scheduled during the warm-up, or between two steps of background work.
 pub(crate) const BETWEEN: &str = "between";
 
-/// A piece of work, in time since the epoch; no end while it goes on.
+/// The period of one step, relative to the epoch. `until` is `None` while it runs.
 #[derive(Debug, Clone, Copy)]
 struct Piece {
     from: Duration,
     until: Option<Duration>,
 }
 
-/// The windows of a run and the background's pieces.
+/// The idle window of a run, and its periods of background work.
 #[derive(Debug)]
 pub(crate) struct Spans {
     /// Times count from here.
@@ -30,7 +30,7 @@ pub(crate) struct Spans {
     idle_from: Duration,
     /// The end of the idle window; the background begins.
     pub(crate) idle_until: Duration,
-    /// In order of time; only the last one may go on.
+    /// In chronological order. Only the last can still be running.
     pieces: Mutex<Vec<Piece>>,
 }
 
@@ -44,12 +44,12 @@ impl Spans {
         at.saturating_duration_since(self.epoch)
     }
 
-    /// A piece of work begins.
+    /// Records the start of a step.
     pub(crate) fn begin(&self) {
         self.begin_at(self.since_epoch(clock::now()));
     }
 
-    /// It has ended; returns how long it took.
+    /// Records the end of the current step, and returns its duration.
     pub(crate) fn end(&self) -> Duration {
         self.end_at(self.since_epoch(clock::now()))
     }
@@ -66,7 +66,7 @@ impl Spans {
         until - piece.from
     }
 
-    /// What a put is that was meant to start at `from`.
+    /// Classifies a put that was scheduled at `from`.
     pub(crate) fn kind(&self, from: Instant) -> &'static str {
         let from = self.since_epoch(from);
         let pieces = self.pieces.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,14 +1,14 @@
-//! Answers read in place: a walk over the fields of a protobuf message that allocates and copies nothing.
+//! Reads the fields of protobuf responses in place, without allocating or copying.
 //!
-//! A load tool wants a stamp out of each event and the last key of each page. Building the whole message costs it more
-//! than the server's work is worth measuring against; so the hot answers are walked, the others decoded by prost.
+//! The load generator needs only a timestamp from each event and the last key of each page. Decoding whole
+//! messages would cost enough CPU to distort the measurement, so frequent responses are read here, and the
+//! others by prost.
 
 use super::failure::Failure;
 
-/// A field's content. Fixed-size numbers, which etcd's answers do not use, are refused.
+/// A field's value. Fixed-width numbers are rejected, because etcd's responses have none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Field<'a> {
-    /// A number.
     Varint(u64),
     /// Bytes, a string or a message.
     Bytes(&'a [u8]),
@@ -36,10 +36,10 @@ impl<'a> Fields<'a> {
         Err(malformed())
     }
 
-    /// The next field: its tag and content; `None` at the end.
+    /// The next field's tag and value, or `None` at the end.
     ///
     /// # Errors
-    /// [`Failure::Transport`] for bytes that are no message.
+    /// [`Failure::Transport`] if the message is malformed.
     pub(crate) fn next(&mut self) -> Result<Option<(u64, Field<'a>)>, Failure> {
         if self.0.is_empty() {
             return Ok(None);
@@ -88,20 +88,18 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A watch answer without its events.
+/// A watch response without its events.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WatchHead {
-    /// The watcher; -1 for a progress answer for all of the stream.
+    /// -1 in a progress response for the whole stream.
     pub(crate) watch_id: i64,
-    /// Answers a create.
     pub(crate) created: bool,
-    /// The watcher has ended.
     pub(crate) canceled: bool,
-    /// Events told.
+    /// The number of events in the response.
     pub(crate) events: u64,
 }
 
-/// Walks a watch answer; `each` gets the value of every event, empty for a delete.
+/// Reads a watch response, and calls `each` with the value of every event, which is empty for a deletion.
 ///
 /// # Errors
 /// As [`Fields::next`].
@@ -134,13 +132,13 @@ pub(crate) struct PageHead<'a> {
     pub(crate) rows: u64,
     /// The key of the last row.
     pub(crate) last_key: &'a [u8],
-    /// There are rows behind it.
+    /// Whether more rows follow this page.
     pub(crate) more: bool,
-    /// Keys in the range asked for, whatever the limit.
+    /// The number of keys in the requested range, regardless of the limit.
     pub(crate) count: i64,
 }
 
-/// Walks the answer of a Range.
+/// Reads a Range response.
 ///
 /// # Errors
 /// As [`Fields::next`].

@@ -1,4 +1,4 @@
-//! A server for tests: answers every call on one connection as a script says, over real TCP and h2.
+//! A test server that gives scripted responses on one connection, over real TCP and HTTP/2.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use tokio::net::TcpListener;
 
 use super::connection::Endpoint;
 
-/// How to answer one call.
+/// The scripted response to one call.
 #[derive(Debug, Clone)]
 pub(crate) struct Answer {
-    /// Wait so long before reading the next request of the connection, so that everything behind it waits too.
+    /// A delay that also holds up all later requests on the connection.
     pub(crate) stall: Duration,
     /// Frames of the body.
     pub(crate) body: Vec<Bytes>,

@@ -28,7 +28,7 @@ pub(crate) struct Skimmer {
     last_key: Vec<u8>,
 }
 
-/// The protobuf messages that are looked into.
+/// The protobuf messages whose fields are parsed.
 #[derive(Clone, Copy)]
 enum Within {
     StreamResponse,
@@ -61,7 +61,7 @@ impl Skimmer {
         self.read(1, |_| {}).await?;
         self.read(4, |part| part.iter().for_each(|byte| chunk.bytes = chunk.bytes << 8 | u64::from(*byte)))
             .await?;
-        // With the offset of each message's end.
+        // The stack of open messages, each with its end offset.
         let mut open = vec![(Within::StreamResponse, self.offset + chunk.bytes)];
         while let Some(&(within, end)) = open.last() {
             if end.checked_sub(self.offset).ok_or_else(malformed)? == 0 {

@@ -1,5 +1,5 @@
-//! TLS to an `https://` endpoint, with the files that etcdctl's variables name: `ETCDCTL_CACERT`, and `ETCDCTL_CERT` with
-//! `ETCDCTL_KEY` for who is asked for a certificate.
+//! TLS for `https://` endpoints, configured by etcdctl's variables: `ETCDCTL_CACERT`, and `ETCDCTL_CERT` with
+//! `ETCDCTL_KEY` for a client certificate.
 
 use std::env::var_os;
 use std::path::{Path, PathBuf};

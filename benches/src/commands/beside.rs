@@ -1,4 +1,4 @@
-//! `beside`: options made into a run of puts beside a background.
+//! `beside`: measures put latency during background work.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::load::payload::Keys;
 const RATE_DEFAULT: f64 = 2000.0;
 /// Length of each window when --seconds is not given.
 const WINDOW_DEFAULT: Duration = Duration::from_secs(10);
-/// Calls in flight altogether when neither --connections nor --calls says more.
+/// The minimum number of concurrent calls, over all connections.
 const SLOTS_MIN: usize = 64;
 
 pub(super) async fn beside(args: &BesideArgs) -> Result<bool, Failure> {

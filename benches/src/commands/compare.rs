@@ -1,4 +1,4 @@
-//! `compare`: options made into a comparison, and its table, plots and samples written.
+//! `compare`: runs the comparison, and writes its table, plots and samples.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ const BY_SIZE: &[(&str, &str)] = &[
     ("restart", "ms to the first read"),
 ];
 
-/// Where etcd is if nobody says.
+/// The default path of the etcd binary.
 pub(super) fn etcd_default() -> PathBuf {
     let peers = std::env::var_os("PEERS").map(PathBuf::from);
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
@@ -60,7 +60,7 @@ fn write(out: &Path, name: &str, comparison: &Comparison, groups: &[Group]) -> R
     Ok(page)
 }
 
-/// The samples that a run has left.
+/// Loads the samples of an earlier run.
 fn kept(args: &CompareArgs) -> Result<Comparison, Failure> {
     let path = args.out.join(format!("{}.json", args.name));
     let unusable = |reason: String| Failure::Usage(format!("`{}`: {reason}", path.display()));

@@ -1,4 +1,4 @@
-//! `compression` and `ratios`: options made into measurements, and their tables written.
+//! `compression` and `ratios`: run the measurements, and write their tables.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use crate::compare::compression::{self, Options, Results, page};
 use crate::compare::runner::{self, Program};
 use crate::values::ratios::{self, Ratios, VALUES_MIN};
 
-/// A recording is read into memory.
+/// The size limit for a recording, which is read into memory.
 const RECORDING_BYTES_MAX: u64 = 4 << 30;
 
 pub(super) async fn compression(args: &CompressionArgs) -> Result<bool, Failure> {

@@ -1,4 +1,4 @@
-//! `kubemix`: options made into a cluster's run.
+//! `kubemix`: runs the load of a simulated Kubernetes cluster.
 
 use std::time::Duration;
 

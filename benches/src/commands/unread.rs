@@ -20,11 +20,11 @@ const WINDOW_BYTES: u32 = 65_535;
 struct Report {
     streams: u32,
     before: u64,
-    /// With the answers to RangeStream that nobody reads.
+    /// With the unread RangeStream responses.
     ranges: u64,
-    /// With the watches beside them.
+    /// With the unread watches in addition.
     watches: u64,
-    /// Once the clients have gone.
+    /// After the clients have disconnected.
     after: u64,
 }
 

@@ -1,4 +1,4 @@
-//! `watch`: options made into a fan-out run.
+//! `watch`: measures the fan-out of events.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::watch::crowd::Shape;
 use crate::watch::fanout::{self, Options};
 use crate::watch::report::Report;
 
-/// Events still missing after this time without any are lost.
+/// Missing events count as lost once none has arrived for this long.
 const LOST_AFTER: Duration = Duration::from_secs(10);
 
 /// The prefixes watched: the one given, or numbered ones below it.

@@ -1,24 +1,24 @@
-//! The cases: which load runs on which store, and what of its report is compared.
+//! The benchmark cases: which load runs on which store, and which of its results are compared.
 
 use super::distance::{self, Distance};
 use super::figures::{self, Figure};
 use super::storm::{self, Storm};
 use crate::values::Content;
 
-/// What runs.
+/// The workload of a case.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Run {
-    /// A subcommand of this program, without endpoint and process.
+    /// A subcommand of this binary, without the endpoint and process flags.
     Load(Vec<String>),
-    /// The same on a server that has just started, with nothing in the system's cache.
+    /// A subcommand, on a freshly started server with an empty page cache.
     Cold(Vec<String>),
-    /// The same; then history is compacted, and what is left is weighed.
+    /// A subcommand, followed by a compaction and a measurement of the remaining size.
     Churn(Vec<String>),
-    /// Nothing at all, for ten seconds.
+    /// Ten seconds without requests.
     Rest,
     /// kill -9, and the time to the first linearizable read.
     Restart,
-    /// The same ten times, each at a random moment of a subcommand.
+    /// Ten kills and restarts, each at a random moment during a subcommand.
     Kills(Vec<String>),
     /// Heartbeats during an overload, and the recovery from it.
     Storm(Storm),
@@ -36,18 +36,17 @@ impl Run {
     }
 }
 
-/// A case.
+/// A workload and the results to compare for it.
 #[derive(Clone)]
 pub(crate) struct Case {
     /// Its name on the command line and in the table, without the store's size.
     pub(crate) name: &'static str,
-    /// What it does, for people.
+    /// A description for the report.
     pub(crate) title: String,
     /// The keys of the store it runs on, where that matters.
     pub(crate) keys: Option<u64>,
-    /// What runs.
     pub(crate) run: Run,
-    /// What is compared.
+    /// The results to compare.
     pub(crate) figures: &'static [Figure],
 }
 
@@ -59,7 +58,7 @@ impl Case {
             && !matches!(self.run, Run::Storm(_) | Run::Distance)
     }
 
-    /// Its name with the store's size: what samples are kept under.
+    /// The key for this case's samples: its name and the store's size.
     pub(crate) fn id(&self) -> String {
         self.keys.map_or(self.name.to_owned(), |keys| format!("{}, {} keys", self.name, short(keys)))
     }
@@ -68,9 +67,8 @@ impl Case {
 /// Cases that share a server.
 #[derive(Clone)]
 pub(crate) struct Group {
-    /// What they begin with.
+    /// The store's state before the first case.
     pub(crate) store: Store,
-    /// The cases in order.
     pub(crate) cases: Vec<Case>,
 }
 
@@ -90,20 +88,20 @@ impl Group {
     }
 }
 
-/// A server as a group's first case finds it.
+/// The initial data and settings of a group's server.
 #[derive(Clone, Default)]
 pub(crate) struct Store {
-    /// Keys that it holds.
+    /// The number of preloaded keys.
     pub(crate) keys: Option<u64>,
     /// Their prefix, if not the default of `load`.
     pub(crate) prefix: Option<&'static str>,
     /// The quota, if the cases are meant to reach it.
     pub(crate) quota_bytes: Option<u64>,
-    /// Whether they were written in no order.
+    /// Whether the keys are loaded in scattered order.
     pub(crate) is_scattered: bool,
     /// Whether their values are pods.
     pub(crate) is_realistic: bool,
-    /// For work that etcd has nothing like: Keelson runs alone, with these flags.
+    /// For features that etcd lacks: only Keelson runs, with these flags.
     pub(crate) own_flags: Option<&'static [&'static str]>,
     /// The delays and raft groups, if the cases set them.
     pub(crate) distance: Option<Distance>,
@@ -115,7 +113,7 @@ impl Store {
     }
 }
 
-/// A count of keys in few letters.
+/// Abbreviates a count, such as `200k` or `1.5M`.
 fn short(keys: u64) -> String {
     match keys {
         0..1_000 => keys.to_string(),
@@ -124,14 +122,15 @@ fn short(keys: u64) -> String {
     }
 }
 
-/// Keys that loads draw from where nothing is said.
+/// The default number of keys for a load.
 const KEYS: u64 = 100_000;
 /// Keys of the stores that long cases run on.
 const MILLION: u64 = 1_000_000;
 
-/// How the names of cases begin that take minutes: they run only where they are named.
+/// The name prefix of cases that take minutes. They run only when named.
 const LONG: &str = "long-";
-/// The same for the main loads, which share one store so that a round is short.
+/// The name prefix of the main loads, which share one store so that a round is short. They too run only when
+/// named.
 const SUMMARY: &str = "summary-";
 /// The flag that makes a load write pods.
 pub(super) const REALISTIC: &str = "--values=realistic";
@@ -171,10 +170,10 @@ pub(crate) fn list() -> Vec<(&'static str, String)> {
     all.iter().flat_map(|group| group.cases.iter().map(|case| (case.name, case.title.clone()))).collect()
 }
 
-/// Picks cases by name; a name that ends in `*` stands for all that begin so. Without names, picks the default cases.
+/// Selects cases by name, where a trailing `*` matches any suffix. Without names, selects the default cases.
 ///
 /// # Errors
-/// The name that is none.
+/// If a name matches no case.
 pub(crate) fn picked(
     names: &[String],
     seconds: f64,
@@ -203,11 +202,12 @@ pub(crate) fn picked(
     Ok(groups)
 }
 
-/// All cases; `seconds` is the length of one load, `sizes` the stores of those that depend on it.
+/// All cases. `seconds` is the duration of one load, and `sizes` are the key counts for cases that depend on
+/// store size.
 fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
     let case = |name, title: &str, line: &str, figures| {
         let mut words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        // kubemix and beside have phases; what is too short for one shows nothing.
+        // kubemix has phases, and needs a longer run to cover them.
         let length = if line.contains("kubemix") { seconds.max(5.0) * 4.0 } else { seconds };
         if !line.contains("--total") && !line.contains("--seconds") {
             words.extend(["--seconds".to_owned(), length.to_string()]);

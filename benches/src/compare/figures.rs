@@ -1,28 +1,26 @@
-//! Figures: what is read from the JSON report of a load, in which unit, and which way is better.
+//! The figures that are compared: how each is read from a load's JSON report, its unit, and which direction
+//! is better.
 
 use serde_json::Value;
 
-/// Which way a figure is better.
+/// Whether lower or higher values of a figure are better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Better {
-    /// Less is better.
     Less,
-    /// More is better.
     More,
-    /// Neither: it is shown to judge the others by.
+    /// The figure is shown only for context.
     Neither,
 }
 
-/// A figure of a case.
+/// One measured quantity of a case.
 #[derive(Clone, Copy)]
 pub(crate) struct Figure {
     /// Its name and unit.
     pub(crate) name: &'static str,
-    /// Which way is better.
     pub(crate) better: Better,
     /// Whether its ratio is in the plot.
     pub(crate) plotted: bool,
-    /// Reads it from a report.
+    /// Extracts the value from a load's JSON report.
     pub(crate) read: fn(&Value) -> Option<f64>,
 }
 
@@ -52,7 +50,8 @@ const CPU: Figure =
 const CLIENT_CPU: Figure =
     figure("client CPU µs/op", Better::Neither, |report| at(report, "/client_cpu_us_per_operation"));
 const P90: Figure = figure("p90 ms", Better::Less, |report| Some(at(report, "/latency_us/p90")? / 1e3));
-/// By the disks' own counters: the other server does nothing meanwhile. Not of short runs: a new Keelson first writes files ahead.
+/// Write amplification, from the block devices' counters while the other server is idle. It is misleading for
+/// short runs, because a new Keelson preallocates files.
 const WRITTEN: Figure = figure("disk bytes per user byte", Better::Less, |report| {
     let user = at(report, "/operations")? * at(report, "/row_bytes")?;
     Some(at(report, "/device_written_bytes")? / user)
@@ -63,22 +62,22 @@ const MOVED: Figure = figure("MiB moved", Better::Neither, |report| at(report, "
 const ON_DISK: Figure = figure("MiB on disk", Better::Less, |report| mib(report, "/data_bytes"));
 const RESIDENT: Figure =
     figure("RSS MiB after", Better::Less, |report| mib(report, "/server/resident_bytes_after"));
-/// What is below 1 MiB is 1: a ratio of two noises would say nothing.
+/// Clamped to at least 1 MiB, because a ratio of smaller values would be noise.
 const GROWTH: Figure = plotted("peak RSS growth MiB", Better::Less, |report| {
     let before = at(report, "/server/resident_bytes_before")?;
     Some(((at(report, "/server/resident_bytes_peak")? - before) / MIB).max(1.0))
 });
 
-/// A closed loop of writes.
+/// Figures for closed-loop writes.
 pub(crate) const WRITES: &[Figure] = &[RATE, P50, P99, CPU, CLIENT_CPU];
-/// A closed loop of writes that goes on for long.
+/// Figures for sustained closed-loop writes.
 pub(crate) const STEADY: &[Figure] =
     &[RATE, P50, P99, CPU, CLIENT_CPU, WRITTEN, RESIDENT, FLUSHES, MERGES, MOVED];
-/// A load at a given rate beside the store's own upkeep.
+/// Figures for a fixed-rate load that lasts long enough to include background maintenance.
 pub(crate) const STEADY_AT_RATE: &[Figure] = &[P50, P99, CPU, CLIENT_CPU, FLUSHES, MERGES, MOVED];
 /// What KubeBrain's authors measured.
 pub(crate) const KUBEBRAIN: &[Figure] = &[RATE, P50, P90, P99, CPU, CLIENT_CPU];
-/// A closed loop of reads.
+/// Figures for closed-loop reads.
 pub(crate) const READS: &[Figure] = &[
     RATE,
     P50,
@@ -89,12 +88,12 @@ pub(crate) const READS: &[Figure] = &[
         Some(at(report, "/received_bytes")? / at(report, "/operations")?)
     }),
 ];
-/// A load at a given rate.
+/// Figures for a fixed-rate load.
 pub(crate) const AT_RATE: &[Figure] = &[P50, P99, CPU, CLIENT_CPU];
-/// One caller, one small answer.
+/// Figures for a single caller with small responses.
 pub(crate) const SMALL: &[Figure] =
     &[plotted("p50 ms", Better::Less, |report| Some(at(report, "/latency_us/p50")? / 1e3)), P99, CPU];
-/// Big lists.
+/// Figures for large lists.
 pub(crate) const LISTS: &[Figure] = &[
     P50,
     plotted("MiB/s", Better::More, |report| at(report, "/received_mib_per_second")),
@@ -115,14 +114,14 @@ pub(crate) const SNAPSHOTS: &[Figure] = &[
     }),
     GROWTH,
 ];
-/// The memory of a store that is read whole.
+/// Figures for memory use while the whole store is read.
 pub(crate) const MEMORY: &[Figure] = &[
     figure("s", Better::Less, |report| at(report, "/seconds")),
     plotted("RSS MiB before", Better::Less, |report| mib(report, "/server/resident_bytes_before")),
     plotted("peak RSS MiB", Better::Less, |report| mib(report, "/server/resident_bytes_peak")),
     RESIDENT,
 ];
-/// Overwriting, and what is left of it once history is compacted.
+/// Figures for overwrites, and for the memory and disk use after a compaction.
 pub(crate) const CHURN: &[Figure] = &[
     RATE,
     P50,
@@ -136,12 +135,12 @@ pub(crate) const CHURN: &[Figure] = &[
     MERGES,
     MOVED,
 ];
-/// A server with nothing to do.
+/// Figures for an idle server.
 pub(crate) const REST: &[Figure] = &[
     plotted("% of a core", Better::Less, |report| at(report, "/cpu_percent")),
     plotted("RSS MiB", Better::Less, |report| mib(report, "/resident_bytes")),
 ];
-/// Watch fan-out.
+/// Figures for watch fan-out.
 pub(crate) const FANOUT: &[Figure] = &[
     plotted("events per second of server CPU", Better::More, |report| {
         at(report, "/operations_per_server_cpu_second")
@@ -161,13 +160,13 @@ pub(crate) const DISTANCE: &[Figure] = &[
         Some(at(report, "/server/cpu_seconds")? / at(report, "/seconds")?)
     }),
 ];
-/// Progress requests.
+/// Figures for watch progress requests.
 pub(crate) const PROGRESS: &[Figure] = &[
     figure("response p50 ms", Better::Less, |report| Some(at(report, "/progress/latency_us/p50")? / 1e3)),
     plotted("response p99 ms", Better::Less, |report| Some(at(report, "/progress/latency_us/p99")? / 1e3)),
     figure("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
 ];
-/// Many watchers.
+/// Figures for the cost of many watchers.
 pub(crate) const CROWD: &[Figure] = &[
     plotted("setup s", Better::Less, |report| at(report, "/setup/seconds")),
     plotted("RSS KiB per watcher", Better::Less, |report| {
@@ -176,7 +175,7 @@ pub(crate) const CROWD: &[Figure] = &[
     }),
     figure("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
 ];
-/// Puts beside background work.
+/// Figures for puts during background work.
 pub(crate) const BESIDE: &[Figure] = &[
     figure("put p99 ms, idle", Better::Less, |report| Some(at(report, "/idle/latency_us/p99")? / 1e3)),
     plotted("put p99 ms, busy", Better::Less, |report| Some(at(report, "/beside/latency_us/p99")? / 1e3)),
@@ -222,7 +221,7 @@ fn heartbeat_ms(report: &Value, percentile: &str) -> Option<f64> {
     (at(report, "/heartbeats/operations")? > 0.0).then_some(micros / 1e3)
 }
 
-/// A Kubernetes cluster.
+/// Figures for `kubemix`.
 pub(crate) const CLUSTER: &[Figure] = &[
     figure("fill time s", Better::Less, |report| at(report, "/fill_seconds")),
     figure("writes/s", Better::Neither, |report| at(report, "/writes_per_second")),
@@ -236,13 +235,13 @@ pub(crate) const CLUSTER: &[Figure] = &[
     plotted("server CPU µs/request", Better::Less, |report| at(report, "/server/cpu_us_per_operation")),
     RESIDENT,
 ];
-/// A restart.
+/// Figures for a single restart.
 pub(crate) const RESTART: &[Figure] = &[
     plotted("ms to the first read", Better::Less, |report| at(report, "/start_ms/0")),
     ON_DISK,
     plotted("RSS MiB before", Better::Less, |report| mib(report, "/resident_bytes")),
 ];
-/// Restarts, sorted by their times.
+/// Figures for repeated restarts. The report's start times must be sorted.
 pub(crate) const KILLS: &[Figure] = &[
     plotted("ms to the first read, median", Better::Less, |report| {
         let times = report["start_ms"].as_array()?;

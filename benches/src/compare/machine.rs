@@ -1,4 +1,4 @@
-//! The machine that a comparison runs on, and what others took of it meanwhile.
+//! The benchmark machine, and the CPU that unrelated processes use during a run.
 
 use std::fs;
 use std::time::Instant;
@@ -10,24 +10,22 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::load::process::{self, Processes};
 
-/// USER_HZ of every Linux of today.
+/// USER_HZ on current Linux systems.
 pub(crate) const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What the machine is.
+/// The hardware and kernel, as reports state them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Machine {
-    /// Cores.
     pub(crate) cores: usize,
     /// The processor's name.
     pub(crate) processor: String,
     /// The kernel's release.
     pub(crate) kernel: String,
-    /// Memory in GiB.
     pub(crate) memory_gib: f64,
 }
 
 impl Machine {
-    /// This machine.
+    /// Reads this machine's description.
     pub(crate) fn this() -> Self {
         let cpus = CpuInfo::from_file("/proc/cpuinfo").ok();
         let memory_bytes = Meminfo::from_file("/proc/meminfo").map_or(0, |memory| memory.mem_total);
@@ -60,7 +58,7 @@ fn busy_ticks(stat: &str) -> Option<u64> {
         .sum()
 }
 
-/// Measures what others take of the machine from now on.
+/// Measures the CPU use of unrelated processes.
 pub(crate) struct Others {
     begun: Instant,
     server: Option<Processes>,
@@ -68,13 +66,13 @@ pub(crate) struct Others {
 }
 
 impl Others {
-    /// Begins; the server's process and this one's children are not others.
+    /// Starts measuring. The server, this process and its children are excluded.
     pub(crate) fn begin(server: Option<Processes>) -> Self {
         let before = Self::ticks(server.as_ref());
         Others { begun: clock::now(), server, before }
     }
 
-    /// Busy ticks of the machine and of ours.
+    /// The busy ticks of the whole machine, and those of the benchmark's processes.
     fn ticks(server: Option<&Processes>) -> Option<(u64, u64)> {
         let own = Stat::from_file("/proc/self/stat").ok()?;
         let mut ours = own.utime + own.stime + u64::try_from(own.cutime + own.cstime).ok()?;
@@ -84,7 +82,7 @@ impl Others {
         Some((busy_ticks(&fs::read_to_string("/proc/stat").ok()?)?, ours))
     }
 
-    /// The cores that others have kept busy on average; `None` if the kernel does not say.
+    /// The mean number of cores that unrelated processes used, or `None` if `/proc` cannot be read.
     pub(crate) fn cores(&self) -> Option<f64> {
         let (busy_before, ours_before) = self.before?;
         let (busy, ours) = Self::ticks(self.server.as_ref())?;

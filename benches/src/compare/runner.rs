@@ -16,33 +16,29 @@ use super::trial;
 use crate::client::Failure;
 use crate::values::Content;
 
-/// One of the two programs.
+/// How to start one of the two servers.
 #[derive(Debug, Clone)]
 pub(crate) struct Program {
-    /// The binary.
     pub(crate) binary: PathBuf,
-    /// Further flags.
+    /// Extra command-line flags.
     pub(crate) flags: Vec<String>,
 }
 
-/// What to do.
+/// The parameters of a comparison.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
-    /// etcd.
     pub(crate) etcd: Program,
-    /// Keelson.
     pub(crate) keelson: Program,
-    /// Rounds.
     pub(crate) rounds: u32,
-    /// Seconds of one load.
+    /// The duration of each load.
     pub(crate) seconds: f64,
-    /// The stores' sizes.
+    /// The store sizes to test, in keys.
     pub(crate) sizes: Vec<u64>,
-    /// Where both keep their data, one after the other, and their logs.
+    /// The directory for both servers' data and logs.
     pub(crate) directory: PathBuf,
-    /// Port of the clients; the next one is the peers', and so on for further members.
+    /// The first member's client port. Its peer port and the other members' ports follow.
     pub(crate) port: u16,
-    /// Members of either side.
+    /// The cluster size, for both servers.
     pub(crate) members: u8,
     /// Keelson runs alone.
     pub(crate) without_etcd: bool,
@@ -70,7 +66,7 @@ impl Options {
     }
 }
 
-/// What a program says of itself: the line with its own name, else the first.
+/// The `Keelson Version` line of a binary's `--version`, or else its first line.
 pub(super) fn version(program: &Program) -> Result<String, Failure> {
     let output = Command::new(&program.binary)
         .arg("--version")
@@ -81,10 +77,10 @@ pub(super) fn version(program: &Program) -> Result<String, Failure> {
     Ok(own.or(text.lines().next()).unwrap_or("unknown").to_owned())
 }
 
-/// Starts a server with what the group wants in it.
+/// Starts a server, and preloads the group's keys.
 ///
 /// # Errors
-/// [`Failure`] if it does not start or cannot be filled: nothing further makes sense then.
+/// [`Failure`] if it does not start or cannot be filled.
 async fn started(options: &Options, side: Side, group: &Group) -> Result<Members, Failure> {
     let members = Members::start(options, side).await?;
     if let Some(keys) = group.store.keys {
@@ -107,7 +103,7 @@ async fn started(options: &Options, side: Side, group: &Group) -> Result<Members
 /// # Errors
 /// As [`started`].
 async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<Sample>, Failure> {
-    // What earlier servers have left to be written should not meet these loads.
+    // Write back earlier servers' dirty pages, so that they do not disturb these loads.
     let _ = Command::new("sync").status();
     let mut servers = BTreeMap::new();
     let options = &mut options.clone();
@@ -155,10 +151,11 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
     Ok(samples)
 }
 
-/// Runs all rounds, or what `begun` lacks of them; `keep` gets what there is after each group.
+/// Runs all rounds, or resumes the comparison `begun`. Calls `keep` with the results so far after each group.
 ///
 /// # Errors
-/// [`Failure`] if a program is of no use, or `begun` was measured otherwise. Loads that fail are samples without figures.
+/// [`Failure`] if a binary does not run, or `begun` was measured under other conditions. A failed load is
+/// recorded as a failed sample instead.
 pub(crate) async fn run(
     options: &Options,
     groups: &[Group],

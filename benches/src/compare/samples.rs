@@ -1,4 +1,4 @@
-//! What the rounds gave: samples by case, server and figure; medians, spreads and ratios of them.
+//! The samples of a comparison by case, server and figure, and their medians, ranges and ratios.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,8 @@ pub(crate) enum Side {
 }
 
 impl Side {
-    /// Both.
     pub(crate) const ALL: [Side; 2] = [Side::Etcd, Side::Keelson];
 
-    /// Its name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Side::Etcd => "etcd",
@@ -37,7 +35,6 @@ impl Side {
 pub(crate) struct Sample {
     /// The case and the size of its store.
     pub(crate) case: String,
-    /// Whose.
     pub(crate) side: Side,
     /// The round, from 1.
     pub(crate) round: u32,
@@ -52,20 +49,17 @@ pub(crate) struct Sample {
 /// A whole comparison, as it is kept in a file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Comparison {
-    /// Where.
     pub(crate) machine: Machine,
     /// What `--version` says, by side.
     pub(crate) versions: BTreeMap<Side, String>,
-    /// Rounds.
     pub(crate) rounds: u32,
-    /// Seconds of one load.
+    /// The duration of each load.
     pub(crate) seconds: f64,
     /// The stores' sizes, in keys.
     pub(crate) sizes: Vec<u64>,
-    /// Members of either side.
+    /// The cluster size, for both servers.
     #[serde(default = "one")]
     pub(crate) members: u8,
-    /// What the values were.
     #[serde(default = "random")]
     pub(crate) values: Content,
     /// TLS, delays, and where the load went.
@@ -73,23 +67,19 @@ pub(crate) struct Comparison {
     pub(crate) conditions: Conditions,
     /// The load average after each round.
     pub(crate) loads: Vec<f64>,
-    /// All samples.
     pub(crate) samples: Vec<Sample>,
 }
 
-/// Median, least and greatest.
+/// The median and range of some samples.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Spread {
-    /// The median.
     pub(crate) median: f64,
-    /// The least.
     pub(crate) min: f64,
-    /// The greatest.
     pub(crate) max: f64,
 }
 
 impl Spread {
-    /// Of some numbers; `None` of none.
+    /// Returns `None` if `numbers` is empty.
     pub(crate) fn of(numbers: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut numbers: Vec<f64> = numbers.into_iter().collect();
         numbers.sort_by(f64::total_cmp);
@@ -156,14 +146,14 @@ impl Comparison {
         sides.iter().all(|side| self.of(case, *side).any(|sample| sample.round == round))
     }
 
-    /// In how many rounds a case has run on all sides that it has run on.
+    /// The number of rounds that a case has completed on every server that it runs on.
     pub(crate) fn rounds_of(&self, case: &str) -> u32 {
         let has_etcd = self.of(case, Side::Etcd).next().is_some();
         let sides: &[Side] = if has_etcd { &Side::ALL } else { &[Side::Keelson] };
         (1..=self.rounds).filter(|round| self.has(case, *round, sides)).count() as u32
     }
 
-    /// Whether samples of `other` can stand beside those here.
+    /// Whether `other` was measured under the same conditions, so that the samples can be combined.
     pub(crate) fn is_like(&self, other: &Comparison) -> bool {
         let conditions = |all: &Comparison| {
             (

@@ -8,7 +8,7 @@ use super::figures::Better;
 use super::samples::{Comparison, Side, Spread};
 use crate::values::Content;
 
-/// A number with as many digits as it is worth.
+/// Formats a number with about three significant digits.
 pub(crate) fn short(number: f64) -> String {
     match number.abs() {
         100.0.. => format!("{number:.0}"),
@@ -25,7 +25,7 @@ pub(crate) fn cell(spread: Option<Spread>) -> String {
     })
 }
 
-/// The page; `plots` are names of pictures beside it.
+/// Renders the page. `plots` names the images that it links to.
 pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, &str)]) -> String {
     let has_etcd = comparison.samples.iter().any(|sample| sample.side == Side::Etcd);
     let mut out =

@@ -1,4 +1,5 @@
-//! One case on one server: its load runs in a process of its own, and what its report does not know is measured around it.
+//! Runs one case on one server. The load runs in a child process, and this module adds the measurements that
+//! its report lacks.
 
 #![allow(clippy::disallowed_methods, reason = "reports of real programs")]
 
@@ -27,19 +28,19 @@ use crate::load::payload::slot_random;
 use crate::load::process::{Processes, device_written_bytes};
 use crate::rounds::server::head_revision;
 
-/// For how long a server's CPU is looked at to tell whether it still does something.
+/// The window over which a server's CPU use is sampled to decide whether it is idle.
 const REST: Duration = Duration::from_millis(500);
 /// Cores that an idle member may use.
 const REST_CORES: f64 = 0.04;
-/// How long it may take until it is idle.
+/// The longest wait for a server to become idle.
 const REST_PATIENCE: Duration = Duration::from_secs(60);
-/// For how long a server is looked at that has nothing to do.
+/// How long the idle case measures.
 const IDLENESS: Duration = Duration::from_secs(10);
-/// How often a load's end is looked for.
+/// The interval at which a load's process is polled for its exit.
 const GLANCE: Duration = Duration::from_millis(20);
-/// Kills of one case.
+/// The number of kills in the repeated-restart case.
 const KILLS: usize = 10;
-/// Seconds of load before each: long enough to fall anywhere between two flushes.
+/// Seconds of load before each kill. The range is wide enough to hit any point between two flushes.
 const KILL_AFTER: std::ops::Range<f64> = 0.5..5.0;
 
 /// Waits until all servers are idle or killed, for at most [`REST_PATIENCE`].
@@ -67,16 +68,17 @@ struct Load(Child);
 
 impl Drop for Load {
     fn drop(&mut self) {
-        // Already gone is as good.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Runs this program with `words`; its report, or why there is none. Failed calls are no reason: the report has them.
+/// Runs this binary with the arguments `words`, and returns its report. Failed calls are counted in the
+/// report.
 ///
 /// # Errors
-/// [`Failure`] if it could not run; what it said is in there.
+/// [`Failure`] with the process's error output, if it produces no report.
 pub(super) async fn load(directory: &Path, words: &[String]) -> Result<Value, Failure> {
     named_load(directory, "load", words).await
 }
@@ -105,7 +107,7 @@ pub(super) async fn named_load(directory: &Path, name: &str, words: &[String]) -
         .map_err(|_| Failure::Transport(format!("no report: {}", said(&complaint).trim())))
 }
 
-/// Why a report is of no use: calls failed, or updates that should have written have only read.
+/// The reason to discard a report, if any: failed calls, or failed compares in over 1 % of the requests.
 pub(super) fn failure(report: &Value) -> Option<String> {
     let errors = report.get("errors")?.as_u64()?;
     if errors > 0 {
@@ -124,7 +126,7 @@ pub(super) fn figures(case: &Case, report: &Value) -> BTreeMap<String, f64> {
         .collect()
 }
 
-/// Runs a case on a server; its report, and the cores that others have kept busy.
+/// Runs a case on a server. Returns its report, and the cores that unrelated processes used.
 ///
 /// # Errors
 /// [`Failure`] if there is no report.
@@ -203,7 +205,7 @@ async fn loaded(
     Ok((report, cores))
 }
 
-/// Kills the server, or of several the leader; how long it takes until a read is answered again.
+/// Kills the only member or the leader, and measures the time until a read succeeds again.
 async fn restart(options: &Options, side: Side, members: &mut Members) -> Result<Value, Failure> {
     if options.members > 1 {
         let begun = clock::now();
@@ -216,7 +218,7 @@ async fn restart(options: &Options, side: Side, members: &mut Members) -> Result
     Ok(json!({"start_ms": [clock::nanos_between(begun, clock::now()) as f64 / 1e6]}))
 }
 
-/// Kills all members in the middle of a load, again and again; the milliseconds until they answered, sorted.
+/// Repeatedly kills all members under load. Returns the sorted restart times in milliseconds.
 async fn kills(
     options: &Options,
     side: Side,
@@ -242,7 +244,7 @@ async fn kills(
     Ok(times)
 }
 
-/// Compacts all history away, and waits until its space is back.
+/// Compacts to the latest revision, and waits until the space is reclaimed.
 pub(super) async fn compact(endpoint: &Endpoint) -> Result<(), Failure> {
     let mut connection = Connection::open(endpoint).await?;
     let request = CompactionRequest { revision: head_revision(endpoint).await?, physical: true };
@@ -264,10 +266,10 @@ pub(super) fn disk_bytes(directory: &Path) -> u64 {
         .sum()
 }
 
-/// Makes the system forget what files it has read.
+/// Drops the kernel's page cache.
 fn forget_files() -> Result<(), Failure> {
     const ALL: &str = "3";
-    // What is not written yet cannot be forgotten.
+    // Dirty pages cannot be dropped, so write them back first.
     let _ = Command::new("sync").status();
     fs::write("/proc/sys/vm/drop_caches", ALL)
         .map_err(|error| Failure::Usage(format!("dropping the page cache needs root: {error}")))

@@ -1,4 +1,5 @@
-//! What Keelson's store has done by itself, from its metrics: a figure of writes says little if none of it fell into the time.
+//! Keelson's background maintenance, read from its metrics. A write benchmark means little if no maintenance
+//! ran during it.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,7 +9,7 @@ use serde::Serialize;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Since the server's start.
+/// Maintenance counters since the server's start.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Upkeep {
     /// Memtables written.
@@ -20,7 +21,7 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    /// Of the server at a port; `None` if it has no such metrics.
+    /// Scrapes the server at `port`. Returns `None` if it lacks these metrics.
     pub(super) fn of(port: u16) -> Option<Upkeep> {
         Upkeep::read(&scrape(port)?)
     }

@@ -1,4 +1,4 @@
-//! The calls of API servers: their shapes, sent on the connection of the resource, timed and counted.
+//! The requests that API servers make. Each is sent on its resource's connection, timed and counted.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,12 +19,12 @@ use crate::clock;
 use crate::watch::crowd::Seen;
 use crate::watch::stamp::stamped;
 
-/// Everything that is watched begins so.
+/// The prefix of all watched keys.
 pub(crate) const REGISTRY: &str = "/registry/";
-/// Rows that an API server asks for at once.
+/// The page size of an API server's lists.
 const LIST_ROWS: i64 = 10_000;
 
-/// API servers and what they know.
+/// The shared state of the simulated API servers.
 pub(crate) struct Callers {
     /// By API server, then by resource.
     pub(crate) connections: Vec<Connection>,
@@ -34,23 +34,20 @@ pub(crate) struct Callers {
     pub(crate) prefixes: Vec<String>,
     /// Objects by resource.
     pub(crate) objects: Vec<Objects>,
-    /// Makes names.
     pub(crate) names: Names,
-    /// Makes values.
     pub(crate) contents: Rc<Contents>,
-    /// All chance but that of the arrivals.
+    /// The source of all randomness except arrival times.
     pub(crate) random: RefCell<StdRng>,
     /// The watchers' clock, which stamps values.
     pub(crate) seen: Rc<Seen>,
-    /// What is counted.
     pub(crate) tally: Tally,
     /// The lease of new events.
     pub(crate) event_lease: Cell<i64>,
-    /// The highest revision in an answer.
+    /// The highest revision in any response.
     pub(crate) head: Cell<i64>,
     /// The revision at the last compaction.
     pub(crate) compact_next: Cell<i64>,
-    /// Set once nothing more shall begin.
+    /// Set when the run ends, so that no new action starts.
     pub(crate) stop: SetOnce<()>,
 }
 
@@ -90,7 +87,8 @@ impl Callers {
         }
     }
 
-    /// A guarded write; whether the guard held. The object's revision is what the answer says.
+    /// Sends a guarded write, and updates the object's revision from the response. Returns whether the guard
+    /// held.
     async fn write(&self, kind: &'static str, object: &Object, expected: i64, then: RequestOp) -> bool {
         let request = frame(&wire::guarded(object.key.clone(), expected, then));
         let Some(answer) = self.call(kind, true, object.resource.place(), path::TXN, request).await else {
@@ -193,7 +191,7 @@ impl Callers {
         self.tally.call(kind, false, clock::nanos_between(begun, clock::now()));
     }
 
-    /// One RangeStream; where the next one begins and at which revision, if there is more.
+    /// Reads one RangeStream. If more rows follow, returns the next page's start key and revision.
     async fn stream(
         &self,
         connection: &mut Connection,

@@ -1,4 +1,4 @@
-//! What happens when an action arrives: one call, or the life of a pod.
+//! The requests for each action, from a single call to a pod's whole start or stop.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -12,21 +12,21 @@ use super::objects::{Object, RESOURCES, Resource};
 use super::rates::{Action, CUSTOM_ONE_IN};
 use super::tally::HEARTBEAT;
 
-/// Seconds that the address of an API server lives.
+/// The TTL of an API server's endpoint lease.
 const MASTER_TTL_SECONDS: i64 = 15;
 
-/// What actions remember from one arrival to the next.
+/// State that is kept between actions.
 pub(crate) struct Places {
     /// The resource that each API server lists next.
     pub(crate) scan: Vec<Cell<usize>>,
     /// The object that the compactor writes.
     pub(crate) compactor: Object,
-    /// Seconds that an event lives.
+    /// The TTL of Kubernetes events.
     pub(crate) event_ttl_seconds: u32,
 }
 
 impl Callers {
-    /// Does what an action asks for, to its end.
+    /// Runs an action to completion.
     pub(crate) async fn act(&self, places: &Places, action: Action) {
         match action {
             Action::Renew(place) => {
@@ -98,7 +98,7 @@ impl Callers {
         }
     }
 
-    /// Half of all reads ask for what does not exist.
+    /// Reads a random pod. Half of the reads are for a key that does not exist.
     async fn read_any(&self) {
         let key = {
             let mut random = self.random.borrow_mut();
@@ -112,7 +112,7 @@ impl Callers {
         self.get("get", Resource::Pods.place(), key).await;
     }
 
-    /// Waits a random time; whether the run still goes on.
+    /// Sleeps for a random time. Returns false if the run ends first.
     async fn wait(&self, from_ms: u64, to_ms: u64) -> bool {
         let millis = self.random.borrow_mut().random_range(from_ms..=to_ms);
         tokio::time::timeout(crate::clock::real(Duration::from_millis(millis)), self.stop.wait())
@@ -125,7 +125,8 @@ impl Callers {
         self.put("event create", &event, 0, self.event_lease.get()).await;
     }
 
-    /// Create, an event, bind, an event, three times status and an event; for half of the pods an owner is updated.
+    /// Creates and binds a pod and updates its status three times, with an event after each step. For half of
+    /// the pods, also updates an owner.
     async fn pod_start(&self) {
         const STATUS_CHANGES: u32 = 3;
         let (pod, owner) = {
@@ -153,7 +154,8 @@ impl Callers {
         self.of(Resource::Pods).add(pod);
     }
 
-    /// Two updates, delete; three reads; for three of ten a delete that comes too late.
+    /// Updates a pod twice, reads it three times, and deletes it. For 30 % of the pods, a deletion with a
+    /// stale revision comes first.
     async fn pod_stop(&self) {
         const READS: u32 = 3;
         let (pod, late_delete) = {

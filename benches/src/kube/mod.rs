@@ -1,13 +1,18 @@
-//! `kubemix`: what a cluster of N nodes does to its store, from the store's side, without a kube-apiserver.
+//! `kubemix`: the load that a Kubernetes cluster of N nodes puts on its store, generated without a
+//! kube-apiserver.
 //!
-//! Every call has the shape that kube-apiserver gives it: each write is a transaction on one key guarded by its mod
-//! revision, each API server has one connection and one watch stream by resource, its lists are RangeStreams at a
-//! revision, its consistent reads ask for a key that does not exist, its events hang on shared leases that run out.
-//! Arrivals are an open loop: node leases at fixed phases, everything else Poisson; what follows within the life of a pod
-//! waits for the call before it. Latency counts from when a call is sent; how late the tool itself was is reported apart.
+//! Requests have kube-apiserver's shapes. Each write is a transaction on one key, guarded by its mod
+//! revision. Each API server has one connection and one watch stream per resource. Lists are RangeStreams at
+//! a fixed revision, consistent reads request a key that does not exist, and events are attached to shared
+//! leases that expire.
 //!
-//! Reading order: [`sizes`], [`objects`] (the key space), [`rates`] (what arrives how often), [`tally`], [`calls`] (the
-//! shapes), [`life`] (pods and the other actions), [`stretch`] (how a long run changes), [`run`], [`report`].
+//! Arrivals are an open loop: node leases are renewed at fixed phases, and other actions follow a Poisson
+//! process. The calls for one pod are sequential. Latency counts from when a call is sent, and the
+//! generator's own delay is reported separately.
+//!
+//! Reading order: [`sizes`], [`objects`] (the key space), [`rates`] (arrival rates), [`tally`], [`calls`]
+//! (the requests), [`life`] (pods and the other actions), [`stretch`] (results by interval), [`run`],
+//! [`report`].
 
 pub(crate) mod calls;
 pub(crate) mod life;

@@ -11,13 +11,12 @@ use super::sizes::{Size, VALUE_BYTES_MAX};
 use crate::load::payload::Values;
 use crate::values::{Content, Generator, Kind};
 
-/// Namespaces of a cluster.
 const NAMESPACES: usize = 500;
-/// How unevenly pods are spread over them.
+/// The Zipf exponent of the distribution of pods over namespaces.
 const ZIPF: f64 = 0.9;
-/// Letters of the random end of a name.
+/// The alphabet of a generated name's random suffix.
 const SUFFIX: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-/// Resources of a cluster: one list and one watch of each by API server.
+/// The number of resources. Each API server lists and watches every one.
 pub(crate) const RESOURCES: usize = 61;
 
 /// A resource that is written. The others are listed and watched, and empty.
@@ -25,11 +24,9 @@ pub(crate) const RESOURCES: usize = 61;
 pub(crate) enum Resource {
     /// Node leases and those of leader elections.
     Leases,
-    /// Nodes.
     Nodes,
-    /// Pods.
     Pods,
-    /// Events; all on leases.
+    /// Kubernetes events, which are all attached to leases.
     Events,
     /// Replica sets, which stand for all built-in resources that controllers write.
     Others,
@@ -40,12 +37,11 @@ pub(crate) enum Resource {
 }
 
 impl Resource {
-    /// Its place among the resources.
+    /// The resource's index among all resources.
     pub(crate) fn place(self) -> usize {
         self as usize
     }
 
-    /// How its keys begin.
     pub(crate) fn prefix(self) -> &'static str {
         match self {
             Resource::Leases => "/registry/leases/",
@@ -58,7 +54,7 @@ impl Resource {
         }
     }
 
-    /// What its realistic values are; `None` if they are always random.
+    /// The kind of object for realistic values, or `None` if its values are always random.
     fn kind(self) -> Option<Kind> {
         match self {
             Resource::Leases => Some(Kind::Lease),
@@ -104,13 +100,11 @@ pub(crate) fn prefixes() -> Vec<String> {
 /// An object as the API servers know it.
 #[derive(Debug)]
 pub(crate) struct Object {
-    /// Which resource it is of.
     pub(crate) resource: Resource,
-    /// Its key.
     pub(crate) key: Bytes,
     /// Its mod revision as last seen; 0 if it does not exist.
     pub(crate) revision: Cell<i64>,
-    /// Bytes of its random value; an update keeps them.
+    /// The size of its random value, which updates preserve.
     pub(crate) value_bytes: usize,
     /// What its realistic values are generated from; `None` if they are always random.
     pub(crate) id: Option<u64>,
@@ -126,7 +120,7 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Those of a seed.
+    /// The same seed gives the same values.
     pub(crate) fn new(content: Content, seed: u64) -> Self {
         match content {
             Content::Realistic => {
@@ -151,12 +145,12 @@ impl Contents {
 
 /// Makes names and draws objects.
 pub(crate) struct Names {
-    /// By namespace: the sum of the weights up to it.
+    /// The cumulative weights of the namespaces.
     weights: Vec<f64>,
 }
 
 impl Names {
-    /// Namespaces of falling popularity.
+    /// Gives the namespaces Zipf-distributed weights.
     pub(crate) fn new() -> Self {
         let mut sum = 0.0;
         let weights = (1..=NAMESPACES).map(|rank| {
@@ -201,7 +195,6 @@ impl Names {
 pub(crate) struct Objects(RefCell<Vec<Rc<Object>>>);
 
 impl Objects {
-    /// Adds one.
     pub(crate) fn add(&self, object: Rc<Object>) {
         self.0.borrow_mut().push(object);
     }
@@ -211,23 +204,22 @@ impl Objects {
         self.0.borrow_mut().sort_by(|a, b| a.key.cmp(&b.key));
     }
 
-    /// How many there are.
     pub(crate) fn len(&self) -> usize {
         self.0.borrow().len()
     }
 
-    /// The one at a place, which stays the same while none is taken out.
+    /// The object at an index. Indexes are stable until an object is removed.
     pub(crate) fn at(&self, place: usize) -> Rc<Object> {
         Rc::clone(&self.0.borrow()[place])
     }
 
-    /// Any of them.
+    /// A random object, if there is one.
     pub(crate) fn any(&self, random: &mut StdRng) -> Option<Rc<Object>> {
         let objects = self.0.borrow();
         (!objects.is_empty()).then(|| Rc::clone(&objects[random.random_range(0..objects.len())]))
     }
 
-    /// Takes any of them out, so that nobody else changes it.
+    /// Removes a random object, so that no other action changes it.
     pub(crate) fn take(&self, random: &mut StdRng) -> Option<Rc<Object>> {
         let mut objects = self.0.borrow_mut();
         let len = objects.len();

@@ -1,4 +1,4 @@
-//! What arrives how often, and in which order.
+//! The arrival rates of all actions, and their schedule.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,11 +13,9 @@ use super::sizes::exponential;
 /// How large a cluster is, and how busy.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
-    /// Nodes.
     pub(crate) nodes: usize,
-    /// Pods started and pods stopped a second.
+    /// Pods started per second. The same number are stopped.
     pub(crate) churn: f64,
-    /// API servers.
     pub(crate) apiservers: usize,
     /// Components with a leader election.
     pub(crate) leaders: usize,
@@ -25,23 +23,23 @@ pub(crate) struct Cluster {
     pub(crate) scan_seconds: f64,
     /// Seconds between two compactions.
     pub(crate) compact_seconds: f64,
-    /// Pods by node when a run begins.
+    /// Pods per node at the start of a run.
     pub(crate) pods_by_node: usize,
-    /// Reads of single objects a second beside those that writes bring with them.
+    /// Single-object reads per second, in addition to those that accompany writes.
     pub(crate) reads: f64,
-    /// Seconds that an event lives.
+    /// The TTL of Kubernetes events.
     pub(crate) event_ttl_seconds: u32,
 }
 
-/// Nodes for each pod started a second, by default.
+/// By default, one pod starts per second for this many nodes.
 pub(crate) const NODES_BY_CHURN: f64 = 250.0;
-/// Objects that controllers write, by node.
+/// Controller-written objects per node.
 pub(crate) const OTHERS_BY_NODE: usize = 2;
 /// One in so many of those objects, and of the writes to them, is of a custom resource.
 pub(crate) const CUSTOM_ONE_IN: usize = 4;
 /// Events of one pod's start.
 pub(crate) const EVENTS_BY_POD: usize = 5;
-/// Events on one lease at most.
+/// The maximum number of events that share a lease.
 const EVENTS_BY_LEASE: f64 = 1000.0;
 /// An events' lease takes no more events after this time.
 const EVENT_LEASE_SECONDS: f64 = 60.0;
@@ -49,7 +47,7 @@ const EVENT_LEASE_SECONDS: f64 = 60.0;
 const PROGRESS_RATE: f64 = 10.0;
 
 impl Cluster {
-    /// Writes a second, on average, storms apart.
+    /// The mean number of writes per second, excluding storms.
     pub(crate) fn writes(&self) -> f64 {
         let nodes = self.nodes as f64;
         nodes / 10.0
@@ -61,18 +59,16 @@ impl Cluster {
     }
 }
 
-/// What arrives.
+/// A scheduled activity of the simulated cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Action {
-    /// The lease at a place is renewed: nodes first, then leaders.
+    /// Renews the lease with this index. Node leases come first, then those of leader elections.
     Renew(usize),
     /// An API server's address gets a new lease.
     Master(usize),
-    /// A node's status.
+    /// Updates a node's status.
     NodeStatus,
-    /// A pod's life begins.
     PodStart,
-    /// A pod's life ends.
     PodStop,
     /// A controller writes.
     Controller,
@@ -80,22 +76,22 @@ pub(crate) enum Action {
     CurrentRevision,
     /// A read of one object.
     Get,
-    /// Progress of a resource's watch of an API server.
+    /// A watch progress request, for an API server and a resource.
     Progress(usize, usize),
     /// A new lease for events.
     EventLease,
     /// An API server lists its next resource.
     Scan(usize),
-    /// Compaction to where the store was one period ago.
+    /// Compacts to the revision of one period ago.
     Compact,
 }
 
-/// How the next arrival follows.
+/// The distribution of the time between two arrivals.
 #[derive(Debug, Clone, Copy)]
 enum Pace {
-    /// After always the same time.
+    /// A fixed interval in seconds.
     Every(f64),
-    /// As a Poisson process, by arrivals a second.
+    /// A Poisson process, with its arrivals per second.
     Poisson(f64),
 }
 
@@ -107,7 +103,7 @@ pub(crate) struct Arrivals {
 }
 
 impl Arrivals {
-    /// Everything that arrives in a cluster; what comes at fixed times has random phases.
+    /// Schedules the first arrival of each action. Periodic actions get random phases.
     pub(crate) fn new(cluster: &Cluster, busy: &[usize], random: StdRng) -> Self {
         let mut arrivals = Arrivals { due: BinaryHeap::new(), random, cluster: cluster.clone() };
         let mut actions = vec![
@@ -132,7 +128,7 @@ impl Arrivals {
             };
             arrivals.due.push(Reverse((Duration::from_secs_f64(first), action)));
         }
-        // The first one only notes where the store is.
+        // The first compaction only records the current revision.
         arrivals.due.push(Reverse((Duration::ZERO, Action::Compact)));
         arrivals
     }
@@ -162,12 +158,12 @@ impl Arrivals {
         }
     }
 
-    /// When the next one arrives, from the start on.
+    /// The time of the next arrival, relative to the start.
     pub(crate) fn next_due(&self) -> Option<Duration> {
         self.due.peek().map(|Reverse((due, _))| *due)
     }
 
-    /// Takes the next one; the one after it of its kind falls due.
+    /// Takes the next action, and schedules its following arrival.
     pub(crate) fn pop(&mut self) -> Option<Action> {
         let Reverse((due, action)) = self.due.pop()?;
         let wait = match self.pace(action)? {

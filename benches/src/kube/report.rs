@@ -1,4 +1,4 @@
-//! The figures of a cluster's run, as text for people or as JSON.
+//! The results of `kubemix`, as text or JSON.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,11 @@ use crate::watch::crowd::Crowd;
 /// The figures of one run. An operation is a call of any kind.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
-    /// The subcommand.
+    /// The name of the subcommand.
     pub(crate) load: &'static str,
-    /// Nodes.
     pub(crate) nodes: usize,
     /// Pods started a second.
     pub(crate) churn: f64,
-    /// API servers.
     pub(crate) apiservers: usize,
     /// Seconds of filling the store.
     pub(crate) fill_seconds: f64,
@@ -28,15 +26,14 @@ pub(crate) struct Report {
     pub(crate) seconds: f64,
     /// Calls that succeeded.
     pub(crate) operations: u64,
-    /// Calls that failed, events lost.
+    /// Failed calls plus lost events.
     pub(crate) errors: u64,
-    /// Why.
+    /// Error counts by reason.
     pub(crate) error_kinds: BTreeMap<String, u64>,
-    /// Writes a second.
     pub(crate) writes_per_second: f64,
     /// All writes, in microseconds.
     pub(crate) write_latency_us: Latency,
-    /// By kind of call.
+    /// Counts and latencies by kind of call.
     pub(crate) kinds: BTreeMap<&'static str, Kind>,
     /// Compares that failed.
     pub(crate) conflicts: u64,
@@ -44,33 +41,32 @@ pub(crate) struct Report {
     pub(crate) events: u64,
     /// From sending a put to receiving its event, in microseconds.
     pub(crate) watch_latency_us: Latency,
-    /// From a progress request to its answer, in microseconds.
+    /// From a progress request to its response, in microseconds.
     pub(crate) progress_latency_us: Latency,
     /// Progress requests answered.
     pub(crate) progress_answered: u64,
-    /// Progress requests asked again after a second without an answer.
+    /// Progress requests that were repeated after a second without a response.
     pub(crate) progress_asked_again: u64,
     /// Rows of all lists.
     pub(crate) listed_rows: u64,
-    /// MiB of all lists by second of the run.
+    /// The throughput of all lists, averaged over the run.
     pub(crate) listed_mib_per_second: f64,
-    /// How late this tool sent what it meant to send, in microseconds.
+    /// How far behind schedule the generator sent its calls, in microseconds.
     pub(crate) late_us: Latency,
     /// Bytes of keys and values written.
     pub(crate) user_bytes: u64,
     /// Bytes that all disks of the machine have written meanwhile.
     pub(crate) device_written_bytes: Option<u64>,
-    /// The same by stretches of the run, if that was asked for.
+    /// Results by interval, if they were requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) stretches: Vec<Stretch>,
-    /// CPU of this client, by call.
+    /// This client's CPU time per call.
     pub(crate) client_cpu_us_per_operation: f64,
-    /// The server's side, if its process id was given.
+    /// The server's resource usage, if its process id was given.
     pub(crate) server: Option<Server>,
 }
 
 impl Report {
-    /// Puts the figures together.
     pub(crate) fn new(
         options: &Options,
         tally: &Tally,
@@ -117,7 +113,7 @@ impl Report {
         }
     }
 
-    /// Lines for people.
+    /// Formats the report for the terminal.
     pub(crate) fn text(&self) -> String {
         let mut lines = vec![format!(
             "{} {} nodes, {} pods/s, {} API servers: {} calls, {} errors, {:.1} s, {:.0} writes/s, {} conflicts; filled in {:.1} s",

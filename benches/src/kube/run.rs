@@ -1,4 +1,5 @@
-//! A run: fill the store, start the API servers' watches, let everything arrive, wait for the last event.
+//! One run: fills the store, starts the API servers' watches, runs the scheduled actions, and waits for the
+//! last event.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -33,14 +34,14 @@ const FILL_BYTES: usize = 512 << 10;
 const FIRST_BYTES: usize = 512 << 10;
 /// Filling transactions in flight.
 const FILL_CALLS: usize = 8;
-/// No more than this at once: a server that does not keep up gets errors counted, not memory filled. Heartbeats have as many again,
-/// so that a backlog of other requests drops none.
+/// The limit on concurrent actions, so that a slow server causes errors rather than unbounded memory use.
+/// Heartbeats have a separate limit of the same size, so that a backlog of other requests drops none.
 const IN_FLIGHT_MAX: u64 = 20_000;
-/// Events and answers still missing after this time without any are lost.
+/// Missing events and responses count as lost once none has arrived for this long.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 /// Events in the store when a run begins, at most.
 const EVENTS_MAX: f64 = 100_000.0;
-/// Pod updates by node that is lost.
+/// Pod updates per failed node.
 const UPDATES_BY_LOST_NODE: usize = 30;
 
 /// A storm at half of the run.
@@ -54,24 +55,20 @@ pub(crate) enum Storm {
     NotReady,
 }
 
-/// What to do.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
-    /// The server.
     pub(crate) endpoint: Endpoint,
-    /// The cluster.
     pub(crate) cluster: Cluster,
-    /// How long.
+    /// The duration of the run, excluding the fill.
     pub(crate) seconds: f64,
-    /// What happens at half of it.
+    /// The load spike halfway through the run.
     pub(crate) storm: Storm,
-    /// Figures are told by stretches of this length too.
+    /// If set, results are also reported for each interval of this length.
     pub(crate) stretch: Option<Duration>,
     /// Seed of names, sizes, values and arrivals.
     pub(crate) seed: u64,
-    /// What the values are.
     pub(crate) content: Content,
-    /// The server's process.
     pub(crate) server_pid: Option<Processes>,
 }
 
@@ -261,7 +258,7 @@ async fn restart(endpoint: Endpoint, callers: Rc<Callers>) -> Result<Crowd, Fail
     Ok(crowd)
 }
 
-/// Lets everything arrive until the time is over.
+/// Starts each action when it is due, until the run's time is up.
 async fn arrive(
     options: &Options,
     callers: &Rc<Callers>,
@@ -339,10 +336,10 @@ async fn arrive(
     }
 }
 
-/// Runs it.
+/// Fills the store, and runs the load.
 ///
 /// # Errors
-/// [`Failure`] if it cannot begin. What fails later is in the report.
+/// [`Failure`] if the setup fails. Later failures are counted in the report.
 pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     run_filled(options, Filled::new(options, None).await?).await
 }

@@ -1,4 +1,4 @@
-//! How large values are: by kind, as measured on real clusters.
+//! Distributions of value sizes, as measured on real clusters.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -13,15 +13,14 @@ const P99_DEVIATIONS: f64 = 2.326;
 /// A distribution of sizes in bytes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Size {
-    /// Always the same.
     Fixed(usize),
-    /// Evenly between two.
+    /// Uniform between two inclusive bounds.
     Even(usize, usize),
     /// Lognormal, by median and 99th percentile.
     Lognormal {
-        /// Half are below.
+        /// The median size in bytes.
         p50: f64,
-        /// 99 of 100 are below.
+        /// The 99th percentile in bytes.
         p99: f64,
     },
 }

@@ -1,4 +1,4 @@
-//! Whether a long run stays as it began: its figures by stretches of time.
+//! Results by interval, which show whether a long run degrades.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
@@ -15,12 +15,11 @@ use crate::load::driver::latencies;
 use crate::load::process::Processes;
 use crate::load::report::{Latency, mib};
 
-/// The figures of one stretch.
+/// The results of one interval.
 #[derive(Debug, Serialize)]
 pub(crate) struct Stretch {
     /// When it ended, in seconds of the run.
     pub(crate) end_seconds: f64,
-    /// Writes a second.
     pub(crate) writes_per_second: f64,
     /// All other calls a second.
     pub(crate) reads_per_second: f64,
@@ -30,18 +29,18 @@ pub(crate) struct Stretch {
     pub(crate) heartbeat_latency_us: Latency,
     /// From sending a put to receiving its event, in microseconds.
     pub(crate) watch_latency_us: Latency,
-    /// Rows of lists a second.
+    /// Listed rows per second.
     pub(crate) rows_per_second: f64,
     /// Cores that the server has used, if its process id was given.
     pub(crate) server_cores: Option<f64>,
     /// The server's resident memory at the end.
     pub(crate) resident_bytes: Option<u64>,
-    /// What the server says that its store takes, at the end.
+    /// The database size that the server reports at the end.
     pub(crate) store_bytes: i64,
 }
 
 impl Stretch {
-    /// A line for people.
+    /// Formats the results as one line.
     pub(crate) fn text(&self) -> String {
         let server = self.server_cores.zip(self.resident_bytes).map_or(String::new(), |(cores, resident)| {
             format!("  server {cores:.2} cores, RSS {:.0} MiB", mib(resident))
@@ -62,7 +61,7 @@ impl Stretch {
     }
 }
 
-/// What had been counted when a stretch began.
+/// The counters at the start of an interval.
 struct Mark {
     at: Instant,
     writes: Histogram<u64>,
@@ -73,20 +72,20 @@ struct Mark {
     cpu_nanos: Option<u64>,
 }
 
-/// The stretches of a run.
+/// Divides a run into intervals, and collects their results.
 pub(crate) struct Stretches {
     length: Option<Duration>,
-    /// When the current one ends, from the run's beginning.
+    /// The end of the current interval, relative to the start of the run.
     due: Duration,
     connection: Connection,
     server: Option<Processes>,
     begun: Mark,
-    /// Those that have ended.
+    /// The results of the completed intervals.
     pub(crate) ended: Vec<Stretch>,
 }
 
 impl Stretches {
-    /// The first one begins; `None` is no stretches at all.
+    /// Starts the first interval. Without a `length`, nothing is collected.
     pub(crate) fn new(length: Option<Duration>, connection: Connection, server: Option<Processes>) -> Self {
         let cpu_nanos = server.as_ref().and_then(|server| Some(server.sample().ok()?.cpu_nanos));
         Stretches {
@@ -107,8 +106,8 @@ impl Stretches {
         }
     }
 
-    /// Ends the current stretch if `now`, from the run's beginning, is its end, and prints it to stderr. `events` has the
-    /// latencies of all events so far.
+    /// Ends the current interval if it is due, and prints it to stderr. `now` is relative to the start of the
+    /// run, and `events` has the latencies of all events so far.
     pub(crate) async fn look(&mut self, tally: &Tally, events: &RefCell<Histogram<u64>>, now: Duration) {
         let Some(length) = self.length.filter(|_| now >= self.due) else { return };
         match self.end(tally, events).await {

@@ -1,4 +1,4 @@
-//! What is counted while a cluster runs.
+//! The counters and latency histograms of `kubemix`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,13 +13,13 @@ pub(crate) const HEARTBEAT: &str = "lease renew";
 /// The kind that spans all lists of a restarted API server.
 pub(crate) const API_SERVER_START: &str = "api server start";
 
-/// What is counted.
+/// Totals since the start of the run.
 pub(crate) struct Tally {
     /// Latencies by kind of call, in nanoseconds.
     pub(crate) kinds: RefCell<BTreeMap<&'static str, Histogram<u64>>>,
     /// Latencies of all writes.
     pub(crate) writes: RefCell<Histogram<u64>>,
-    /// How late the tool sent what it meant to send, in nanoseconds.
+    /// How far behind schedule the generator sent its calls, in nanoseconds.
     pub(crate) late: RefCell<Histogram<u64>>,
     /// What failed, by reason.
     pub(crate) errors: RefCell<BTreeMap<String, u64>>,
@@ -38,7 +38,6 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Nothing yet.
     pub(crate) fn new() -> Self {
         Tally {
             kinds: RefCell::default(),
@@ -68,7 +67,6 @@ impl Tally {
     }
 }
 
-/// Adds to a counter.
 pub(crate) fn add(counter: &Cell<u64>, number: u64) {
     counter.set(counter.get() + number);
 }

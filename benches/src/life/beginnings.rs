@@ -1,4 +1,5 @@
-//! The ways in which a cluster comes about. Where it inherits data, the clients first run on its source, and nothing may be lost.
+//! The ways to create a cluster. If it inherits data, the clients first run on its source, and nothing may be
+//! lost.
 
 use rand::Rng;
 

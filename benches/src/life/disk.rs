@@ -20,7 +20,7 @@ const DISK_KIB: u64 = 2 << 20;
 const REPAIRABLE: [&str; 8] =
     [".seg", ".tab", ".run", "MANIFEST-", "CURRENT", "LOG-END", "PEERS", "COMMITTED"];
 
-/// Dropping it discards its files.
+/// A mounted tmpfs. Dropping it discards its files.
 pub(super) struct Disk {
     pub(super) path: PathBuf,
 }

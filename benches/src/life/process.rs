@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use super::{Result, setup_failed};
 
-/// Dropping it kills it.
+/// A child process, which is killed on drop.
 pub(super) struct Process {
     child: Child,
     log: PathBuf,

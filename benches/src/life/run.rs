@@ -40,7 +40,7 @@ pub(crate) struct Options {
     pub(crate) first_port: u16,
 }
 
-/// What the procedures work on.
+/// The state of a run, which all procedures share.
 pub(super) struct Life {
     pub(super) options: Options,
     pub(super) topology: Topology,

@@ -1,5 +1,5 @@
-//! The mod revisions that updates compare with. They are read before the load begins: otherwise its first updates would be reads, and the
-//! more of them the slower the server is.
+//! The mod revisions that updates compare with. They are read before the load starts. Otherwise the first
+//! update of each key would only read, which would favour a slower server.
 
 use std::cell::{Cell, RefCell};
 
@@ -12,7 +12,7 @@ use crate::client::{Connection, Endpoint, Failure};
 /// Keys read at once.
 const PAGE: i64 = 10_000;
 
-/// What the updates of all slots know, and how often that was out of date.
+/// The last known mod revision of each key, shared by all slots.
 pub(crate) struct KnownRevisions {
     /// By key index; 0 is "does not exist".
     revisions: RefCell<Vec<i64>>,
@@ -21,10 +21,10 @@ pub(crate) struct KnownRevisions {
 }
 
 impl KnownRevisions {
-    /// Reads those of `keys`, which are in the range `all`.
+    /// Reads the mod revisions of `keys`, which are in the range `all`.
     ///
     /// # Errors
-    /// As the calls'.
+    /// If a request fails.
     pub(crate) async fn read(endpoint: &Endpoint, keys: &Keys, all: RangeRequest) -> Result<Self, Failure> {
         let count = usize::try_from(keys.count).expect("a vector of that many keys fits the memory");
         let mut revisions = vec![0; count];
@@ -49,7 +49,7 @@ impl KnownRevisions {
         self.revisions.borrow()[index]
     }
 
-    /// What an update has told; `failed` says that its compare did.
+    /// Records the mod revision from an update's response, and whether its compare failed.
     pub(super) fn learn(&self, index: usize, revision: i64, failed: bool) {
         self.revisions.borrow_mut()[index] = revision;
         self.compares_failed.set(self.compares_failed.get() + u64::from(failed));

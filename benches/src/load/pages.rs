@@ -28,16 +28,15 @@ pub(crate) enum Choice {
     Random,
 }
 
-/// What all slots have read.
+/// Counters that all slots share.
 #[derive(Debug, Default)]
 pub(crate) struct Read {
-    /// Rows.
     pub(crate) rows: Cell<u64>,
     /// Walks that came to the last page.
     pub(crate) walks: Cell<u64>,
     /// Rows of the last whole walk.
     pub(crate) rows_of_walk: Cell<u64>,
-    /// The count that came with the last first page.
+    /// The `count` in the most recent response for a first page.
     pub(crate) count: Cell<i64>,
 }
 
@@ -45,14 +44,12 @@ pub(crate) struct Read {
 pub(crate) struct Pages {
     /// The range, the limit and the flags of a first page.
     pub(crate) first: RangeRequest,
-    /// Which pages.
     pub(crate) choice: Choice,
     /// Where random pages begin.
     pub(crate) keys: Keys,
     pub(crate) random: StdRng,
-    /// What all slots have read.
     pub(crate) read: Rc<Read>,
-    /// The page to go on with; `None` begins anew.
+    /// The request for the next page. `None` restarts at the first.
     next: Option<RangeRequest>,
     rows_so_far: u64,
     /// The count of the walk's first page.

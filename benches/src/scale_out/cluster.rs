@@ -26,7 +26,7 @@ const HOME_THREAD: &str = "keelson-shard-0";
 /// Dropping it kills the members and removes their data.
 pub(super) struct Cluster {
     pub(super) keys: Keys,
-    /// With their client ports.
+    /// Each member's client port and process.
     members: Vec<(u16, Server)>,
     directory: PathBuf,
     is_secure: bool,

@@ -73,7 +73,7 @@ fn version(keelson: &Path) -> Result<String, Failure> {
         .to_owned())
 }
 
-/// A cluster that fails does not cost the results of the others.
+/// Records a cluster's failure and carries on, so that the other clusters still give results.
 fn record<T>(
     outcome: Result<T, Failure>,
     case: &str,

@@ -13,7 +13,7 @@ const BOUNDS_AT_FIRST: &str = "
 Every member applies every cut, and the home leader sends each cut to all members. That work does not shrink with more sets.
 ";
 
-/// `previous` is the page that it replaces.
+/// Renders the page. `previous` is the page that it replaces.
 pub(crate) fn page(results: &Results, has_plot: bool, previous: &str) -> String {
     let Results { machine, version, load_average, .. } = results;
     let mut out = format!(
@@ -102,7 +102,7 @@ fn capacities(results: &Results) -> String {
     )
 }
 
-/// With an empty line before it.
+/// A markdown table, preceded by an empty line.
 pub(super) fn table(head: &[impl AsRef<str>], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let head: Vec<String> = head.iter().map(|name| name.as_ref().to_owned()).collect();
     let rule = vec!["---".to_owned(); head.len()];

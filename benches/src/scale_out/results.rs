@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::compare::machine::Machine;
 use crate::compare::samples::Spread;
 
-/// A cluster.
+/// The size of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape {
     pub(super) members: usize,
@@ -163,7 +163,7 @@ impl Results {
         Some(median(shape)? / median(Shape::THREE)?)
     }
 
-    /// Those of the cases that ran.
+    /// The checks for the cases that ran.
     pub(crate) fn checks(&self) -> Vec<Check> {
         let cost = |resource| self.relative(Shape::NINE, Load::Updates, resource);
         let capacity = |shape| Some(self.capacities.iter().find(|(of, _)| *of == shape)?.1 as f64);

@@ -153,7 +153,7 @@ pub(super) struct Part<'a> {
 }
 
 impl Object<'_> {
-    /// As kube-apiserver stores it.
+    /// Encodes the object as kube-apiserver stores it.
     pub(super) fn encode(&self) -> Vec<u8> {
         let bytes = |message: &Message| message.proto.len() + message.managed.len();
         let parts: usize = self.parts.iter().map(|part| bytes(&part.fields)).sum();

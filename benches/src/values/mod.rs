@@ -75,7 +75,7 @@ struct Draft<'a> {
 }
 
 impl Generator {
-    /// The cluster of a seed.
+    /// The same seed gives the same objects.
     pub(crate) fn new(seed: u64) -> Self {
         Generator { seed, workloads: (0..WORKLOADS).map(|_| OnceCell::new()).collect() }
     }

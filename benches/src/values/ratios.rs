@@ -126,7 +126,7 @@ fn of_resource(name: &[u8], puts: &[Put]) -> io::Result<Ratios> {
     })
 }
 
-/// Of pairs of compressed and original bytes; `None` if there are no original bytes.
+/// Total compressed bytes divided by total original bytes, or `None` if the latter is 0.
 fn share(sizes: impl Iterator<Item = io::Result<(usize, usize)>>) -> io::Result<Option<f64>> {
     let (mut left, mut whole) = (0, 0);
     for size in sizes {

@@ -1,8 +1,8 @@
-//! The watchers: streams opened on connections, one task reading each, and what all of them have seen.
+//! The watchers: their connections and streams, a task that reads each stream, and their shared statistics.
 //!
 //! INVARIANTS
-//! * Nothing is kept by event or by watcher but the server's answers in flight: a run of any length needs the same memory.
-//! * A stream has at most one progress request that waits for its answer.
+//! * Nothing is stored per event or per watcher, so memory use does not grow with the length of a run.
+//! * A stream has at most one outstanding progress request.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,11 +19,12 @@ use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 use crate::load::driver::latencies;
 
-/// A server that has not confirmed all watchers after this time without any news is given up.
+/// The setup fails if watchers are unconfirmed and no response has arrived for this long.
 const SETUP_PATIENCE: Duration = Duration::from_secs(60);
-/// A progress request that is not answered is asked again after this time; its latency counts from the first.
+/// A progress request without a response is repeated after this long. Its latency counts from the first
+/// attempt.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How often waiting looks whether it is over.
+/// The polling interval while waiting for responses.
 const GLANCE: Duration = Duration::from_millis(2);
 
 /// What all watchers have seen.
@@ -32,18 +33,18 @@ pub(crate) struct Seen {
     pub(crate) epoch: Instant,
     /// From put to event, in nanoseconds.
     pub(crate) delivery: RefCell<Histogram<u64>>,
-    /// From progress request to answer, in nanoseconds.
+    /// From progress request to response, in nanoseconds.
     pub(crate) progress: RefCell<Histogram<u64>>,
-    /// Answers that were messages of their own; events / answers is how many events the server packs.
+    /// The number of response messages, which shows how many events the server batches into each.
     pub(crate) answers: Cell<u64>,
     /// Events whose value carries no stamp: deletes, and what others wrote.
     pub(crate) unstamped: Cell<u64>,
     /// What went wrong, by reason.
     pub(crate) errors: RefCell<BTreeMap<String, u64>>,
-    /// When the last answer came.
+    /// When the last response arrived.
     pub(crate) last_news: Cell<Instant>,
     created: Cell<u64>,
-    /// By stream: when the progress request that still waits was first asked.
+    /// For each stream, when its outstanding progress request was first sent.
     asked: Vec<Cell<Option<Instant>>>,
 }
 
@@ -113,25 +114,24 @@ async fn read(seen: Rc<Seen>, stream: usize, mut answers: Answers) {
     }
 }
 
-/// How many watchers of what.
+/// The number of watchers, their prefixes, and their distribution over connections and streams.
 #[derive(Debug, Clone)]
 pub(crate) struct Shape {
-    /// The server.
     pub(crate) endpoint: Endpoint,
     /// TCP connections.
     pub(crate) connections: usize,
-    /// Streams on each.
+    /// Streams per connection.
     pub(crate) streams: usize,
-    /// Watchers altogether.
+    /// The total number of watchers.
     pub(crate) watchers: usize,
     /// The prefixes that they watch, in turn.
     pub(crate) prefixes: Vec<String>,
-    /// With the previous version.
+    /// Whether events include the previous value.
     pub(crate) prev_kv: bool,
 }
 
 impl Shape {
-    /// Streams altogether: none without a watcher.
+    /// The total number of streams. Each has at least one watcher.
     pub(crate) fn streams_used(&self) -> usize {
         (self.connections * self.streams).min(self.watchers)
     }
@@ -149,22 +149,21 @@ impl Shape {
 
 /// All watchers, confirmed by the server.
 pub(crate) struct Crowd {
-    /// What they have seen.
     pub(crate) seen: Rc<Seen>,
     /// The connections, for other calls beside the watches.
     pub(crate) connections: Vec<Connection>,
     requests: Vec<Requests>,
     /// The stream whose turn it is to ask for progress.
     turn: usize,
-    /// Progress requests of which no answer had come when they were due to be asked again.
+    /// The number of progress requests that were repeated for lack of a response.
     pub(crate) asked_again: u64,
 }
 
 impl Crowd {
-    /// Opens connections and streams and waits until every watcher is confirmed.
+    /// Opens connections and streams, and waits until every watcher is confirmed.
     ///
     /// # Errors
-    /// The first that a connection or a stream has; [`Failure::Transport`] if confirmations stop coming.
+    /// The first failure of a connection or stream, or [`Failure::Transport`] if confirmations stop coming.
     pub(crate) async fn gather(shape: &Shape) -> Result<Self, Failure> {
         let streams = shape.streams_used();
         let seen = Rc::new(Seen::new(streams));
@@ -201,7 +200,7 @@ impl Crowd {
         self.ask_progress_of(stream);
     }
 
-    /// Asks a stream for its progress. One that owes an answer is passed over, or asked again after a second.
+    /// Requests a stream's progress, unless it has an outstanding request that is less than a second old.
     pub(crate) fn ask_progress_of(&mut self, stream: usize) {
         let (now, asked) = (clock::now(), &self.seen.asked[stream]);
         match asked.get() {
@@ -219,7 +218,7 @@ impl Crowd {
         wait(&self.seen, done, patience).await;
     }
 
-    /// Progress requests that still wait for an answer.
+    /// The number of outstanding progress requests.
     pub(crate) fn owed(&self) -> u64 {
         self.seen.asked.iter().filter(|asked| asked.get().is_some()).count() as u64
     }

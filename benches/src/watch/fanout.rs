@@ -19,7 +19,7 @@ use crate::load::process::{Meter, Processes};
 use crate::load::work::Work;
 use crate::values::Content;
 
-/// A put of a value that says when it was sent.
+/// A put whose value contains its send time.
 struct StampedPut {
     /// Keys by prefix.
     keys: Rc<Vec<Keys>>,
@@ -47,35 +47,31 @@ impl Work for StampedPut {
     }
 }
 
-/// What to do.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
-    /// The watchers.
     pub(crate) shape: Shape,
     /// The writer: one connection per member, a rate.
     pub(crate) writer: Plan,
     /// Progress requests a second.
     pub(crate) progress: Option<f64>,
-    /// Bytes of a key.
     pub(crate) key_bytes: usize,
-    /// What the values are.
     pub(crate) values: Content,
     /// Bytes of a random value.
     pub(crate) value_bytes: usize,
-    /// Different keys over all prefixes.
+    /// The number of distinct keys over all prefixes.
     pub(crate) keys: u64,
     /// Seed of keys and values.
     pub(crate) seed: u64,
-    /// Events still missing after this time without any are lost.
+    /// Missing events count as lost once none has arrived for this long.
     pub(crate) lost_after: Duration,
-    /// The server's process.
     pub(crate) server_pid: Option<Processes>,
 }
 
-/// Runs it.
+/// Starts the watchers, runs the writer, and waits for all events.
 ///
 /// # Errors
-/// [`Failure`] if it cannot begin. Lost events and failed puts are in the report.
+/// [`Failure`] if the setup fails. Lost events and failed puts are counted in the report.
 pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     let shape = &options.shape;
     let by_prefix = (options.keys / shape.prefixes.len() as u64).max(1);

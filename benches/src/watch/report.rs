@@ -1,4 +1,4 @@
-//! The figures of a fan-out run, as text for people or as JSON.
+//! The results of a fan-out run, as text or JSON.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +12,27 @@ use crate::load::report::{Latency, Server, cpu_us_per, mib};
 /// The puts of the writer.
 #[derive(Debug, Serialize)]
 pub(crate) struct Puts {
-    /// Acknowledged.
+    /// The number of acknowledged puts.
     pub(crate) operations: u64,
     /// Acknowledged puts a second.
     pub(crate) operations_per_second: f64,
-    /// From the intended start to the answer, in microseconds.
+    /// From the scheduled start to the response, in microseconds.
     pub(crate) latency_us: Latency,
 }
 
-/// Progress requests.
+/// The results of the progress requests.
 #[derive(Debug, Serialize)]
 pub(crate) struct Progress {
-    /// Answered.
     pub(crate) answered: u64,
-    /// Asked once more because a second had gone by without an answer.
+    /// Requests that were repeated after a second without a response.
     pub(crate) asked_again: u64,
-    /// From the request to its answer, in microseconds.
+    /// From the request to its response, in microseconds.
     pub(crate) latency_us: Latency,
 }
 
-/// Opening connections and streams, and having all watchers confirmed.
+/// The cost of opening the connections and streams, and creating all watchers.
 #[derive(Debug, Serialize)]
 pub(crate) struct Setup {
-    /// How long it took.
     pub(crate) seconds: f64,
     /// The server's resident memory before the first watcher.
     pub(crate) resident_bytes_before: Option<u64>,
@@ -45,11 +43,9 @@ pub(crate) struct Setup {
 /// The figures of one run. An operation is an event received.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
-    /// The subcommand.
+    /// The name of the subcommand.
     pub(crate) load: &'static str,
-    /// Watchers.
     pub(crate) watchers: usize,
-    /// Connections.
     pub(crate) connections: usize,
     /// Streams over all connections.
     pub(crate) streams: usize,
@@ -59,7 +55,7 @@ pub(crate) struct Report {
     pub(crate) operations: u64,
     /// Lost and surplus events, failed puts, canceled watchers.
     pub(crate) errors: u64,
-    /// Why.
+    /// Error counts by reason.
     pub(crate) error_kinds: BTreeMap<String, u64>,
     /// From the first put to the last event.
     pub(crate) seconds: f64,
@@ -69,22 +65,19 @@ pub(crate) struct Report {
     pub(crate) events_per_answer: f64,
     /// From sending a put to receiving its event, in microseconds, over all events of all watchers.
     pub(crate) latency_us: Latency,
-    /// The writer.
     pub(crate) puts: Puts,
-    /// Progress requests.
     pub(crate) progress: Progress,
-    /// Setting up.
     pub(crate) setup: Setup,
-    /// CPU of this client, by event.
+    /// This client's CPU time per event.
     pub(crate) client_cpu_us_per_operation: f64,
     /// Events received for a second of the server's CPU, puts included.
     pub(crate) operations_per_server_cpu_second: Option<f64>,
-    /// The server's side, if its process id was given.
+    /// The server's resource usage, if its process id was given.
     pub(crate) server: Option<Server>,
 }
 
 impl Report {
-    /// Puts the figures together; `setup` is its nanoseconds and the server before.
+    /// `setup` is the setup's duration in nanoseconds, and the server's sample from before it.
     pub(crate) fn new(
         crowd: &Crowd,
         shape: &Shape,
@@ -139,7 +132,7 @@ impl Report {
         }
     }
 
-    /// A few lines for people.
+    /// Formats the report for the terminal.
     pub(crate) fn text(&self) -> String {
         let mut lines = vec![
             format!(

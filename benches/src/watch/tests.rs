@@ -1,4 +1,4 @@
-//! A run against a small server of watches that can be told to lose, to double and to keep silent.
+//! Runs the fan-out against a mock server that can drop events, duplicate them, and ignore progress requests.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -16,18 +16,18 @@ use crate::client::Endpoint;
 use crate::client::wire::{self, frame, path};
 use crate::load::driver::{Limit, Plan};
 
-/// How the server errs.
+/// The faults that the mock server injects.
 #[derive(Clone, Copy, Default)]
 struct Faults {
-    /// The event of every so many puts is not sent.
+    /// Drops the event of every n-th put.
     lose_every: Option<u64>,
-    /// The event of every so many puts is sent twice.
+    /// Duplicates the event of every n-th put.
     double_every: Option<u64>,
     /// Progress requests are not answered.
     silent: bool,
 }
 
-/// All that the server's connections share: the streams of the watchers, one watcher counted once for each create.
+/// The mock's shared state. A stream appears in `watchers` once for each watcher created on it.
 #[derive(Default)]
 struct Store {
     watchers: RefCell<Vec<Rc<RefCell<h2::SendStream<Bytes>>>>>,
@@ -168,7 +168,7 @@ async fn every_event_is_counted_and_what_is_missing_is_an_error() {
 async fn progress_without_an_answer_is_an_error() {
     let report = ran(Faults { silent: true, ..Faults::default() }).await;
     assert_eq!((report.operations, report.progress.answered), (500, 0));
-    // Four streams, each asked once: a stream that owes an answer is not asked again within a second.
+    // Each of the four streams gets one request, because an outstanding one is repeated only after a second.
     let owed = report.error_kinds.get("progress requests without an answer");
     assert_eq!(owed, Some(&4), "{:?}", report.error_kinds);
 }

@@ -12,7 +12,7 @@ use crate::client::Failure;
 use crate::compare::members::quoted;
 use crate::load::cgroup;
 
-/// Requests per second. Reads and writes each have this limit, and the next.
+/// The limit on requests per second. It applies to reads and writes separately, as does the throughput limit.
 const IOPS: u64 = 500;
 const BYTES_PER_SECOND: u64 = 100 << 20;
 

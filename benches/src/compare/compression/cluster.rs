@@ -1,4 +1,4 @@
-//! The case `kubemix`: the bytes of its fill are weighed, and those of its run are counted.
+//! The case `kubemix`: measures the stored size after the fill, and the bytes written during the run.
 
 use super::server::{Server, TRAINING_PAUSE};
 use super::{Figures, Options, STORED};

@@ -33,17 +33,17 @@ pub(crate) enum Case {
     Overhead,
 }
 
-/// Who runs.
+/// A server configuration under comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Contender {
     Etcd,
     /// Keelson with [`Options::off_flag`].
     Off,
-    /// Keelson.
+    /// Keelson with compression.
     On,
 }
 
-/// What to do.
+/// The parameters of the compression benchmark.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     /// The binaries, their directory and ports, the number of members and of rounds, and kubemix's seconds.

@@ -10,7 +10,7 @@ use crate::compare::samples::Spread;
 use crate::compare::table::short;
 use crate::values::Content;
 
-/// What the page says before its tables; `command` is how it was made.
+/// The page's introduction, which cites `command`.
 ///
 /// # Errors
 /// [`Failure::Usage`] if a binary does not run.
@@ -29,7 +29,7 @@ pub(crate) fn head(options: &Options, command: &str) -> Result<String, Failure> 
     ))
 }
 
-/// The tables.
+/// One table for each cluster size and kind of values.
 pub(crate) fn tables(results: &Results) -> String {
     let mut rows: Vec<&Row> = results.rows.iter().collect();
     let table = |row: &Row| (row.members, row.content == Content::Random);
@@ -54,7 +54,7 @@ pub(crate) fn tables(results: &Results) -> String {
     out
 }
 
-/// What the page says after its tables.
+/// The description of the method, which follows the tables.
 pub(crate) const METHOD: &str = include_str!("method.md");
 
 fn cell(spread: Option<Spread>) -> String {

@@ -43,7 +43,7 @@ pub(super) struct Server {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Counters {
     pub(super) cpu_nanos: f64,
-    /// Of all disks of the machine.
+    /// Bytes written to all disks of the machine.
     device_bytes: f64,
     /// The size of Keelson's segment files, which it fills with zeros when it creates them.
     segment_bytes: f64,
@@ -114,7 +114,7 @@ impl Server {
         })
     }
 
-    /// What one member wrote, and one follower was sent, for each of `user_bytes`.
+    /// The bytes written per member and sent per follower, relative to `user_bytes`.
     pub(super) fn traffic(
         &self,
         load: &'static str,

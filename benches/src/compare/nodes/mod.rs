@@ -26,7 +26,7 @@ pub(crate) const BOUNDS_MS: [(&str, f64); 3] =
 /// A cluster is stopped when its members together have this much resident memory.
 const MEMORY_GIB_MAX: u64 = 16;
 const MEMORY_INTERVAL: Duration = Duration::from_millis(200);
-/// Points of the plot.
+/// The number of intervals into which a run is divided for the plot.
 const INTERVALS: f64 = 24.0;
 
 /// The parameters of a run, in the order of the table.
@@ -38,7 +38,7 @@ pub(crate) struct Setup {
     seconds: u32,
 }
 
-/// One run.
+/// The parameters and results of one run.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub(crate) setup: Setup,

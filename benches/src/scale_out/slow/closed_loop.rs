@@ -30,7 +30,7 @@ const READINGS: usize = 10;
 
 /// The state that the callers share.
 struct Shared {
-    /// Of the responses since the start, and then since the end of the warm-up.
+    /// Response latencies. They are reset at the end of the warm-up.
     latency: RefCell<Histogram<u64>>,
     /// Its credits are closed at the end of the load.
     received: Rc<Received>,

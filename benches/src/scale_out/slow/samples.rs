@@ -22,7 +22,7 @@ pub(super) const VALIDATIONS: [Subject; 3] = [
 /// The parts of a load for which the lag is kept.
 pub(super) const INTERVALS: usize = 10;
 
-/// In the order in which a cluster runs them.
+/// The loads, in the order in which a cluster runs them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Load {
     Puts,

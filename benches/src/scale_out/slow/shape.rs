@@ -21,7 +21,7 @@ pub(crate) struct Shape {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Variant {
     Standard,
-    /// With the binary's file name.
+    /// Another binary, identified by its file name.
     Baseline(String),
     /// In real time, on one real core.
     Pinned,
