@@ -8,7 +8,7 @@ use crate::client::wire::{LeaseGrantRequest, LeaseRevokeRequest, frame, path};
 use crate::client::{Connection, Failure, stream};
 use crate::clock;
 
-/// Concurrent grants; concurrent keepalive streams.
+/// The number of concurrent callers: the first when granting leases, the second when renewing them.
 const CALLS: (u32, u32) = (512, 4);
 
 pub(super) async fn leases(args: &LeasesArgs) -> Result<bool, Failure> {

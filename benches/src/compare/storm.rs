@@ -43,9 +43,10 @@ const OUT_OF_RANGE: i32 = 11;
 /// The parameters of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Storm {
-    /// Duration of the small puts, before and after. The storm takes four times as long.
+    /// How long the small puts run before the storm, and again after it. The storm takes four times as long.
     pub(super) seconds: f64,
-    /// The storm's puts are unlimited and its keys are deleted afterwards. Otherwise their rate is capped, and they stay.
+    /// If set, the large puts have no rate limit, and their keys are deleted after the storm. Otherwise they are
+    /// limited to `PUT_RATE_MAX`, and their keys stay.
     pub(super) fills_quota: bool,
 }
 

@@ -211,7 +211,7 @@ impl Drop for Cluster {
     }
 }
 
-/// One series, or all of one name.
+/// The value of `series` in `metrics`. A name without labels gives the sum over all series of that metric.
 fn sum(metrics: &str, series: &str) -> Result<f64, Failure> {
     metric_sum(metrics, series)
         .ok_or_else(|| Failure::Transport(format!("a member does not export {series}")))

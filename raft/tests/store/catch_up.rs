@@ -21,7 +21,8 @@ async fn copies(store: &Store) -> [raft::Result<i64>; 2] {
     timeout(DEADLINE, async { tokio::join!(snapshot, backup) }).await.expect("bounded").into()
 }
 
-/// Asserts that both copies have `revision` if `recover` runs a while after they began.
+/// Asserts that a snapshot and a backup of the lagging `store` wait until it has reached `revision`.
+/// `recover` lets it catch up, and runs `LAG` after they began.
 async fn assert_waits(store: &Store, revision: i64, recover: impl FnOnce()) {
     assert!(store.revision() < revision, "it lags");
     let (copies, ()) = tokio::join!(copies(store), async {
@@ -31,7 +32,8 @@ async fn assert_waits(store: &Store, revision: i64, recover: impl FnOnce()) {
     assert_eq!(copies, [Ok(revision), Ok(revision)]);
 }
 
-/// Asserts that both copies have `revision`, and that each logs a warning.
+/// Asserts that a snapshot and a backup begun now both have `revision`, and that each warns that it was
+/// taken without a quorum.
 async fn assert_warns(store: &Store, revision: i64) {
     let warnings = warnings_of(async { assert_eq!(copies(store).await, [Ok(revision), Ok(revision)]) }).await;
     assert_eq!(warnings.iter().filter(|line| line.contains("without a quorum")).count(), 2, "{warnings:#?}");

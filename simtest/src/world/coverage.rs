@@ -183,31 +183,32 @@ impl Coverage {
         self.below(seeds, FLOORS.iter().chain(others).chain(of_groups))
     }
 
-    /// The same for noisy worlds.
+    /// Like [`Self::below_floor`], for noisy worlds.
     #[must_use]
     pub fn below_noisy_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, FLOORS.iter().chain(&NOISY_FLOORS))
     }
 
-    /// The same for worlds with several replica sets.
+    /// Like [`Self::below_floor`], for worlds with several replica sets.
     #[must_use]
     pub fn below_set_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, FLOORS.iter().chain(&SET_FLOORS))
     }
 
-    /// The same for repair worlds.
+    /// Like [`Self::below_floor`], for repair worlds.
     #[must_use]
     pub fn below_repair_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, REPAIR_FLOORS.iter())
     }
 
-    /// What else happened too rarely in worlds with compression.
+    /// The compression counters that stayed below their required minimum for `seeds` worlds.
     #[must_use]
     pub fn below_compression_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, COMPRESSION_FLOORS.iter())
     }
 
-    /// What the availability phase of worlds with so many members timed too rarely.
+    /// The availability phase's counters that stayed below their required minimum for `seeds` worlds. Those of
+    /// lasting faults are checked only with three or more members.
     #[must_use]
     pub fn below_availability_floor(&self, seeds: u64, members: usize) -> Vec<String> {
         let of_faults = if members >= 3 { &LASTING_FAULT_FLOORS[..] } else { &[] };

@@ -27,7 +27,7 @@ pub(super) enum Found {
 
 #[derive(Debug)]
 pub(super) struct Remains {
-    /// What was acknowledged before this time was synced.
+    /// Writes acknowledged before this time had reached the disk, so the restart must not silently lose them.
     pub(super) synced: Duration,
     pub(super) found: Found,
 }

@@ -31,7 +31,8 @@ impl Reads {
     }
 }
 
-/// Restarts the stopped member `n`, whose store is in `dir`. Returns the files that its start reads.
+/// Asserts that the scrub reads every file that member `n` needs in order to start. The member must be stopped,
+/// with its store in `dir`. Returns the files that its start reads.
 fn assert_scrubbed(hosts: &mut Hosts, n: usize, dir: &Path, origin: &str) -> BTreeSet<String> {
     let start = Reads::watch(dir);
     hosts.start(n, n + 1, "--scrub-interval=0s");

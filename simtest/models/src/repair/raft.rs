@@ -71,7 +71,8 @@ impl World {
         }
     }
 
-    /// Whether `peer` handles a request of `n`. It adopts a higher term.
+    /// Whether `peer` accepts a request from member `n`. If `n` has a higher term, `peer` first adopts it and
+    /// becomes a follower.
     fn accepts_term(&mut self, n: usize, peer: usize) -> bool {
         let term = self.members[n].term;
         let receiver = &mut self.members[peer];

@@ -1,6 +1,8 @@
-//! A member's versions of keys, with the transfers that moves add.
+//! A member's index: the versions of each key. A move between sets adds versions called transfers: a tombstone
+//! in the source set, and a copy of the key's row in the target set.
 //!
-//! PROMISES: an adopted key is not live already, and its rows are in an entry that is not freed.
+//! PROMISES: a key that moves into a set is not already live there, and the log entry with the moved rows has
+//! not been freed when the member indexes them.
 
 use super::entry::{Change, Entry, GROUPS, Logs, Move, Prefix, Rows, SetId};
 use super::{Bug, Probe};

@@ -65,7 +65,7 @@ struct Board {
     has_finished_moves: bool,
     /// The owners over time, each with the revision at which they were first seen.
     owners: Vec<(i64, Owners)>,
-    /// What each member has in its own index; only after [`Stage::Running`].
+    /// The contents of each member's index, for the final check. Empty during [`Stage::Running`].
     indexes: BTreeMap<Host, ending::Index>,
     coverage: Coverage,
 }

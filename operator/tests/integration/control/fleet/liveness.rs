@@ -113,7 +113,8 @@ fn must_migrate(facts: &Facts, machine: &Machine, world: &World) -> bool {
         && !(group.was_migrated && is_in("Completed") || group.has_launched_wrong && is_in("Paused"))
 }
 
-/// Unavailable nodes, and vacancies that may hold the budget. An unready replacement counts as both.
+/// An upper bound on what the operator counts against the pool's budget: the unavailable nodes, plus the number
+/// of ready nodes by which the pool is short of its size. An unready replacement counts in both.
 fn unavailable(facts: &Facts, pool: usize) -> usize {
     let Pool { size, is_autoscaled, .. } = facts.pools[pool];
     let filled = facts.of_pool(pool).filter(|machine| machine.is_ready && !machine.is_ending).count();
