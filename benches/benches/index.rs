@@ -20,11 +20,11 @@ mod shuffled;
 use node::Node;
 use shuffled::Shuffled;
 
-/// Keys of the index that is read.
+/// The number of keys in the index that the benchmarks read.
 const KEYS: u64 = 50_000;
-/// Puts of a batch.
+/// The number of puts per batch.
 const BATCH: u64 = 64;
-/// Rows of a scan.
+/// The number of rows per scan.
 const ROWS: usize = 500;
 /// Deleted keys before the first live key of a queue.
 const QUEUE_DELETED: u64 = 1_000_000;
@@ -129,7 +129,7 @@ fn drained_queue() -> Db {
 }
 
 fn queue(group: &mut BenchmarkGroup<'_, WallTime>) {
-    // Built only if the case is selected, and once for all samples.
+    // The queue is built only if the case is selected, and once for all samples.
     let db = LazyCell::new(drained_queue);
     group.throughput(Throughput::Elements(1));
     group.bench_function("queue, first key after a million deletions", |bencher| {

@@ -1,6 +1,7 @@
-//! Instructions of the hot paths, counted by valgrind: the same on a busy machine and on an idle one.
+//! Counts the instructions of the hot paths with valgrind. The counts do not depend on the machine's load.
 //!
-//! Needs valgrind and `gungraun-runner` of the version in Cargo.lock; so it is built with the feature `instructions` only.
+//! This benchmark needs valgrind and the version of `gungraun-runner` in Cargo.lock, so it is built only with
+//! the feature `instructions`.
 
 #![allow(missing_docs, reason = "the macros make modules and functions of every bench")]
 
@@ -26,9 +27,9 @@ use embedded::db_paths;
 use member::Load;
 use node::Node;
 
-/// Keys of the index that is read.
+/// The number of keys in the index that the benchmarks read.
 const KEYS: u64 = 5_000;
-/// Puts of a batch.
+/// The number of puts per batch.
 const BATCH: u64 = 64;
 
 fn ops() -> Vec<Op> {
@@ -62,7 +63,7 @@ fn memtable() -> Node {
     node
 }
 
-/// Everything in tables, and every block of them in the cache.
+/// A node with all keys flushed to tables, and all table blocks in the cache.
 fn tables() -> Node {
     let node = memtable();
     node.flush();

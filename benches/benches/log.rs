@@ -11,7 +11,7 @@ use engine::log::{Kind, Log, LogOptions, Record};
 
 /// Bytes of an entry with one put of 60 B and 1 KiB.
 const ENTRY_BYTES: usize = 1140;
-/// Entries of one measurement.
+/// The number of log entries per measurement.
 const ENTRIES: u64 = 512;
 
 fn new_log() -> Log {

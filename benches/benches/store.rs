@@ -19,7 +19,6 @@ mod shuffled;
 
 use shuffled::Shuffled;
 
-/// Keys of the store.
 const KEYS: u64 = 10_000;
 
 fn config() -> StoreConfig {

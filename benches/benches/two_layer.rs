@@ -27,9 +27,9 @@ use two_layer::TwoLayer;
 
 /// Keys of both stores, each with two versions.
 const KEYS: u64 = 20_000;
-/// Puts made durable at once.
+/// The number of puts per sync.
 const BATCH: u64 = 64;
-/// Rows of a page.
+/// The number of rows per page.
 const ROWS: usize = 500;
 
 fn puts(numbers: impl Iterator<Item = u64>) -> Vec<(Bytes, Bytes)> {

@@ -66,7 +66,7 @@ fn removed_tables_take_no_descriptors(path: &Path) {
         assert_eq!(snapshot.keys(..).map(Result::unwrap).count(), snapshots.len() + 1);
         drop(snapshot);
         settle();
-        // The rest is released at once.
+        // The remaining snapshots are released at once.
         snapshots.truncate(if snapshots.len() as u64 > LIMIT + 32 { usize::MAX } else { 0 });
     }
     settle();
@@ -221,7 +221,7 @@ fn a_write_protected_file_is_reopened_for_reading() {
     let file = disk.create("sealed").unwrap();
     file.set_len(1).and_then(|()| file.sync()).unwrap();
     std::fs::set_permissions(directory.path().join("sealed"), PermissionsExt::from_mode(0o400)).unwrap();
-    // A shortage closes its descriptor.
+    // A shortage closes the file's descriptor.
     set_limit(0);
     disk.list().unwrap_err();
     set_limit(LIMIT);

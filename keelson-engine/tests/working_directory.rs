@@ -1,4 +1,4 @@
-//! A binary of its own, because all threads of a process share the working directory.
+//! This test has a binary of its own, because all threads of a process share the working directory.
 
 use std::env::set_current_dir;
 

@@ -23,7 +23,7 @@ pub(crate) fn run(arguments: &ShrinkArguments) -> ExitCode {
 fn shrink(path: &Path) -> Result<String, String> {
     let scenario = load(path)?;
     let mut plan = scenario.plan.clone();
-    // The availability phase stays as it is.
+    // Only the plan is shrunk; the availability phase stays unchanged.
     let store = |plan: &Plan, path: &Path| {
         let mut scenario = scenario.clone();
         scenario.plan.clone_from(plan);

@@ -283,7 +283,7 @@ fn repeated_power_cuts_tear_frames() {
         ..Plan::calm(2, 1)
     };
     let report = replay(&plan);
-    // About half of the cuts wait for a frame.
+    // About half of the power cuts wait for a frame that they can tear.
     assert!(report["coverage"]["torn_frames"].as_u64() >= Some(4), "{report}");
 }
 

@@ -6,7 +6,7 @@ use crate::stores::Engine;
 use crate::workload::{FIGURES, KEY_BYTES, Outcome, Workload, proc_field, proc_kib};
 use crate::{Case, Result, svg};
 
-/// In the order of [`Engine::ALL`].
+/// The engines' colours, in the order of [`Engine::ALL`].
 const COLOURS: [&str; 4] = ["#2f7d5b", "#5b6b8c", "#b5483a", "#c9a227"];
 
 pub(crate) fn markdown(cases: &[Case], arguments: &str) -> Result<String> {

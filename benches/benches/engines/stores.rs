@@ -22,7 +22,8 @@ pub(crate) enum Store {
     /// Only `pop_all` uses a transaction; the other rows use the plain handles within these.
     Fjall(fjall::SingleWriterTxKeyspace, fjall::SingleWriterTxDatabase),
     Redb(redb::Database),
-    /// With its file: sled's flush calls `sync_file_range`, which leaves the data in the disk's cache.
+    /// The file is synced separately, because sled's flush calls `sync_file_range`, which leaves the data in
+    /// the disk's cache.
     Sled(sled::Db, File),
 }
 
@@ -86,7 +87,7 @@ impl Engine {
 }
 
 impl Store {
-    /// Commits and syncs.
+    /// Commits `pairs` atomically, and syncs them.
     pub(crate) fn commit<'p>(&self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>) -> Result<()> {
         match self {
             Store::Keelson(db) => {

@@ -47,7 +47,7 @@ pub(crate) struct Workload {
     /// Keys in each commit of the load.
     pub(crate) commit_keys: u64,
     pub(crate) value_bytes: usize,
-    /// `None` leaves each engine its default.
+    /// The cache size. With `None`, each engine uses its default.
     pub(crate) cache_bytes: Option<u64>,
     pub(crate) load_seconds_max: u64,
 }

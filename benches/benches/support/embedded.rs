@@ -9,7 +9,7 @@ use gungraun::{library_benchmark, library_benchmark_group};
 
 const KEYS: u64 = 5_000;
 
-/// Consecutive numbers give scattered keys.
+/// The key for `number`. Consecutive numbers give scattered keys.
 fn key(number: u64) -> [u8; 8] {
     number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()
 }
@@ -20,7 +20,7 @@ fn commit(db: &Db, numbers: std::ops::Range<u64>) {
     transaction.commit().expect("the only writer");
 }
 
-/// Half of the keys in a table and half in the memtable, with their values in the cache.
+/// A store with half of the keys in a table and half in the memtable, with their values in the cache.
 fn store() -> Db {
     let mut options = DbOptions { threads: false, ..DbOptions::default() };
     options.engine.log.tail_bytes = 0;

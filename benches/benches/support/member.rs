@@ -31,9 +31,9 @@ const END_HEADERS: u8 = 4;
 /// Rounds of requests before those that are counted: they fill buffers, pools and HPACK tables.
 const WARM_UP_ROUNDS: usize = 4;
 
-/// Keys of the store that is read.
+/// The number of keys in the store that the benchmarks read.
 const KEYS: usize = 1024;
-/// Longer than a member holds events back.
+/// This wait is longer than a member holds events back.
 const SILENCE: Duration = Duration::from_millis(20);
 
 /// The request rate that is simulated for the member's accounting.
@@ -57,7 +57,8 @@ pub(crate) struct Load {
     /// The frames of each round, which has `concurrency` requests.
     rounds: Vec<Vec<u8>>,
     concurrency: usize,
-    /// What the member must send for each request at least. A failure has no message.
+    /// The minimum bytes that the member must send per request. This detects failed requests, which return no
+    /// message.
     response_bytes: usize,
     has_watchers: bool,
     _stop: FlagPole,
@@ -201,7 +202,7 @@ async fn connect(stop: &FlagPole) -> BufReader<DuplexStream> {
     preface.extend(frame(SETTINGS, 0, 0, &[0, 4, 0x40, 0, 0, 0]));
     preface.extend(frame(WINDOW_UPDATE, 0, 0, &(1u32 << 30).to_be_bytes()));
     client.write_all(&preface).await.expect("the connection is open");
-    // Until then the member's window is too small for a round.
+    // Until the member sends a window update, its window is too small for a round.
     while read_frame(&mut client, &mut Vec::new()).await.0 != WINDOW_UPDATE {}
     client.write_all(&frame(SETTINGS, ACK, 0, &[])).await.expect("the connection is open");
     client
@@ -256,7 +257,8 @@ fn all() -> RangeRequest {
     RangeRequest { key: data::key(0), range_end: data::key(u64::MAX), ..Default::default() }
 }
 
-/// About 6 KB, with the same fields for each `number` and other values.
+/// A compressible value of about 6 KB. All objects have the same field names; the fields' values depend on
+/// `number`.
 fn object(number: u64) -> Bytes {
     let field = |(at, byte): (usize, &u8)| {
         format!("\"example.com/annotation-{at:03}\":\"the value of it is {byte:03}\",").into_bytes()

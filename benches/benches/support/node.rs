@@ -19,13 +19,13 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// A new engine on `disk`.
     pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
         let opened = Engine::open(disk, Options::default()).expect("an empty disk");
         Node { engine: opened.engine, index: 0 }
     }
 
-    /// Puts each key in a transaction of its own, all in one batch: durable and applied on return. No key twice.
+    /// Puts each key in a transaction of its own, all in one batch: durable and applied on return. The keys
+    /// must be distinct.
     pub(crate) fn put(&mut self, puts: &[(Bytes, Bytes)]) {
         let revision = self.engine.revision();
         let mut encoder = Encoder::new(puts.iter().map(|(key, value)| key.len() + value.len() + 64).sum());
@@ -49,7 +49,7 @@ impl Node {
         self.apply();
     }
 
-    /// Applies the last entry, as it lies in the log.
+    /// Reads the last entry back from the log, and applies it.
     fn apply(&self) {
         let entries = self.engine.log().entries(GROUP, self.index, self.index + 1, usize::MAX);
         let entry = entries.expect("the log is whole").pop().expect("it was appended");

@@ -58,7 +58,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Its name on the command line.
+    /// This kind's name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Lease => "lease",

@@ -25,10 +25,10 @@ struct Piece {
 /// The idle window of a run, and its periods of background work.
 #[derive(Debug)]
 pub(crate) struct Spans {
-    /// Times count from here.
+    /// The instant that all times in this struct are relative to.
     pub(crate) epoch: Instant,
     idle_from: Duration,
-    /// The end of the idle window; the background begins.
+    /// The end of the idle window, when the background work begins.
     pub(crate) idle_until: Duration,
     /// In chronological order. Only the last can still be running.
     pieces: Mutex<Vec<Piece>>,

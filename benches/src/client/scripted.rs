@@ -20,7 +20,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// Success with a body.
+    /// A successful response with these body frames.
     pub(crate) fn body(frames: Vec<Bytes>) -> Self {
         Answer { stall: Duration::ZERO, body: frames, status: ("0", "") }
     }

@@ -13,7 +13,7 @@ use super::stream::Answers;
 pub(crate) struct Chunk {
     pub(crate) bytes: u64,
     pub(crate) rows: u64,
-    /// 0 without a header.
+    /// The revision in the response's header, or 0 if it has no header.
     pub(crate) revision: i64,
     pub(crate) more: bool,
 }
@@ -125,7 +125,7 @@ impl Skimmer {
 
     async fn has_data(&mut self) -> Result<bool, Failure> {
         while self.data.is_empty() {
-            // Lets the connection reuse its buffer.
+            // Dropping the frame lets the connection reuse its buffer.
             self.data = Bytes::new();
             let Some(data) = self.responses.next_data().await? else { return Ok(false) };
             self.data = data;

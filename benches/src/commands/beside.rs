@@ -31,7 +31,7 @@ pub(super) async fn beside(args: &BesideArgs) -> Result<bool, Failure> {
         puts: Plan {
             endpoint: load.endpoint.clone(),
             connections,
-            // Fewer would queue behind each other in this process and not in the server.
+            // With fewer concurrent calls, puts would queue in this process instead of in the server.
             calls: usize::from(load.calls).max(SLOTS_MIN.div_ceil(connections)),
             limit: Limit::Time(window),
             rate: Some(load.rate.unwrap_or(RATE_DEFAULT)),

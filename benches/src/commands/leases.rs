@@ -17,7 +17,7 @@ pub(super) async fn leases(args: &LeasesArgs) -> Result<bool, Failure> {
     let (mut tasks, calls) = (JoinSet::new(), if renew { CALLS.1 } else { CALLS.0 });
     for first in 1..=calls {
         let mut connection = connection.clone();
-        // Scattered, as the IDs that a server chooses are.
+        // The IDs are scattered, like those that a server chooses.
         let id = |number| i64::from(number).wrapping_mul(0x1E37_79B9_7F4A_7C15) & i64::MAX;
         let ids: Vec<i64> = (first..=leases).step_by(calls as usize).map(id).collect();
         tasks.spawn(async move {

@@ -1,6 +1,7 @@
 //! `unread`: what streams cost a server whose clients have stopped reading.
 //!
-//! Windows are those of etcd's client: 64 KiB a stream, and more than all of them need for a connection.
+//! The flow-control windows match those of etcd's client: 64 KiB per stream, and a connection window larger
+//! than all its streams need.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ pub(crate) enum Run {
 }
 
 impl Run {
-    /// The subcommand, if one runs.
+    /// The arguments of the load subcommand that the case runs, or none if it runs no subcommand.
     fn words(&self) -> Vec<String> {
         match self {
             Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) => words.clone(),
@@ -39,11 +39,11 @@ impl Run {
 /// A workload and the results to compare for it.
 #[derive(Clone)]
 pub(crate) struct Case {
-    /// Its name on the command line and in the table, without the store's size.
+    /// The case's name on the command line and in the table, without the store's size.
     pub(crate) name: &'static str,
     /// A description for the report.
     pub(crate) title: String,
-    /// The keys of the store it runs on, where that matters.
+    /// The number of keys in the case's store, if the result depends on it.
     pub(crate) keys: Option<u64>,
     pub(crate) run: Run,
     /// The results to compare.
@@ -51,7 +51,8 @@ pub(crate) struct Case {
 }
 
 impl Case {
-    /// Whether it runs when no case is named. The others repeat these, or take minutes, or gigabytes of memory and disk.
+    /// Whether the case runs when none is named. The other cases repeat the default ones, take minutes, or
+    /// need gigabytes of memory and disk.
     fn is_default(&self) -> bool {
         !self.name.starts_with(LONG)
             && !self.name.starts_with(SUMMARY)
@@ -73,7 +74,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Has its store and its loads use pods, apart from those that state their values.
+    /// Makes the group's store and loads use pods as values, except where a case specifies its own values.
     fn use_realistic_values(&mut self) {
         // A storm's quota is sized for its values, and the distance cases state theirs.
         self.store.is_realistic =
@@ -93,13 +94,13 @@ impl Group {
 pub(crate) struct Store {
     /// The number of preloaded keys.
     pub(crate) keys: Option<u64>,
-    /// Their prefix, if not the default of `load`.
+    /// The keys' prefix, if not the default of `load`.
     pub(crate) prefix: Option<&'static str>,
     /// The quota, if the cases are meant to reach it.
     pub(crate) quota_bytes: Option<u64>,
     /// Whether the keys are loaded in scattered order.
     pub(crate) is_scattered: bool,
-    /// Whether their values are pods.
+    /// Whether the keys' values are pods.
     pub(crate) is_realistic: bool,
     /// For features that etcd lacks: only Keelson runs, with these flags.
     pub(crate) own_flags: Option<&'static [&'static str]>,
@@ -124,7 +125,7 @@ fn short(keys: u64) -> String {
 
 /// The default number of keys for a load.
 const KEYS: u64 = 100_000;
-/// Keys of the stores that long cases run on.
+/// The number of keys in the stores that long cases run on.
 const MILLION: u64 = 1_000_000;
 
 /// The name prefix of cases that take minutes. They run only when named.

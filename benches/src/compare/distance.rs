@@ -11,7 +11,7 @@ use crate::client::Failure;
 pub(super) const KEYS: u64 = 1000;
 /// The prefixes that are written in turn. Their number has no factor in common with three members, so each member writes to all.
 const PREFIXES: usize = 10;
-/// Opens the connections between members, and lets the groups' leaders spread.
+/// The warm-up opens the connections between members, and lets the groups' leaders spread.
 const WARM_UP_SECONDS: f64 = 2.0;
 
 /// The cases, by name.

@@ -15,10 +15,10 @@ pub(crate) enum Better {
 /// One measured quantity of a case.
 #[derive(Clone, Copy)]
 pub(crate) struct Figure {
-    /// Its name and unit.
+    /// The figure's name and unit.
     pub(crate) name: &'static str,
     pub(crate) better: Better,
-    /// Whether its ratio is in the plot.
+    /// Whether the figure's ratio is in the plot.
     pub(crate) plotted: bool,
     /// Extracts the value from a load's JSON report.
     pub(crate) read: fn(&Value) -> Option<f64>,
@@ -75,7 +75,7 @@ pub(crate) const STEADY: &[Figure] =
     &[RATE, P50, P99, CPU, CLIENT_CPU, WRITTEN, RESIDENT, FLUSHES, MERGES, MOVED];
 /// Figures for a fixed-rate load that lasts long enough to include background maintenance.
 pub(crate) const STEADY_AT_RATE: &[Figure] = &[P50, P99, CPU, CLIENT_CPU, FLUSHES, MERGES, MOVED];
-/// What KubeBrain's authors measured.
+/// The figures that KubeBrain's authors measured.
 pub(crate) const KUBEBRAIN: &[Figure] = &[RATE, P50, P90, P99, CPU, CLIENT_CPU];
 /// Figures for closed-loop reads.
 pub(crate) const READS: &[Figure] = &[
@@ -103,7 +103,7 @@ pub(crate) const LISTS: &[Figure] = &[
     GROWTH,
     RESIDENT,
 ];
-/// Snapshots. The two files differ in size, so their times are compared.
+/// The figures for snapshots. The two servers' files differ in size, so the time per snapshot is compared.
 pub(crate) const SNAPSHOTS: &[Figure] = &[
     Figure { plotted: true, ..P50 },
     figure("server CPU ms/snapshot", Better::Less, |report| {
@@ -150,7 +150,7 @@ pub(crate) const FANOUT: &[Figure] = &[
     plotted("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
     figure("client CPU µs/event", Better::Neither, |report| at(report, "/client_cpu_us_per_operation")),
 ];
-/// Writes, gets and watches between distant members.
+/// The figures for writes, gets and watches between distant members.
 pub(crate) const DISTANCE: &[Figure] = &[
     plotted("write p50 ms", Better::Less, |report| Some(at(report, "/puts/latency_us/p50")? / 1e3)),
     plotted("write p99 ms", Better::Less, |report| Some(at(report, "/puts/latency_us/p99")? / 1e3)),
@@ -188,9 +188,9 @@ pub(crate) const BESIDE: &[Figure] = &[
         (!pieces.is_empty()).then(|| sum / pieces.len() as f64)
     }),
 ];
-/// Heartbeats during an overload, and the recovery from it.
+/// The figures for heartbeats during an overload, and the recovery from it.
 pub(crate) const STORM: &[Figure] = &[
-    // Not the load's count of errors: it stops sending if its connection breaks.
+    // The load's own error count would be too low, since the load stops sending if its connection breaks.
     figure("heartbeats failed", Better::Less, |report| {
         Some(at(report, "/heartbeats_scheduled")? - at(report, "/heartbeats/operations")?)
     }),

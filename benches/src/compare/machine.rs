@@ -17,7 +17,6 @@ pub(crate) const TICKS_PER_SECOND: f64 = 100.0;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Machine {
     pub(crate) cores: usize,
-    /// The processor's name.
     pub(crate) processor: String,
     /// The kernel's release.
     pub(crate) kernel: String,

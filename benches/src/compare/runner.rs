@@ -40,11 +40,11 @@ pub(crate) struct Options {
     pub(crate) port: u16,
     /// The cluster size, for both servers.
     pub(crate) members: u8,
-    /// Keelson runs alone.
+    /// Whether only Keelson is measured.
     pub(crate) without_etcd: bool,
     /// The servers' quota, if the running group sets one.
     pub(crate) quota_bytes: Option<u64>,
-    /// With the delays of the running group, if it sets them.
+    /// The conditions of the comparison, with the delays of the running group, if it sets them.
     pub(crate) conditions: Conditions,
 }
 

@@ -38,9 +38,9 @@ pub(crate) struct Sample {
     pub(crate) side: Side,
     /// The round, from 1.
     pub(crate) round: u32,
-    /// Figures by name. If it failed, only those of the phases that it completed.
+    /// Figures by name. If the run failed, only those of the phases that it completed.
     pub(crate) figures: BTreeMap<String, f64>,
-    /// Why it failed.
+    /// Why the run failed, if it did.
     pub(crate) failure: Option<String>,
     /// Cores that other processes kept busy.
     pub(crate) others_cores: Option<f64>,
@@ -50,7 +50,7 @@ pub(crate) struct Sample {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Comparison {
     pub(crate) machine: Machine,
-    /// What `--version` says, by side.
+    /// The output of each server's `--version`.
     pub(crate) versions: BTreeMap<Side, String>,
     pub(crate) rounds: u32,
     /// The duration of each load.
@@ -107,7 +107,7 @@ impl Comparison {
         self.samples.iter().filter(move |sample| sample.case == case && sample.side == side)
     }
 
-    /// A figure of one side over the rounds.
+    /// The median and range of a figure of one side over the rounds.
     pub(crate) fn figure(&self, case: &str, side: Side, figure: &str) -> Option<Spread> {
         Spread::of(self.of(case, side).filter_map(|sample| sample.figures.get(figure).copied()))
     }
@@ -135,7 +135,7 @@ impl Comparison {
         Some(Spread { median: ratio(median(Side::Etcd)?, median(Side::Keelson)?)?, min, max })
     }
 
-    /// The cores that others kept busy during a case, on both sides.
+    /// The cores that other processes kept busy during a case, on both sides.
     pub(crate) fn others(&self, case: &str) -> Option<Spread> {
         let samples = self.samples.iter().filter(|sample| sample.case == case);
         Spread::of(samples.filter_map(|sample| sample.others_cores))
@@ -168,7 +168,7 @@ impl Comparison {
         conditions(self) == conditions(other) && self.seconds.total_cmp(&other.seconds).is_eq()
     }
 
-    /// Samples that failed.
+    /// The samples that failed, each with its reason.
     pub(crate) fn failures(&self) -> impl Iterator<Item = (&Sample, &str)> {
         self.samples.iter().filter_map(|sample| Some((sample, sample.failure.as_deref()?)))
     }

@@ -40,7 +40,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// gRPC's code for a revision that is already compacted.
 const OUT_OF_RANGE: i32 = 11;
 
-/// The parameters of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Storm {
     /// How long the small puts run before the storm, and again after it. The storm takes four times as long.

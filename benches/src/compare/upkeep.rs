@@ -12,11 +12,10 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Maintenance counters since the server's start.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Upkeep {
-    /// Memtables written.
+    /// The number of memtables flushed to tables.
     flushes: f64,
-    /// Merges of tables.
     merges: f64,
-    /// MiB of values moved to free space.
+    /// The MiB of values that were moved to reclaim space.
     moved_mib: f64,
 }
 
@@ -37,7 +36,7 @@ impl Upkeep {
         })
     }
 
-    /// What was done since `before`.
+    /// The maintenance done since `before`.
     pub(super) fn since(self, before: Upkeep) -> Upkeep {
         Upkeep {
             flushes: self.flushes - before.flushes,

@@ -26,7 +26,7 @@ const LIST_ROWS: i64 = 10_000;
 
 /// The shared state of the simulated API servers.
 pub(crate) struct Callers {
-    /// By API server, then by resource.
+    /// The connections, ordered by API server, then by resource.
     pub(crate) connections: Vec<Connection>,
     /// The API server whose turn it is.
     pub(crate) turn: Cell<usize>,
@@ -52,12 +52,11 @@ pub(crate) struct Callers {
 }
 
 impl Callers {
-    /// The objects of a resource.
     pub(crate) fn of(&self, resource: Resource) -> &Objects {
         &self.objects[resource.place()]
     }
 
-    /// The connection of a resource, of the API servers in turn.
+    /// The connection for the resource at `place`. Successive calls rotate through the API servers.
     fn connection(&self, place: usize) -> Connection {
         let turn = self.turn.get();
         self.turn.set(turn + RESOURCES);

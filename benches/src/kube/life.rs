@@ -83,7 +83,8 @@ impl Callers {
         }
     }
 
-    /// One of four writes is to a custom resource, and one of a hundred sends a revision that is out of date.
+    /// Sends a controller's write. One in four goes to a custom resource, and one in a hundred sends an
+    /// outdated revision.
     async fn controller(&self) {
         const STALE_PERCENT: u32 = 1;
         let (object, stale) = {
@@ -176,7 +177,7 @@ impl Callers {
         self.delete("pod delete", &pod, pod.revision.get()).await;
     }
 
-    /// A mass event: `count` pods change at once.
+    /// Updates `count` random pods concurrently.
     pub(crate) fn pods_at_once(self: &Rc<Self>, count: usize) -> Vec<tokio::task::JoinHandle<()>> {
         let update = |_| {
             let callers = Rc::clone(self);

@@ -67,7 +67,7 @@ impl Resource {
         }
     }
 
-    /// How large its random values are.
+    /// The size distribution of this resource's random values.
     pub(crate) fn size(self) -> Size {
         match self {
             Resource::Leases => Size::Fixed(500),
@@ -102,20 +102,21 @@ pub(crate) fn prefixes() -> Vec<String> {
 pub(crate) struct Object {
     pub(crate) resource: Resource,
     pub(crate) key: Bytes,
-    /// Its mod revision as last seen; 0 if it does not exist.
+    /// The object's mod revision as last seen; 0 if it does not exist.
     pub(crate) revision: Cell<i64>,
     /// The size of its random value, which updates preserve.
     pub(crate) value_bytes: usize,
-    /// What its realistic values are generated from; `None` if they are always random.
+    /// The ID from which the object's realistic values are generated, or `None` if its values are always
+    /// random.
     pub(crate) id: Option<u64>,
-    /// The version of its next realistic value.
+    /// The version of the object's next realistic value.
     pub(crate) version: Cell<u32>,
 }
 
 /// Makes the values of objects.
 pub(crate) struct Contents {
     random: Values,
-    /// `None` if all values are random.
+    /// The generator of realistic values, or `None` if all values are random.
     realistic: Option<Generator>,
 }
 
@@ -199,7 +200,7 @@ impl Objects {
         self.0.borrow_mut().push(object);
     }
 
-    /// Sorts them by key.
+    /// Sorts the objects by key.
     pub(crate) fn sort(&self) {
         self.0.borrow_mut().sort_by(|a, b| a.key.cmp(&b.key));
     }

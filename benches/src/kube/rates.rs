@@ -17,7 +17,7 @@ pub(crate) struct Cluster {
     /// Pods started per second. The same number are stopped.
     pub(crate) churn: f64,
     pub(crate) apiservers: usize,
-    /// Components with a leader election.
+    /// The number of components with a leader election.
     pub(crate) leaders: usize,
     /// Seconds in which an API server lists every resource once.
     pub(crate) scan_seconds: f64,
@@ -35,9 +35,9 @@ pub(crate) struct Cluster {
 pub(crate) const NODES_BY_CHURN: f64 = 250.0;
 /// Controller-written objects per node.
 pub(crate) const OTHERS_BY_NODE: usize = 2;
-/// One in so many of those objects, and of the writes to them, is of a custom resource.
+/// One in this many of the controllers' objects, and of the writes to them, belongs to a custom resource.
 pub(crate) const CUSTOM_ONE_IN: usize = 4;
-/// Events of one pod's start.
+/// The number of events that a pod's start creates.
 pub(crate) const EVENTS_BY_POD: usize = 5;
 /// The maximum number of events that share a lease.
 const EVENTS_BY_LEASE: f64 = 1000.0;
@@ -133,7 +133,7 @@ impl Arrivals {
         arrivals
     }
 
-    /// `None` if it never arrives.
+    /// How often `action` occurs, or `None` if it never does.
     fn pace(&self, action: Action) -> Option<Pace> {
         let cluster = &self.cluster;
         let nodes = cluster.nodes as f64;

@@ -20,7 +20,7 @@ pub(crate) struct Report {
     /// Pods started a second.
     pub(crate) churn: f64,
     pub(crate) apiservers: usize,
-    /// Seconds of filling the store.
+    /// How long it took to fill the store.
     pub(crate) fill_seconds: f64,
     /// Length of the run.
     pub(crate) seconds: f64,
@@ -31,7 +31,7 @@ pub(crate) struct Report {
     /// Error counts by reason.
     pub(crate) error_kinds: BTreeMap<String, u64>,
     pub(crate) writes_per_second: f64,
-    /// All writes, in microseconds.
+    /// The latency of all writes, in microseconds.
     pub(crate) write_latency_us: Latency,
     /// Counts and latencies by kind of call.
     pub(crate) kinds: BTreeMap<&'static str, Kind>,
@@ -39,7 +39,7 @@ pub(crate) struct Report {
     pub(crate) conflicts: u64,
     /// Events received by all watches.
     pub(crate) events: u64,
-    /// From sending a put to receiving its event, in microseconds.
+    /// The time from sending a put to receiving its event, in microseconds.
     pub(crate) watch_latency_us: Latency,
     /// From a progress request to its response, in microseconds.
     pub(crate) progress_latency_us: Latency,

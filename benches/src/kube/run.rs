@@ -100,7 +100,7 @@ fn population(cluster: &Cluster, names: &Names, objects_max: usize, random: &mut
     .collect()
 }
 
-/// Cuts objects into transactions.
+/// Splits objects into batches that each fit one transaction.
 fn batches(objects: &Objects) -> Vec<Vec<Rc<Object>>> {
     let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
     for place in 0..objects.len() {
@@ -134,7 +134,8 @@ async fn write(
             loop {
                 let Some(batch) = todo.borrow_mut().pop() else { return Ok::<_, Failure>(bytes) };
                 let put = |object: &Rc<Object>| {
-                    // Stamped like the later values, so that a dictionary trained on these fits those.
+                    // The fill's values are stamped like the run's, so that a dictionary trained on the fill
+                    // suits the run.
                     let value = stamped(&contents.next(object, &mut random), 0);
                     bytes += (object.key.len() + value.len()) as u64;
                     let lease = if object.resource == Resource::Events { event_lease } else { 0 };
@@ -163,7 +164,7 @@ pub(crate) struct Filled {
     contents: Rc<Contents>,
     random: StdRng,
     fill_nanos: u64,
-    /// Bytes of the keys and values in it.
+    /// Bytes of the keys and values in the store.
     pub(crate) user_bytes: u64,
 }
 

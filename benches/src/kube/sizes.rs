@@ -26,7 +26,7 @@ pub(crate) enum Size {
 }
 
 impl Size {
-    /// A size; never too small for a stamp, never above [`VALUE_BYTES_MAX`].
+    /// Draws a size that has room for a stamp and is at most [`VALUE_BYTES_MAX`].
     pub(crate) fn draw(self, random: &mut StdRng) -> usize {
         let bytes = match self {
             Size::Fixed(bytes) => bytes,

@@ -18,16 +18,16 @@ use crate::load::report::{Latency, mib};
 /// The results of one interval.
 #[derive(Debug, Serialize)]
 pub(crate) struct Stretch {
-    /// When it ended, in seconds of the run.
+    /// When the interval ended, in seconds since the start of the run.
     pub(crate) end_seconds: f64,
     pub(crate) writes_per_second: f64,
-    /// All other calls a second.
+    /// The calls per second that are not writes.
     pub(crate) reads_per_second: f64,
-    /// All writes, in microseconds.
+    /// The latency of all writes, in microseconds.
     pub(crate) write_latency_us: Latency,
-    /// Node heartbeats, in microseconds.
+    /// The latency of node heartbeats, in microseconds.
     pub(crate) heartbeat_latency_us: Latency,
-    /// From sending a put to receiving its event, in microseconds.
+    /// The time from sending a put to receiving its event, in microseconds.
     pub(crate) watch_latency_us: Latency,
     /// Listed rows per second.
     pub(crate) rows_per_second: f64,

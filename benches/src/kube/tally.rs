@@ -21,7 +21,7 @@ pub(crate) struct Tally {
     pub(crate) writes: RefCell<Histogram<u64>>,
     /// How far behind schedule the generator sent its calls, in nanoseconds.
     pub(crate) late: RefCell<Histogram<u64>>,
-    /// What failed, by reason.
+    /// The number of failures, by reason.
     pub(crate) errors: RefCell<BTreeMap<String, u64>>,
     /// Puts to watched keys acknowledged: each makes one event for each API server.
     pub(crate) puts: Cell<u64>,

@@ -99,7 +99,7 @@ impl Life {
         checks::whole_history(&mut self.cluster, &self.workload).await?;
         let (from, revision) =
             (self.cluster.directory.join("etcd-data"), self.workload.recorder.newest_revision());
-        // Several sets need a snapshot.
+        // A cluster with several sets can be imported only from a snapshot.
         if self.random.random() || self.topology == Topology::Sets {
             self.etcdctl(&["snapshot", "save", &from.to_string_lossy()], &[]).await?;
         } else {
@@ -111,7 +111,8 @@ impl Life {
         self.replace_cluster(members, Source { command, revision, bump: 0 }).await
     }
 
-    /// Salvages a stopped member, which has lost two files that this does not need, on each new member.
+    /// Creates each new member by salvaging a stopped member's directory, which has lost two files that a
+    /// salvage does not need.
     async fn salvage(&mut self, members: usize) -> Result {
         self.compact().await?;
         checks::whole_history(&mut self.cluster, &self.workload).await?;

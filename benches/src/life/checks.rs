@@ -27,7 +27,7 @@ pub(super) const MEMBER_BOUND: Duration = Duration::from_secs(60);
 /// A revision, and all keys at it.
 pub(super) type Listing = (i64, Vec<(KeyId, Row)>);
 
-/// Each intact member acknowledges a put, and each range takes one.
+/// Checks that each intact member acknowledges a put, and that each range accepts one.
 pub(super) async fn intact_members_serve(
     cluster: &mut Cluster,
     workload: &Workload,
@@ -62,14 +62,15 @@ pub(super) async fn first_list(cluster: &mut Cluster, number: u16) -> Result<Lis
         "timeout" => Finding::new(found.rule, format!("{} ({})", found.detail, last_failure.borrow())),
         _ => found,
     })??;
-    // It may have served just before its fault.
+    // A member with an outage stays unconfirmed: it may have responded just before the fault.
     if cluster.outage.is_none_or(|outage| outage.member != number) {
         cluster.member(number).state = State::Serving;
     }
     Ok(listing)
 }
 
-/// A member serves every acknowledged write, and the keys that the watcher's events add up to. Returns its revision.
+/// Checks that a member serves every acknowledged write, and the keys that the watcher's events add up to.
+/// Returns its revision.
 pub(super) async fn member_serves(cluster: &mut Cluster, workload: &Workload, number: u16) -> Result<i64> {
     let acknowledged = workload.recorder.newest_revision().max(workload.watcher.borrow().next - 1);
     let (revision, rows) = first_list(cluster, number).await?;
@@ -83,7 +84,7 @@ pub(super) async fn member_serves(cluster: &mut Cluster, workload: &Workload, nu
         .map_or(Ok(revision), |found| Err(Finding::new(found.rule, format!("m{number} {}", found.detail))))
 }
 
-/// [`member_serves`] for all members. Returns the last one's revision.
+/// Runs [`member_serves`] on all members. Returns the last one's revision.
 pub(super) async fn all_serve(cluster: &mut Cluster, workload: &Workload) -> Result<i64> {
     let mut revision = 0;
     for number in cluster.numbers() {

@@ -22,7 +22,7 @@ use crate::rounds::record::Finding;
 
 const POLL: Duration = Duration::from_millis(40);
 const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
-/// A few megabytes of writes purge the log, and corruption is found within seconds.
+/// With these flags, a few megabytes of writes purge the log, and corruption is found within seconds.
 const KEELSON_FLAGS: [&str; 4] =
     ["--log-segment-bytes=1MiB", "--memtable-bytes=64KiB", "--kept-log-bytes=256KiB", "--scrub-interval=2s"];
 
@@ -31,7 +31,7 @@ const KEELSON_FLAGS: [&str; 4] =
 pub(super) struct Software {
     pub(super) binary: PathBuf,
     pub(super) kind: Kind,
-    /// `--max-cluster-version`.
+    /// The value of `--max-cluster-version`, if the flag is set.
     pub(super) hold: Option<u32>,
 }
 
@@ -44,18 +44,18 @@ pub(super) enum Kind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// It has not served since it was added, started or had a fault.
+    /// The member has not served since it was added, started or had a fault.
     Unconfirmed,
     Serving,
-    /// It is being removed, and may exit.
+    /// The member is being removed, and may exit.
     Leaving,
 }
 
 pub(super) struct Member {
     pub(super) software: Software,
-    /// The flags that depend on how it entered the cluster.
+    /// The flags that depend on how the member entered the cluster.
     pub(super) flags: Vec<String>,
-    /// Whether its flags include `--force-new-cluster`.
+    /// Whether the member's flags include `--force-new-cluster`.
     pub(super) has_force_flag: bool,
     pub(super) set: u64,
     pub(super) state: State,
@@ -70,7 +70,7 @@ pub(super) struct Member {
 pub(super) struct Outage {
     pub(super) member: u16,
     pub(super) fault: Fault,
-    /// `None` until its end has been scheduled.
+    /// When the outage ends, or `None` until that has been scheduled.
     pub(super) until: Option<Instant>,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct Cluster {
     /// What new members and the operator's commands run.
     pub(super) software: Software,
     pub(super) is_strict: bool,
-    /// By number, including those that were added and have not started.
+    /// The members by number, including those that were added and have not started.
     pub(super) members: BTreeMap<u16, Member>,
     pub(super) outage: Option<Outage>,
 }
@@ -197,13 +197,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// SIGKILL. It ends the member's outage too.
+    /// Kills a member with SIGKILL, which also ends its outage.
     pub(super) fn kill(&mut self, number: u16) -> Result {
         self.check_exits()?;
         self.take_process(number).map(drop)
     }
 
-    /// SIGTERM, which must end the process in time. It ends the member's outage too.
+    /// Stops a member with SIGTERM, which also ends its outage. Fails if the process does not exit in time.
     pub(super) async fn stop(&mut self, number: u16) -> Result {
         self.check_exits()?;
         let Some(mut process) = self.take_process(number)? else { return Ok(()) };
@@ -231,7 +231,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs `future`, which must complete within `limit`. `what` says what has then happened.
+    /// Runs `future`, which must complete within `limit`. `what` describes the awaited event.
     pub(super) async fn wait<T>(
         &mut self,
         what: &str,
@@ -257,7 +257,7 @@ impl Cluster {
         self.wait("a timer fires", duration + SHUTDOWN_MAX, tokio::time::sleep(duration)).await
     }
 
-    /// Returns whether the exit status was 0.
+    /// Waits for `process` to exit, and returns whether its exit status was 0.
     pub(super) async fn wait_for_exit(
         &mut self,
         what: &str,

@@ -32,7 +32,7 @@ impl Disk {
         Ok(Disk { path })
     }
 
-    /// Leaves `free_kib`, or slightly less if the member writes meanwhile.
+    /// Shrinks the disk until `free_kib` are free, or slightly less if the member writes meanwhile.
     pub(super) fn fill(&self, free_kib: u64) -> Result {
         let shrink = || {
             let used = run("df", &["-k", "--output=used"], &self.path)?;
@@ -60,7 +60,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // At worst it stays mounted until its mount namespace ends.
+        // If this fails, the disk stays mounted until its mount namespace ends.
         let _ = run("umount", &["--lazy"], &self.path);
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Faults {
     random: StdRng,
     /// The fault for the current step, and the number of occasions that it lets pass.
     planned: Option<(Fault, u32)>,
-    /// The last fault and its member, until that has recovered.
+    /// The last fault and its member, until the member has recovered.
     last: Option<(Fault, u16)>,
 }
 
@@ -47,7 +47,8 @@ impl Faults {
 }
 
 impl Life {
-    /// Offers the step's fault an occasion: a command or a member has just started.
+    /// Marks a point at which the step's planned fault may be injected: a command or a member has just
+    /// started.
     pub(super) async fn occasion(&mut self) -> Result {
         match &mut self.faults.planned {
             None => {}
@@ -65,7 +66,7 @@ impl Life {
         Ok(())
     }
 
-    /// A cluster that is too small for `fault` gets a kill instead.
+    /// Injects `fault`, or a kill if the cluster is too small for it.
     pub(super) async fn fault_between_steps(&mut self, fault: Fault) -> Result {
         for fault in [fault, Fault::Kill] {
             if let Some(victim) = self.choose_victim(fault) {
@@ -137,7 +138,8 @@ impl Life {
             match fault {
                 Fault::Pause => self.purge_log().await?,
                 Fault::FullDisk => self.write_large_values().await?,
-                // Only now: the majority has all that a stopped victim has acknowledged.
+                // The file is corrupted only now that the majority has every entry that the stopped victim
+                // acknowledged.
                 Fault::CorruptFile => self.corrupt(victim)?,
                 Fault::Kill | Fault::SilentLink => {}
             }
@@ -147,7 +149,8 @@ impl Life {
 
         let member = self.cluster.member(victim);
         if member.has_force_flag && member.process.is_none() {
-            // It must find its majority, so the step may not stop another member meanwhile.
+            // A member that starts with the force flag must find its majority, so the step may not stop
+            // another member meanwhile.
             self.cluster.end_outage()?;
             if self.cluster.member(victim).has_force_flag && has_majority {
                 self.report("outcome", "StartWithLeftoverForceFlag");

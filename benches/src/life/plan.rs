@@ -41,13 +41,13 @@ pub(super) enum Step {
     Defragment,
 }
 
-/// What happens to one member.
+/// A fault that hits one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     Kill,
-    /// SIGSTOP, until the others have purged the log that it lacks.
+    /// The member is paused with SIGSTOP until the others have purged log entries that it lacks.
     Pause,
-    /// Its peer connections stay open, but deliver nothing.
+    /// The member's peer connections stay open, but deliver nothing.
     SilentLink,
     CorruptFile,
     FullDisk,
@@ -65,11 +65,11 @@ pub(super) struct Planned {
 pub(super) struct Plan {
     pub(super) beginning: Beginning,
     pub(super) topology: Topology,
-    /// Members at the beginning.
+    /// The initial number of members.
     pub(super) members: usize,
     /// Whether the cluster version is held until the upgrade.
     pub(super) is_held: bool,
-    /// `--strict-reconfig-check`, which makes each change of members wait for 5 s.
+    /// Whether members run with `--strict-reconfig-check`, which makes each change of members wait for 5 s.
     pub(super) is_strict: bool,
     pub(super) steps: Vec<Planned>,
 }
@@ -105,7 +105,8 @@ impl Plan {
         kinds.shuffle(random);
         kinds.truncate(steps);
         if is_held || beginning == Beginning::LastRelease {
-            // That release forces again whenever it rebuilds its store.
+            // Upgrade before a quorum is lost: the last release forces a new cluster again whenever it
+            // rebuilds its store.
             let force = kinds.iter().position(|step| *step == Step::LoseQuorum).filter(|_| !is_held);
             let latest = force.unwrap_or(steps).min(STEPS_BEFORE_UPGRADE_MAX);
             kinds.insert(random.random_range(0..=latest), Step::Upgrade);

@@ -42,7 +42,7 @@ impl Process {
         }
     }
 
-    /// `None` while it runs.
+    /// The exit status, or `None` while the process runs.
     pub(super) fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
@@ -61,7 +61,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have exited already.
+        // The process may have exited already.
         let _ = self.child.kill().and_then(|()| self.child.wait());
     }
 }

@@ -18,12 +18,12 @@ use super::{Result, setup_failed};
 use crate::rounds::check;
 use crate::rounds::record::Finding;
 
-/// What the manual adds to the revision.
+/// The revision bump that the manual uses for a restore.
 pub(super) const BUMP: i64 = 1_000_000_000;
 
 pub(super) struct Backup {
     location: PathBuf,
-    /// It has at least this revision.
+    /// The backup contains at least this revision.
     revision: i64,
 }
 
@@ -43,7 +43,8 @@ impl Life {
         let location = self.cluster.directory.join(format!("backups-{}", self.histories));
         let revision = self.workload.recorder.newest_revision();
         let command = ["backup", &path_flag("to", &location), "--keep=2"];
-        // A member without a quorum gives what it has, with a warning.
+        // A member without a quorum backs up possibly stale data and warns, so the backup is repeated in that
+        // case.
         if self.keelson(&command, &[]).await?.contains("quorum") {
             self.settle().await?;
             self.keelson(&command, &[]).await?;

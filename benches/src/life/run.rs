@@ -24,7 +24,6 @@ use crate::clock;
 use crate::load::payload::slot_random;
 use crate::rounds::record::Finding;
 
-/// What to run, and where.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     pub(crate) seed: u64,
@@ -35,7 +34,7 @@ pub(crate) struct Options {
     pub(crate) last_release: PathBuf,
     pub(crate) etcd: PathBuf,
     pub(crate) etcdctl: PathBuf,
-    /// For logs, backups and the members' disks.
+    /// The directory for logs, backups and the members' disks.
     pub(crate) directory: PathBuf,
     pub(crate) first_port: u16,
 }
@@ -44,11 +43,11 @@ pub(crate) struct Options {
 pub(super) struct Life {
     pub(super) options: Options,
     pub(super) topology: Topology,
-    /// For the details of steps. No draw depends on timing.
+    /// The random generator for the details of steps. No draw depends on timing.
     pub(super) random: StdRng,
     pub(super) cluster: Cluster,
     pub(super) workload: Rc<Workload>,
-    /// Empty while the clients are stopped.
+    /// The clients' tasks. The set is empty while the clients are stopped.
     clients: JoinSet<()>,
     pub(super) faults: Faults,
     /// The newest backup of the current history.
@@ -106,7 +105,7 @@ impl Life {
         self.clients = self.workload.start(self.random.random());
     }
 
-    /// The outcome of requests in flight stays unknown.
+    /// Aborts the clients. The outcome of requests in flight stays unknown.
     pub(super) fn stop_clients(&mut self) {
         self.clients = JoinSet::new();
     }
@@ -143,7 +142,7 @@ impl Life {
             self.faults.plan(during);
             self.step(step).await?;
             self.settle().await?;
-            // A fault for which the step had no occasion follows it.
+            // If the step offered no occasion for its fault, the fault is injected after the step.
             for fault in self.faults.take_planned().into_iter().chain(after) {
                 self.fault_between_steps(fault).await?;
                 self.settle().await?;
@@ -155,7 +154,7 @@ impl Life {
         Ok(())
     }
 
-    /// The lease's key has lasted until now. It must also still be attached.
+    /// Checks that the leased key still exists, and that revoking the lease deletes it.
     async fn revoke_lease(&mut self) -> Result {
         self.stop_clients();
         let number = self.cluster.numbers()[0];

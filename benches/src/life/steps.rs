@@ -190,7 +190,7 @@ impl Life {
     async fn restart(&mut self) -> Result {
         let mut numbers = self.cluster.numbers();
         numbers.shuffle(&mut self.random);
-        // A leftover flag matters only at a start.
+        // Members with a leftover force flag go first, since the flag only matters at a start.
         numbers.sort_by_key(|number| !self.cluster.members[number].has_force_flag);
         match self.random.random_range(0..3) {
             0 => {
@@ -241,7 +241,7 @@ impl Life {
             self.cluster.member(number).software = self.cluster.software.clone();
             self.cluster.start(number)?;
             if self.cluster.member(number).has_force_flag {
-                // No fault may take its majority away.
+                // No fault is injected here, since a member with the force flag must find its majority.
                 self.report("outcome", "StartWithLeftoverForceFlag");
             } else {
                 self.occasion().await?;

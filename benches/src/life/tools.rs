@@ -91,7 +91,7 @@ pub(super) fn word_after<'a>(output: &'a str, marker: &str) -> Result<&'a str> {
     word.ok_or_else(|| unexpected(output, marker))
 }
 
-/// A command's output lacks what the manual says that it prints.
+/// The finding for a command whose output lacks what the manual says that it prints.
 pub(super) fn unexpected(output: &str, missing: &str) -> Finding {
     Finding::new("command", format!("no `{missing}` in the output: {output}"))
 }

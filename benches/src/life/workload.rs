@@ -24,7 +24,7 @@ use crate::rounds::names::{key_name, value_of};
 use crate::rounds::record::{Action, Finding, KeyId, Outcome, Row};
 use crate::rounds::writer::Recorder;
 
-/// The writers' keys are numbered below this. It is itself the key with the lease.
+/// The key that is attached to the lease. The writers' keys have lower numbers.
 pub(super) const LEASED_KEY: KeyId = 12;
 /// The first key of each range.
 pub(super) const RANGE_STARTS: [KeyId; 3] = [0, 4, 8];
@@ -45,9 +45,9 @@ pub(super) struct Workload {
     /// The revision at which this history begins, and the keys then.
     pub(super) base: (i64, Vec<(KeyId, Row)>),
     pub(super) recorder: Recorder,
-    /// Has every event after the base.
+    /// The watcher, which has every event after the base.
     pub(super) watcher: RefCell<Follower>,
-    /// At least the compaction revision, and never beyond the watcher.
+    /// An upper bound on the compaction revision. It never exceeds the watcher's revision.
     pub(super) compacted: Cell<i64>,
     /// The members that the clients choose from; never empty while they run.
     pub(super) endpoints: RefCell<Vec<Endpoint>>,
@@ -129,7 +129,7 @@ impl Workload {
         watcher.next = watcher.next.min(revision + 1);
     }
 
-    /// Returns whether there was a response.
+    /// Sends and records one request. Returns whether there was a response.
     async fn call(&self, endpoint: &Endpoint, action: Action, value_bytes: usize) -> bool {
         let call =
             async { self.recorder.call(&mut Connection::open(endpoint).await?, action, value_bytes).await };
@@ -222,7 +222,7 @@ async fn retry(endpoints: &[Endpoint], path: &'static str, request: Bytes, done:
     }
 }
 
-/// Returns the lease's time to live.
+/// Renews the lease, and returns its time to live.
 async fn renew(endpoint: &Endpoint) -> Result<i64, Failure> {
     // A keepalive has the same single field as a revocation.
     let request = frame(&wire::LeaseRevokeRequest { id: LEASE_ID });

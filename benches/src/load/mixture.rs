@@ -79,7 +79,7 @@ impl Weights {
     }
 }
 
-/// A slot that draws each call.
+/// A caller that draws the kind of each call by weight.
 pub(crate) struct Mixture {
     pub(crate) weights: Weights,
     pub(crate) random: StdRng,

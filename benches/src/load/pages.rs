@@ -45,20 +45,20 @@ pub(crate) struct Pages {
     /// The range, the limit and the flags of a first page.
     pub(crate) first: RangeRequest,
     pub(crate) choice: Choice,
-    /// Where random pages begin.
+    /// The keys at which random pages may begin.
     pub(crate) keys: Keys,
     pub(crate) random: StdRng,
     pub(crate) read: Rc<Read>,
     /// The request for the next page. `None` restarts at the first.
     next: Option<RangeRequest>,
     rows_so_far: u64,
-    /// The count of the walk's first page.
+    /// The key count that the walk's first page reported.
     promised: i64,
     kind: &'static str,
 }
 
 impl Pages {
-    /// Pages of the range and limit of `first`.
+    /// Creates a reader of pages with the range and limit of `first`.
     pub(crate) fn new(
         first: RangeRequest,
         choice: Choice,

@@ -25,12 +25,12 @@ const OPENING_BALANCE: i64 = 1000;
 
 /// One caller's transfers.
 pub(crate) struct Transfer {
-    /// At least 2.
+    /// The number of accounts, which must be at least 2.
     pub(crate) accounts: u32,
     /// Each transfer also reads and compares one key that all share.
     pub(crate) is_guarded: bool,
     pub(crate) random: StdRng,
-    /// Later commits are not counted, and later conflicts are not retried.
+    /// The end of the measurement. Later commits are not counted, and later conflicts are not retried.
     pub(crate) until: Instant,
     pub(crate) committed: Rc<Cell<u64>>,
 }

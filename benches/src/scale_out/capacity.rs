@@ -13,10 +13,10 @@ use crate::load::payload::{Values, slot_random};
 
 const NOSPACE: &str = "database space exceeded";
 
-/// Bytes of the keys and values that were written before the first NOSPACE.
+/// Fills a cluster, and returns the bytes of the keys and values that were written before the first NOSPACE.
 pub(super) async fn run(args: &ScaleOutArgs, keelson: &Path, shape: Shape) -> Result<u64, Failure> {
     let (row_bytes, sets) = ((KEY_BYTES + VALUE_BYTES) as u64, shape.sets as u64);
-    // Twice the quota for each set.
+    // Each set gets enough transactions to fill its quota twice.
     let txns_per_set = 2 * (args.quota_mib << 20) / row_bytes / TXN_KEYS;
     let cluster =
         Cluster::start(args, keelson, shape, txns_per_set * sets * TXN_KEYS, args.quota_mib).await?;

@@ -23,7 +23,7 @@ pub(super) const VALUE_BYTES: usize = 1024;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const HOME_THREAD: &str = "keelson-shard-0";
 
-/// Dropping it kills the members and removes their data.
+/// A running cluster. Dropping it kills the members and removes their data.
 pub(super) struct Cluster {
     pub(super) keys: Keys,
     /// Each member's client port and process.
@@ -34,7 +34,7 @@ pub(super) struct Cluster {
 
 /// How to start a [`Cluster`].
 pub(super) struct Launch<'a> {
-    /// The directory in which the members get a temporary one.
+    /// The parent of the members' temporary directory.
     pub(super) parent: &'a Path,
     /// Each member's command, up to its flags.
     pub(super) commands: Vec<Vec<String>>,
@@ -64,7 +64,7 @@ pub(super) struct Usage {
 }
 
 impl Cluster {
-    /// Starts it empty, with boundaries for `key_count` keys, and waits until every member serves.
+    /// Starts an empty cluster, with boundaries for `key_count` keys, and waits until every member serves.
     pub(super) async fn start(
         args: &ScaleOutArgs,
         keelson: &Path,
@@ -89,7 +89,7 @@ impl Cluster {
         Cluster::launch(args, keys, launch).await
     }
 
-    /// Starts it empty, and waits until every member serves.
+    /// Starts an empty cluster, and waits until every member serves.
     pub(super) async fn launch(
         args: &ScaleOutArgs,
         keys: Keys,
@@ -115,7 +115,7 @@ impl Cluster {
             "--log-level=warn".to_owned(),
         ];
         common.extend(flags);
-        // Otherwise the load would go to the process that listens there.
+        // Check that the ports are free, or the load would go to another process that listens there.
         for port in ports.iter().flat_map(|port| [*port, port + 1]) {
             std::net::TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
                 Failure::Usage(format!("port {port}: {error}; choose others with --port"))

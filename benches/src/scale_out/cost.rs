@@ -11,10 +11,10 @@ use crate::client::Failure;
 use crate::compare::machine::Others;
 use crate::load::report::Latency;
 
-/// More than any load writes.
+/// The quota is larger than what any load writes.
 pub(super) const QUOTA_MIB: u64 = 64 << 10;
 
-/// One round on one cluster: each load once.
+/// Runs each load once on a cluster of this shape.
 pub(super) async fn run(
     args: &ScaleOutArgs,
     keelson: &Path,

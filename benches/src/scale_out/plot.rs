@@ -11,7 +11,8 @@ const WIDTH: f64 = 420.0;
 const ROW: f64 = 16.0;
 const TOP: f64 = 30.0;
 
-/// Bars relative to three members; `None` without the cost case.
+/// Plots the busiest member's usage relative to a three-member cluster. Returns `None` if the cost case did
+/// not run.
 pub(crate) fn busiest(results: &Results) -> Option<String> {
     let mut bars = Vec::new();
     for (group, resource) in Resource::ALL.into_iter().enumerate() {

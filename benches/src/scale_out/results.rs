@@ -18,7 +18,7 @@ pub(crate) struct Shape {
 impl Shape {
     pub(super) const THREE: Shape = Shape { members: 3, sets: 1 };
     pub(super) const NINE: Shape = Shape { members: 9, sets: 3 };
-    /// Every member stores everything.
+    /// The control cluster has a single set, so every member stores all keys.
     pub(super) const CONTROL: Shape = Shape { members: 9, sets: 1 };
     pub(super) const IN_SETS: [Shape; 3] = [Shape::THREE, Shape { members: 6, sets: 2 }, Shape::NINE];
     pub(super) const ALL: [Shape; 4] = [Shape::THREE, Shape::IN_SETS[1], Shape::NINE, Shape::CONTROL];
@@ -34,13 +34,13 @@ impl fmt::Display for Shape {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Load {
     Updates,
-    /// With three watchers of all keys.
+    /// Updates with three watchers of all keys.
     Watched,
-    /// A third of the rate for each set.
+    /// Updates at a third of the rate for each set.
     PerSet,
 }
 
-/// What a member uses.
+/// A resource whose use is measured on each member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Resource {
     Cpu,
@@ -73,12 +73,12 @@ impl Resource {
     }
 }
 
-/// One load on one cluster.
+/// The measurements of one load on one cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Cost {
     pub(super) shape: Shape,
     pub(super) load: Load,
-    /// Per write of the cluster, for each member.
+    /// Each member's use of each resource, per write to the cluster.
     pub(super) used: BTreeMap<Resource, Vec<f64>>,
     pub(super) writes_per_second: f64,
     pub(super) home_entries_per_second: f64,
@@ -121,7 +121,8 @@ pub(crate) struct Results {
 pub(crate) struct Check {
     pub(crate) name: &'static str,
     pub(crate) ratio: f64,
-    /// `None` if the ratio depends on the machine, and is only reported.
+    /// The bound that the ratio must meet, or `None` if the ratio depends on the machine, and is only
+    /// reported.
     pub(crate) bound: Option<Bound>,
 }
 
@@ -141,7 +142,7 @@ impl fmt::Display for Bound {
 }
 
 impl Check {
-    /// A ratio to zero meets no bound.
+    /// The bound that the ratio misses, if any. A ratio with a zero denominator misses every bound.
     pub(crate) fn missed_bound(&self) -> Option<Bound> {
         let is_within = |bound: Bound| match bound {
             Bound::AtMost(bound) => self.ratio <= bound,
@@ -152,7 +153,7 @@ impl Check {
 }
 
 impl Results {
-    /// A figure over the rounds.
+    /// The median and range of a figure over the rounds.
     pub(super) fn spread(&self, shape: Shape, load: Load, figure: impl Fn(&Cost) -> f64) -> Option<Spread> {
         Spread::of(self.costs.iter().filter(|cost| (cost.shape, cost.load) == (shape, load)).map(figure))
     }
@@ -183,7 +184,7 @@ impl Results {
 pub(super) mod tests {
     use super::*;
 
-    /// The busiest of three members uses 100 of everything, and they hold 100 bytes.
+    /// Test results in which the busiest of three members uses 100 of everything, and they hold 100 bytes.
     pub(in crate::scale_out) fn results(busiest_of_nine: f64, held_by_nine: u64) -> Results {
         let cost = |shape, busiest| Cost {
             shape,

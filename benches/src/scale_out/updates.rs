@@ -25,7 +25,7 @@ pub(super) struct Updates<'a> {
     connections: Vec<Connection>,
     known: Rc<KnownRevisions>,
     values: Values,
-    /// Loads so far; each draws other keys.
+    /// The number of loads run so far, which makes each load draw different keys.
     loads: u64,
 }
 
@@ -63,7 +63,8 @@ impl<'a> Updates<'a> {
         driver::drive(&plan, &self.connections, update).await
     }
 
-    /// Updates that only read. A key has one writer, so there are none unless a request has failed.
+    /// The number of updates whose compare failed. A key has one writer, so there are none unless a request
+    /// has failed.
     pub(super) fn compares_failed(&self) -> i64 {
         self.known.compares_failed()
     }

@@ -13,12 +13,12 @@ use crate::client::wire::WatchCreateRequest;
 use crate::client::{Connection, Endpoint, Failure};
 use crate::rounds::server::head_revision;
 
-/// One for each API server of a usual control plane.
+/// There is one watcher for each API server of a usual control plane.
 pub(super) const WATCHERS: usize = 3;
 /// How long after the last write the watchers may take.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The watches end when it is dropped.
+/// A group of running watches, which end when it is dropped.
 pub(super) struct Watchers {
     pub(super) received: Rc<Received>,
     _tasks: JoinSet<()>,
@@ -35,7 +35,7 @@ pub(super) struct Received {
 }
 
 impl Watchers {
-    /// Starts one at each endpoint, from the next revision.
+    /// Starts a watcher at each endpoint, from the next revision.
     pub(super) async fn start(
         endpoints: impl ExactSizeIterator<Item = Endpoint>,
         prev_kv: bool,
@@ -62,7 +62,7 @@ impl Watchers {
         Ok(Watchers { received, _tasks: tasks })
     }
 
-    /// Waits until each has `events`; returns how many are missing altogether.
+    /// Waits until each watcher has received `events` events; returns how many are missing altogether.
     pub(super) async fn missing(self, events: u64) -> u64 {
         let missing =
             || self.received.events.iter().map(|received| events.saturating_sub(received.get())).sum();
@@ -81,7 +81,7 @@ impl Received {
         self.events.iter().map(Cell::get).min().unwrap_or(0)
     }
 
-    /// Returns when the server ends the watch.
+    /// Counts the events of one watcher, until the server ends the watch.
     async fn count(&self, watcher: usize, mut responses: Answers) -> Result<(), Failure> {
         while let Some(response) = responses.next_bytes().await? {
             let (head, before) = (watch_answer(&response, |_| {})?, self.slowest());

@@ -41,18 +41,18 @@ impl Message {
         self.nested(tag, name, |time| _ = time.number(1, "", seconds).number(2, "", 0))
     }
 
-    /// Empty strings: Kubernetes writes them too.
+    /// Writes an empty string for each of `tags`, since Kubernetes encodes empty strings too.
     pub(super) fn empty(&mut self, tags: &[u64]) -> &mut Self {
         tags.iter().for_each(|tag| self.bytes(*tag, b""));
         self
     }
 
-    /// An entry of a map of strings.
+    /// Writes an entry of a map of strings.
     pub(super) fn pair(&mut self, tag: u64, key: &str, value: &str) -> &mut Self {
         self.nested(tag, key, |pair| _ = pair.text(1, "", key).text(2, "", value))
     }
 
-    /// An entry of a map of quantities.
+    /// Writes an entry of a map of quantities.
     pub(super) fn quantity(&mut self, tag: u64, key: &str, value: &str) -> &mut Self {
         self.nested(tag, key, |pair| _ = pair.text(1, "", key).nested(2, "", |q| _ = q.text(1, "", value)))
     }
@@ -61,7 +61,7 @@ impl Message {
         self.group(name, |message| message.delimited(tag, fill))
     }
 
-    /// An element of a list whose elements are told apart by the field `key`.
+    /// Writes an element of a list whose elements are told apart by the field `key`.
     pub(super) fn keyed(
         &mut self,
         tag: u64,
@@ -73,7 +73,7 @@ impl Message {
         self.close()
     }
 
-    /// The elements of a list or a map, which only managedFields have a parent for.
+    /// Writes the elements of a list or a map. They have a parent, `name`, only in managedFields.
     pub(super) fn group(&mut self, name: &str, fill: impl FnOnce(&mut Message)) -> &mut Self {
         let before = self.managed.len();
         if name.is_empty() {
@@ -86,14 +86,14 @@ impl Message {
         self.close()
     }
 
-    /// Fields that were written before.
+    /// Appends the fields of `other`.
     pub(super) fn append(&mut self, other: &Message) -> &mut Self {
         self.proto.extend_from_slice(&other.proto);
         self.managed.push_str(&other.managed);
         self
     }
 
-    /// The reference to the owner, as a field of metadata.
+    /// Writes the reference to the owner, as a field of metadata.
     pub(super) fn owner(&mut self, (api, kind): (&str, &str), name: &str, uid: &str) -> &mut Self {
         self.group("ownerReferences", |owners| {
             owners.keyed(13, ("uid", uid), |owner| {
@@ -116,7 +116,7 @@ impl Message {
         self.proto.extend_from_slice(bytes);
     }
 
-    /// A message that is inlined in managedFields.
+    /// Writes a message that is inlined in managedFields.
     pub(super) fn delimited(&mut self, tag: u64, fill: impl FnOnce(&mut Message)) {
         put_varint(&mut self.proto, (tag << 3) | DELIMITED);
         let start = self.proto.len();

@@ -68,9 +68,9 @@ struct Draft<'a> {
     version: u32,
     /// Unix time of version 0.
     created: u64,
-    /// Draws the same for every version, as long as no version skips a draw.
+    /// This generator draws the same numbers for every version, as long as no version skips a draw.
     fixed: SmallRng,
-    /// Draws differently for every version.
+    /// This generator draws different numbers for every version.
     fresh: SmallRng,
 }
 

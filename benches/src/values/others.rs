@@ -123,7 +123,7 @@ pub(super) fn event(Draft { workload, version, created, mut fixed, .. }: Draft) 
     Object { kind: ("v1", "Event"), name, namespace, uid: &uid(random), created, metadata, parts }.encode()
 }
 
-/// What deploys a workload. Each update is a deployment, which joins its history.
+/// The custom resource that deploys a workload. Each update adds a deployment to its history.
 pub(super) fn application(
     Draft { workload, version: updates, created, mut fixed, mut fresh }: Draft,
 ) -> Vec<u8> {
@@ -162,7 +162,8 @@ pub(super) fn application(
         "sync": {"comparedTo": spec, "revision": hex(&mut fresh, 40), "status": "Synced"},
     });
 
-    // As text, since `json!` copies each value that it nests. No name or time needs escaping.
+    // The entry is built as text, since `json!` copies each value that it nests. No name or time needs
+    // escaping.
     let entry = |manager: &str, time: String, field: &str, value: &Value| {
         let mut fields = String::new();
         put_managed(value, &mut fields);

@@ -12,7 +12,7 @@ const TERMINATING: u32 = 5;
 const TERMINATED: u32 = 6;
 const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// How far a pod has come.
+/// A pod's stage in its lifecycle.
 struct Life {
     stage: u32,
     restarts: u64,
@@ -22,7 +22,7 @@ struct Life {
 }
 
 impl Life {
-    /// When it reached a stage.
+    /// The Unix time at which the pod reached `stage`.
     fn at(&self, stage: u32) -> u64 {
         self.created + 2 * u64::from(stage) + if stage > STARTING { 977 * self.restarts } else { 0 }
     }

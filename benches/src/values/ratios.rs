@@ -29,14 +29,15 @@ pub(crate) type History = Vec<(Bytes, Bytes)>;
 /// The figures of one resource. A share is compressed bytes divided by original bytes.
 #[derive(Debug, Serialize)]
 pub(crate) struct Ratios {
-    /// The second segment of its keys.
+    /// The resource's name, which is the second segment of its keys.
     pub(crate) resource: String,
     pub(crate) values: usize,
     pub(crate) mean_bytes: usize,
     pub(crate) alone: f64,
-    /// Of updates only, each with the key's previous value as its dictionary; `None` without updates.
+    /// The share for updates only, each with the key's previous value as its dictionary; `None` without
+    /// updates.
     pub(crate) previous: Option<f64>,
-    /// `None` if zstd can train no dictionary on these values.
+    /// The share with a trained dictionary, or `None` if zstd can train no dictionary on these values.
     pub(crate) dictionary: Option<f64>,
 }
 
@@ -102,7 +103,7 @@ struct Put<'a> {
 fn of_resource(name: &[u8], puts: &[Put]) -> io::Result<Ratios> {
     let bytes = |puts: &[Put]| puts.iter().map(|put| put.value.len()).sum::<usize>();
     let (earlier, later) = puts.split_at(puts.len() / 2);
-    // Not every n-th: that may always be the same version of an object.
+    // Samples are drawn at random, since every n-th value might always be the same version of an object.
     let (chance, mut random) = (TRAINING_BYTES as f64 / bytes(earlier) as f64, SmallRng::seed_from_u64(1));
     let samples: Vec<&[u8]> =
         earlier.iter().filter(|_| random.random_bool(chance.min(1.0))).map(|put| put.value).collect();
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn generated_values_compress_no_better_than_a_real_control_planes() {
-        // Of a recording by scripts/tests/kube/values.sh: mean bytes; alone, previous, dictionary. The custom resource's are those of
+        // These figures come from a recording by scripts/tests/kube/values.sh: the mean size, then the shares
+        // alone, with the previous value and with a dictionary. The custom resource's are those of
         // argoproj.io. Generated events have no updates. A share may be 1 % below the real one.
         let real = [
             ("pods", 6009, 0.398, Some(0.030), 0.103),

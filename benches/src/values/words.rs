@@ -16,7 +16,6 @@ const WORDS: &[&str] = &[
     "timeout", "token", "tracing", "upload", "vault", "video", "wallet", "webhook", "worker",
 ];
 
-/// One of `choices`.
 pub(super) fn any<T: Copy>(random: &mut SmallRng, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())]
 }
@@ -26,7 +25,6 @@ pub(super) fn words(random: &mut SmallRng, most: usize, separator: &str) -> Stri
     (0..random.random_range(1..=most)).map(|_| any(random, WORDS)).collect::<Vec<_>>().join(separator)
 }
 
-/// Hexadecimal digits.
 pub(super) fn hex(random: &mut SmallRng, count: usize) -> String {
     (0..count).map(|_| char::from(b"0123456789abcdef"[usize::from(random.random::<u8>() & 15)])).collect()
 }

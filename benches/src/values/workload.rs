@@ -10,7 +10,7 @@ use super::words::{any, hex, suffix, uid, version, words};
 pub(super) struct Workload {
     pub(super) name: String,
     pub(super) namespace: String,
-    /// The name of its current replica set.
+    /// The name of the workload's current replica set.
     pub(super) replica_set: String,
     pub(super) replica_set_uid: String,
     /// Labels and annotations, as fields of metadata.
@@ -31,7 +31,7 @@ pub(super) struct Container {
     pub(super) image_bytes: u64,
     /// Requests and limits.
     pub(super) resources: Message,
-    /// All fields of its spec.
+    /// All fields of the container's spec.
     pub(super) spec: Message,
 }
 

@@ -29,9 +29,9 @@ const GLANCE: Duration = Duration::from_millis(2);
 
 /// What all watchers have seen.
 pub(crate) struct Seen {
-    /// Stamps count from here.
+    /// The instant that the timestamps in values are relative to.
     pub(crate) epoch: Instant,
-    /// From put to event, in nanoseconds.
+    /// The time from put to event, in nanoseconds.
     pub(crate) delivery: RefCell<Histogram<u64>>,
     /// From progress request to response, in nanoseconds.
     pub(crate) progress: RefCell<Histogram<u64>>,
@@ -39,7 +39,7 @@ pub(crate) struct Seen {
     pub(crate) answers: Cell<u64>,
     /// Events whose value carries no stamp: deletes, and what others wrote.
     pub(crate) unstamped: Cell<u64>,
-    /// What went wrong, by reason.
+    /// The number of errors, by reason.
     pub(crate) errors: RefCell<BTreeMap<String, u64>>,
     /// When the last response arrived.
     pub(crate) last_news: Cell<Instant>,
@@ -69,7 +69,6 @@ impl Seen {
         clock::nanos_between(self.epoch, clock::now())
     }
 
-    /// Counts something that went wrong.
     pub(crate) fn error(&self, reason: impl Into<String>, times: u64) {
         *self.errors.borrow_mut().entry(reason.into()).or_default() += times;
     }
@@ -124,7 +123,7 @@ pub(crate) struct Shape {
     pub(crate) streams: usize,
     /// The total number of watchers.
     pub(crate) watchers: usize,
-    /// The prefixes that they watch, in turn.
+    /// The prefixes to watch, which are assigned to the watchers round-robin.
     pub(crate) prefixes: Vec<String>,
     /// Whether events include the previous value.
     pub(crate) prev_kv: bool,

@@ -51,7 +51,7 @@ impl Work for StampedPut {
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     pub(crate) shape: Shape,
-    /// The writer: one connection per member, a rate.
+    /// The writer's plan, with a fixed rate and one connection per member.
     pub(crate) writer: Plan,
     /// Progress requests a second.
     pub(crate) progress: Option<f64>,

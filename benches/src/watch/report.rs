@@ -57,13 +57,13 @@ pub(crate) struct Report {
     pub(crate) errors: u64,
     /// Error counts by reason.
     pub(crate) error_kinds: BTreeMap<String, u64>,
-    /// From the first put to the last event.
+    /// The time from the first put to the last event.
     pub(crate) seconds: f64,
     /// Events received a second.
     pub(crate) operations_per_second: f64,
     /// Events in one message of the server, on average.
     pub(crate) events_per_answer: f64,
-    /// From sending a put to receiving its event, in microseconds, over all events of all watchers.
+    /// The time from sending a put to receiving its event, in microseconds, over all events of all watchers.
     pub(crate) latency_us: Latency,
     pub(crate) puts: Puts,
     pub(crate) progress: Progress,

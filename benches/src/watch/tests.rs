@@ -110,7 +110,7 @@ async fn serve(faults: Faults) -> Endpoint {
     endpoint
 }
 
-/// 100 puts to 5 watchers on 2 connections.
+/// Runs 100 puts with 5 watchers on 2 connections, against a server with `faults`.
 async fn ran(faults: Faults) -> Report {
     let endpoint = serve(faults).await;
     let shape = Shape {

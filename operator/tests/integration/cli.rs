@@ -1,4 +1,4 @@
-//! The binary, with an empty environment apart from what a test sets, against stubs on loopback.
+//! Runs the binary, with an empty environment apart from what a test sets, against stubs on loopback.
 
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use tokio::process::Command;
 
 const KERNEL: &str = "migrate --pool web --trait kernel --operator ge --target 6.8.0-101";
 
-/// The exit code, and standard output followed by standard error.
+/// Runs the operator. Returns its exit code, and standard output followed by standard error.
 async fn run(arguments: &str, environment: &[(&str, &str)]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_keelson-operator"));
     command.args(arguments.split(' ')).env_clear().envs(environment.iter().copied()).stdin(Stdio::null());

@@ -311,7 +311,7 @@ fn of_two_drains_one_waits() {
     world.run("shop", "web", 4, 3);
     let (one, other) = (order("one", undo(3)), order("other", undo(3)));
     let (mut first, mut second) = (Progress::default(), Progress::default());
-    // Both have read the node before either locks it.
+    // Both drains have read the node before either locks it.
     second = second.to(Phase::Admitted, world.now);
     let stale = step(&other, second, &world.cluster, world.now);
     world.drive(&one, &mut first);

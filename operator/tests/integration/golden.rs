@@ -57,7 +57,7 @@ struct Pods {
     on: Vec<String>,
     /// The number in the first pod's name.
     first: usize,
-    /// Their controller's kind, or empty.
+    /// The kind of the pods' controller, or empty if they have none.
     of: String,
     age: Span,
     /// How many pods are ready. The default is all.

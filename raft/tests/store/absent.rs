@@ -145,7 +145,7 @@ async fn a_member_that_waits_at_a_cut_of_purged_entries_gets_a_new_store() {
         load(&cluster, &["a", "b", "c"]).await;
     }
     assert!(bounds(&cluster, 1)[1].0 > had[1].1, "group 1 is purged past it");
-    // It gets the other two logs before it hears from the leader of group 1.
+    // Member 3 gets the other two logs before it hears from the leader of group 1.
     cluster.network.hold(2, 3, true);
     cluster.open(3).await;
     let ends = bounds(&cluster, 1);

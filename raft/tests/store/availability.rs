@@ -159,7 +159,7 @@ async fn leases_outlast_a_disk_stall_and_then_expire_unless_renewed() {
     server.syncs.send_replace(false);
     sleep(20 * ELECTION).await;
     server.syncs.send_replace(true);
-    // A renewal that has waited in its client's socket.
+    // This renewal arrives late, as if it had waited in its client's socket.
     sleep(ELECTION).await;
     assert_eq!(server.store.lease_keep_alive(renewed).await.unwrap().answer, 10);
     sleep(6 * ELECTION).await;

@@ -10,7 +10,7 @@ use crate::harness::division::settled;
 use crate::harness::logs::warnings_of;
 use crate::sets::six;
 
-/// Longer than an election, shorter than the request timeout.
+/// The lag is longer than an election, shorter than the request timeout.
 const LAG: Duration = Duration::from_secs(4);
 const DEADLINE: Duration = Duration::from_secs(20);
 

@@ -1,4 +1,4 @@
-//! What the first release exported and the server no longer uses.
+//! Tests of the API that the first release exported and the server no longer uses.
 
 #![allow(deprecated, reason = "these tests are about the deprecated items")]
 

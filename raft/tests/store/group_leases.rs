@@ -95,7 +95,7 @@ async fn a_lease_takes_keys_that_moved_to_a_group_for_which_it_is_not_open() {
 async fn leases_expire_while_revocations_wait_for_a_group_without_a_leader() {
     let cluster = settled().await;
     let store = cluster.store(1);
-    // More than are revoked at a time, and all due before the others.
+    // The group of `c` has more leases than are revoked at a time, and all are due before the other two.
     let keys =
         (1..=70).map(|id| (id, format!("c{id}"))).chain([(101, "a".to_owned()), (102, "b".to_owned())]);
     let keys: Vec<(i64, String)> = keys.collect();

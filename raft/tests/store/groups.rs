@@ -192,7 +192,7 @@ async fn a_leader_that_is_gone_delays_only_writes_of_its_own_keys() {
     }
     assert_eq!(told(&mut watching, 5).await.len(), 5, "watches go on");
     assert!(began.elapsed() < Duration::from_millis(100), "nobody waited: {:?}", began.elapsed());
-    // These wait until another member leads their group.
+    // This write waits until another member leads its group.
     assert_eq!(cluster.server(1).put("b", "2").await, 7);
     assert!(began.elapsed() > Duration::from_millis(500), "{:?}", began.elapsed());
 }

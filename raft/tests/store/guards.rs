@@ -16,7 +16,7 @@ use crate::sets::six;
 /// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them the home group.
 async fn clusters() -> [(Cluster, &'static str); 2] {
     let clusters = [(settled().await, "c"), (six().await, "x")];
-    // The groups reach their preferred leaders.
+    // Wait until the groups reach their preferred leaders.
     sleep(Duration::from_secs(10)).await;
     for (cluster, _) in &clusters {
         wait_while(Duration::from_millis(10), || !cluster.store(1).allows(FormatVersion::V7)).await;
@@ -41,7 +41,7 @@ async fn readers_of_a_guard_share_log_entries() {
             assert!(response.expect("the burst waits").answer.succeeded);
         }
         let entries = store.metrics().proposals_applied - before;
-        // An entry decides at most `part_keys` of them. One at a time, each would take two.
+        // An entry decides at most `part_keys` transactions. One at a time, each would take two.
         assert!(entries < 400, "1,000 transactions took {entries} entries");
     }
 }
@@ -56,7 +56,7 @@ async fn readers_do_not_starve_a_writer_of_their_guard() {
         for (version, ops) in [(1, within), (2, across)] {
             let commits = Cell::new(0);
             let read = async |reader| {
-                // Staggered, so that some reader always holds a lock.
+                // The readers are staggered, so that some reader always holds a lock.
                 sleep(Duration::from_millis(reader)).await;
                 let (request, mut last) = (guarded(&format!("{prefix}{reader}"), version), 0);
                 loop {

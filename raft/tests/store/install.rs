@@ -87,7 +87,7 @@ async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
     let got = cluster.store(away).range(all()).await.expect("read");
     assert_eq!(got, cluster.store(leader).range(all()).await.expect("read"));
     assert_eq!(got.answer.count, 151);
-    // Its history goes as far back as that of the others.
+    // The returned member's history goes as far back as that of the others.
     let mut stream = cluster.store(away).watch_stream();
     let start_revision = cluster.store(leader).status().compacted + 1;
     stream.create(WatchCreate { key: bytes("l00"), start_revision, ..WatchCreate::default() });

@@ -11,7 +11,7 @@ use crate::harness::{bytes, delete, events, next, put, wait_while};
 
 /// Rules that allow a membership change without waiting for the members to be healthy.
 const AT_ONCE: MemberRules = MemberRules { strict: false, learners_max: 1 };
-/// Longer than a member must be connected to count as healthy.
+/// This wait is longer than a member must be connected to count as healthy.
 const HEALTHY: Duration = Duration::from_secs(6);
 
 async fn change(cluster: &Cluster, change: MemberChange) -> raft::Result<Vec<u64>> {
@@ -128,7 +128,7 @@ async fn grow_and_shrink(division: &Division) {
         assert!(got.kvs.iter().skip(1).all(|kv| kv.value.len() == 1_000 && kv.version == 1), "at {id}");
         let held = cluster.store(id).lease_time_to_live(lease, true).await.expect("there").answer;
         assert_eq!(held.keys, [bytes("leased")], "at {id}");
-        // Its history goes as far back as that of the others.
+        // The new member's history goes as far back as that of the others.
         let mut stream = cluster.store(id).watch_stream();
         stream.create(WatchCreate {
             key: bytes("k"),
@@ -186,7 +186,7 @@ async fn a_member_that_never_comes_stops_nobody() {
     cluster.joined(id).await;
     cluster.decided_by(&[1, 2]).await;
     assert_eq!(cluster.server(2).get("k299", 0).await.expect("there").value.len(), 1_000);
-    // Now both are needed, for reads too.
+    // Now both members are needed, for reads too.
     cluster.kill(2).await;
     let read = tokio::time::timeout(Duration::from_secs(60), cluster.store(1).linearizable_barrier()).await;
     assert_eq!(read.expect("it is answered"), Err(Error::Timeout));

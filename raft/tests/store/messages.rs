@@ -1,6 +1,8 @@
-//! How many peer messages a write and a linearizable read cost three members, and that nothing waits for those that are saved.
+//! Counts the peer messages of a write and of a linearizable read among three members, and checks that no
+//! request waits for a message that is omitted.
 //!
-//! Time is virtual and the network takes none, so any time that passes during a request is that of a timer.
+//! Time is virtual and the network has no latency, so any time that passes during a request is a wait for a
+//! timer.
 
 use std::time::Duration;
 
@@ -81,7 +83,7 @@ async fn a_write_costs_a_notice_only_for_followers_with_watchers() {
 async fn an_idle_follower_learns_of_a_commit_soon_and_of_a_lone_one_at_once() {
     let (cluster, leader, [follower, _]) = start(FormatVersion::V3).await;
     let mut waited = 0;
-    // At every phase of the heartbeats, which carry the commit index too.
+    // Repeat at every phase of the heartbeats, which carry the commit index too.
     for _ in 0..10 {
         let revision = write_often(&cluster, leader).await;
         waited += u32::from(cluster.store(follower).revision() < revision);

@@ -46,7 +46,7 @@ async fn a_write_that_raft_rejects_while_the_quorum_is_late_is_retried_and_appli
         let before = cluster.server(leader).put(key, "before").await;
         let hold = |hold| others(leader).map(|other| cluster.network.hold(other, leader, hold));
         hold(true);
-        // Longer than the leader's lease, and shorter than any election timeout.
+        // This wait is longer than the leader's lease, and shorter than any election timeout.
         tokio::time::sleep(Duration::from_millis(520)).await;
         let release = async {
             tokio::time::sleep(Duration::from_millis(30)).await;

@@ -168,7 +168,7 @@ async fn a_burst_of_large_writes_waits_for_a_slow_disk() {
         let burst: Vec<_> = (0..count).map(|n| send(&server.store, 1, &format!("k{n}"), bytes)).collect();
         let mut taken = 0;
         while !burst.iter().all(JoinHandle::is_finished) {
-            // Thirty of these outlast the request timeout.
+            // Thirty of these syncs outlast the request timeout.
             tokio::time::sleep(SYNC).await;
             server.sync_once();
             taken += 1;

@@ -14,7 +14,7 @@ use crate::harness::logs::warnings_of;
 use crate::harness::{bytes, put};
 
 const DEADLINE: Duration = Duration::from_secs(30);
-/// With three groups, one key of each.
+/// With three groups, each group owns one of these keys.
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
@@ -187,7 +187,7 @@ async fn a_new_cluster_ends_before_a_cut_of_entries_that_only_lost_members_had()
     cluster.open(3).await;
     cluster.joined(3).await;
     for id in [4, 5] {
-        // Long enough for the others to count as healthy.
+        // Wait long enough for the other members to count as healthy.
         sleep(Duration::from_secs(6)).await;
         assert_eq!(cluster.add(false).await, Ok(id));
         cluster.join(id).await;
@@ -245,7 +245,7 @@ async fn a_follower_on_an_older_copy_catches_up_once_the_others_confirm_the_lead
         cluster.kill(reverted).await;
         *disk(&mut cluster, reverted) = copy;
         if groups == 1 {
-            // It may have forgotten its vote for the other follower.
+            // The reverted member may have forgotten its vote for the other follower.
             cluster.network.cut(other, true);
         }
         cluster.open(reverted).await;

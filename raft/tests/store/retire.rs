@@ -175,7 +175,7 @@ async fn a_group_drains_until_an_unavailable_member_has_its_log() {
     assert!(owners(cluster.server(1)).iter().all(|(_, group)| *group != 1));
     assert_eq!(cluster.store(2).range_change(to("c", 1)).await, Err(Error::GroupDraining));
 
-    // Another home leader finishes it.
+    // Another home leader finishes the retirement.
     cluster.kill(1).await;
     cluster.open(3).await;
     until("the member has caught up", || stage(cluster.store(3), 1).is_some()).await;

@@ -13,7 +13,7 @@ use crate::harness::{bytes, put};
 
 /// Virtual time for a few heartbeats, and for no election.
 const HEARTBEATS: Duration = Duration::from_millis(300);
-/// Also covers the longest pause between attempts to connect.
+/// This wait also covers the longest pause between attempts to connect.
 const RECONNECT: Duration = Duration::from_secs(1);
 const GAP: Duration = Duration::from_millis(2);
 
@@ -77,7 +77,7 @@ async fn a_follower_whose_log_was_not_checked_yet_does_not_confirm_a_deposed_lea
     let outdated = outdated_copies(&cluster, deposed).await;
     let (leader, follower) = depose(&cluster, deposed, followers).await;
     let mut revision = 0;
-    // More entries than one append request carries.
+    // Write more entries than one append request carries.
     for _ in 0..700 {
         revision = cluster.server(leader).put("a", "new").await;
     }
@@ -102,7 +102,7 @@ async fn a_quarantined_follower_does_not_confirm_a_deposed_leader() {
     restore(&mut cluster, follower, &outdated).await;
     cluster.network.cut(deposed, false);
     sleep(RECONNECT).await;
-    // Its log matches again, so only the quarantine tells that it was restored.
+    // The follower's log matches again, so only the quarantine tells that it was restored.
     restore(&mut cluster, follower, &before_the_vote).await;
     sleep(RECONNECT).await;
     assert_eq!(read(&cluster, follower).await.expect("no panic"), Err(Error::Timeout));

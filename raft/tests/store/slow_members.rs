@@ -88,7 +88,8 @@ async fn a_leader_is_elected_though_syncs_outlast_the_election_timeout() {
             }
             while cluster.store(members[1]).put(put("k", "v")).await.is_err() {}
         };
-        // Four votes, the leader's first entry, its fence and the put; and as much again for split votes.
+        // The limit allows a sync each for four votes, the leader's first entry, its fence and the put; and
+        // as much again for split votes.
         let is_elected = timeout(14 * sync_time, failover).await.is_ok();
         assert!(is_elected, "{fast_followers} fast followers, killed: {is_killed}");
     }

@@ -16,7 +16,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::division::{three, to, watch_all};
 use crate::harness::{bytes, compare, put, txn};
 
-/// One in each group, at first.
+/// The counters' keys. Initially each is in a different group.
 const COUNTERS: [&str; 3] = ["a", "b", "c"];
 const MOVES: u32 = 60;
 const DEADLINE: Duration = Duration::from_secs(240);
@@ -83,7 +83,7 @@ async fn no_update_is_lost(members: u64) {
     let moves = AtomicU64::new(0);
     let mover = async {
         for n in 0..MOVES {
-            // Two ranges, each through all groups, with writes in between.
+            // Move each of two ranges through all groups, with writes in between.
             let (key, store) = (COUNTERS[1 + n as usize % 2], cluster.store(1));
             let moved =
                 join(store.range_change(to(key, (n / 2 + n % 2 + 2) % 3)), increment(store, &["a"])).await;
@@ -97,7 +97,7 @@ async fn no_update_is_lost(members: u64) {
     let mixes: [&[&str]; 8] = [&["a"], &["b"], &["b"], &["b"], &["c"], &["c"], &["c"], &COUNTERS];
     let writers = (0..).zip(mixes).map(async |(n, keys)| {
         let (store, mut acknowledged) = (cluster.store(1 + n % members), Vec::new());
-        // Each succeeds at least once: at the latest when the others have finished.
+        // Each writer succeeds at least once: at the latest when the others have finished.
         while moves.load(Ordering::Relaxed) < MOVES.into() || acknowledged.is_empty() {
             match increment(store, keys).await {
                 Ok(revision) => acknowledged.extend(revision.map(|revision| (revision, keys))),

@@ -154,7 +154,7 @@ async fn a_clean_stop_hands_over_to_members_that_have_just_restarted() {
         cluster.kill(follower).await;
         cluster.open(follower).await;
     }
-    // They are connected again, but their second assessment is not due yet.
+    // The followers are connected again, but their second assessment is not due yet.
     sleep(ELECTION / 5).await;
     cluster.store(leader).hand_over().await;
     assert!(cluster.store(leader).leader().is_some_and(|successor| successor != leader));

@@ -27,7 +27,7 @@ async fn until_version_7(store: &Store) {
     wait_while(Duration::from_millis(10), || !store.allows(FormatVersion::V7)).await;
 }
 
-/// One group, three groups, and two sets.
+/// Starts three clusters: with one group, with three groups, and with two sets.
 async fn clusters() -> [Cluster; 3] {
     let clusters = [Cluster::start(3).await, settled().await, six().await];
     for cluster in &clusters {
@@ -40,10 +40,11 @@ async fn clusters() -> [Cluster; 3] {
 async fn every_put_and_deletion_in_the_range_is_a_change() {
     for cluster in clusters().await {
         let (server, store) = (cluster.server(1), cluster.store(2));
-        // Within one group, and over all groups and sets.
+        // The first range lies within one group, and the second spans all groups and sets.
         for (range, key) in [(["b1", "b5"], "b3"), (["b1", "y"], "x")] {
             let assert_holds = async |revision, want: Result<bool>, why: &str| {
-                // As a read, as a write of the range's first group, and as a write of another one.
+                // Check the condition as a read, as a write of the range's first group, and as a write of
+                // another one.
                 for keys in [&[][..], &["b0"], &["z"]] {
                     assert_eq!(holds(store, range, revision, keys).await, want, "{range:?} {keys:?}: {why}");
                 }

@@ -15,7 +15,7 @@ use crate::harness::{Server, config, small};
 
 const V2: FormatVersion = FormatVersion::V2;
 const NEWEST: FormatVersion = FormatVersion::NEWEST;
-/// Longer than it takes to reconnect and raise the version, in virtual time.
+/// This wait is longer than it takes to reconnect and raise the version, in virtual time.
 const RAISED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Three members, of which `held` allow only version 2.
@@ -80,7 +80,7 @@ async fn rejection(disk: &MemoryDisk) -> String {
 async fn the_cluster_version_is_the_lowest_maximum_of_all_members() {
     for groups in [1, 3] {
         let mut cluster = start(groups, &[1, 2, 3]).await;
-        // Forward, back, and forward again; one member at least is held throughout.
+        // Upgrade, roll back, and upgrade again; one member at least is held throughout.
         for (id, max) in [(1, NEWEST), (2, NEWEST), (1, V2), (3, NEWEST), (2, V2), (1, NEWEST)] {
             restart(&mut cluster, id, max).await;
             settles_at(&cluster, &[1, 2, 3], V2, "a member is held").await;
@@ -111,7 +111,7 @@ async fn the_version_rises_as_far_as_the_hold() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_down_blocks_the_raise_until_it_is_removed() {
     let mut cluster = start(3, &[1]).await;
-    // It has announced the newest version, but may come back with any binary.
+    // Member 3 has announced the newest version, but may come back with any binary.
     cluster.kill(3).await;
     restart(&mut cluster, 1, NEWEST).await;
     settles_at(&cluster, &[1, 2], V2, "member 3 is down").await;
@@ -181,7 +181,7 @@ async fn the_version_is_not_raised_until_every_directory_is_marked() {
     tokio::time::sleep(RAISED_WITHIN).await;
     assert!((1..=3).all(|id| cluster.store(id).cluster_version() == V2));
     engine::disk::Disk::remove(&cluster.disks[2], "IDENTITY").unwrap();
-    // It was never marked, so it can still be rolled back, and its marked peers accept it.
+    // Member 3 was never marked, so it can still be rolled back, and its marked peers accept it.
     restart(&mut cluster, 3, V2).await;
     settles_at(&cluster, &[3], V2, "it is held").await;
     cluster.server(3).put("k", "v").await;

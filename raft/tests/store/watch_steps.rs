@@ -205,7 +205,7 @@ async fn the_hub_yields_between_batches_for_many_watches() {
 #[tokio::test(start_paused = true)]
 async fn progress_is_not_below_an_event_that_was_read_ahead_of_the_hub() {
     let server = Server::open(&MemoryDisk::new()).await;
-    // These make the hub rest after the first put.
+    // These watches make the hub rest after the first put.
     let _busy = live(&server, STEP, |_| watch("a", 0)).await;
     let start = server.put("a", "1").await;
     sleep(Duration::from_millis(1)).await;

@@ -395,7 +395,7 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             for (key, lease) in [("alive", 7), ("expired", 8), ("late", 9), ("plain", 0), ("taken", 8)] {
                 put(address, &format!("own/{key}"), "old", lease).await;
             }
-            // So large that it has a transaction of its own.
+            // The value is so large that it has a transaction of its own.
             put(address, "own/early", &"x".repeat(1 << 20), 9).await;
             backup(running, folder.path()).await;
             let all =
@@ -441,7 +441,7 @@ fn a_catalogue_entry_with_a_path_in_it_is_not_used() {
     });
     let mut entry =
         serde_json::to_value(&Catalogue::open(&folder).expect("opened").backups()[0]).expect("JSON");
-    // The file is intact, but outside.
+    // The file is intact, but outside the backup directory.
     let stored = entry["files"][0]["stored"].as_str().expect("a name");
     std::fs::rename(folder.join(stored), root.path().join("outside")).expect("moved");
     entry["files"][0]["stored"] = "../outside".into();

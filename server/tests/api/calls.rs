@@ -105,7 +105,7 @@ fn calls_end_at_the_clients_deadline() {
     served(async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
-        // Set as metadata, since a client's own clock would end the call first.
+        // The timeout is set as metadata, since a client's own clock would end the call first.
         for (timeout, want, why) in [
             ("1n", Some(Code::DeadlineExceeded), "over before it began"),
             ("10S", None, "time enough"),
@@ -214,7 +214,7 @@ fn ranges_that_are_reset_before_they_start_are_not_executed() {
     sent.extend(get(last));
     served(async |running| {
         let (mut from, mut to) = TcpStream::connect(running.client).await.expect("it listens").into_split();
-        // DATA on the last stream.
+        // These bytes mark a DATA frame on the last stream.
         let response = [&[0, 0][..], &last.to_be_bytes()].concat();
         let read = async {
             let mut came = Vec::new();

@@ -47,7 +47,7 @@ pub(crate) async fn proxy(server: SocketAddr) -> (String, Arc<Mutex<Option<Fault
             if fault == Some(Fault::Older) {
                 let (parts, body) = request.into_parts();
                 let mut message = body.collect().await.expect("a body").to_bytes().to_vec();
-                // The field `target`, from 1000 to 1001.
+                // Change the field `target` from 1000 to 1001.
                 while let Some(at) = memchr::memmem::find(&message, &[0x10, 0xe8, 0x07]) {
                     message[at + 1] += 1;
                 }
@@ -76,7 +76,7 @@ pub(crate) async fn proxy(server: SocketAddr) -> (String, Arc<Mutex<Option<Fault
 /// What a TCP proxy does with a connection, instead of forwarding the client's next bytes.
 #[derive(Debug, Clone, Copy)]
 enum Outage {
-    /// Keeps it open, and never forwards again.
+    /// Keeps the connection open, and never forwards again.
     Silence,
     /// Declares that it has processed no open stream, as a member does that shuts down.
     GoAway,
@@ -125,7 +125,7 @@ async fn tcp_proxy(server: SocketAddr) -> (String, Arc<Mutex<VecDeque<Outage>>>)
     (address, queue)
 }
 
-/// Has no comparison, so a repeated commit would take a second revision.
+/// Commits a put that has no comparison, so a repeated commit would take a second revision.
 async fn put(client: &Client) -> Result<i64, Error> {
     let mut transaction = client.begin(Isolation::Snapshot);
     transaction.put("key", "value");
@@ -215,7 +215,7 @@ fn callers_with_a_shorter_timeout_leave_a_frozen_member() {
     });
 }
 
-/// Keepalive pings would replace it only after the deadline of `soon`.
+/// Keepalive pings would replace the connection only after the deadline of `soon`.
 #[test]
 fn a_silent_connection_is_replaced() {
     served(async |running| {
@@ -237,7 +237,7 @@ fn a_commit_that_was_not_sent_or_not_processed_is_retried() {
         let builder = Client::builder([address]).request_timeout(Duration::from_secs(2));
         let client = builder.connect().await.expect("connected");
         let before = client.revision().await.expect("a revision");
-        // The last two hit new connections, on which the member has sent nothing.
+        // The last two outages hit new connections, on which the member has sent nothing.
         outages.lock().extend([Outage::GoAway, Outage::Close, Outage::Silence]);
         assert_eq!(soon(put(&client)).await.expect("committed"), before + 1);
         assert!(outages.lock().is_empty());

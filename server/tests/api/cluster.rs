@@ -303,7 +303,7 @@ fn members_come_and_go_by_etcds_commands() {
                 (Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
             );
         }
-        // It may still lack the last entries.
+        // The learner may still lack the last entries.
         let promoted = async {
             loop {
                 match cluster(0).await.member_promote(MemberPromoteRequest { id: learner }).await {

@@ -20,7 +20,7 @@ fn lists_and_snapshots_have_the_original_values_in_order() {
         let mut kv = KvClient::new(connection.clone());
         let mut want = Vec::new();
         for n in 0..300 {
-            // Empty, too short to be compressed, and long.
+            // The values are empty, too short to be compressed, or long.
             let value = format!("value {n} ").repeat([0, 3, 900, 2500][n % 4]);
             let put =
                 pb::PutRequest { key: format!("k{n:03}").into(), value: value.into(), ..Default::default() };

@@ -40,7 +40,7 @@ pub(crate) async fn over_grpc(address: SocketAddr, depth: usize) -> (bool, Resul
     (count == 1, outcome.map(drop))
 }
 
-/// The same through the JSON gateway; returns the HTTP status and the body.
+/// Sends a nested transaction through the JSON gateway; returns the HTTP status and the body.
 async fn over_json(address: SocketAddr, depth: usize) -> (u16, String) {
     let (open, close) = (r#"{"success":[{"request_txn":"#.repeat(depth), "}]}".repeat(depth));
     let body = format!(r#"{open}{{"success":[{{"request_put":{{"key":"YQ=="}}}}]}}{close}"#);

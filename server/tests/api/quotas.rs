@@ -94,7 +94,7 @@ fn fragments_stay_within_the_limit_as_encoded() {
             let connection = Connection::new(running.client).await;
             let (mut kv, mut leases) =
                 (KvClient::new(connection.clone()), LeaseClient::new(connection.clone()));
-            // Negative, so that it has the longest encoding.
+            // The lease ID is negative, so that it has the longest encoding.
             let lease = -1;
             leases.lease_grant(LeaseGrantRequest { id: lease, ttl: 3600 }).await.expect("granted");
             let keys: Vec<Bytes> = (0..KEYS).map(|n| format!("k{n:05}").into()).collect();

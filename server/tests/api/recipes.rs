@@ -212,7 +212,7 @@ async fn departures(address: SocketAddr) {
     for lease in 2..=5 {
         asked.lease(lease, 60).await;
     }
-    // It must last until the others have queued up.
+    // The first lease must last until the other callers have queued up.
     asked.lease(1, 5).await;
     asked.lock("l", 1).await.expect("free");
     let second = asked.wait_for("l", 2, 2).await;

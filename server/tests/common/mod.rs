@@ -48,7 +48,7 @@ pub fn settings(data_dir: &Path) -> Settings {
         name: "default".to_owned(),
         data_dir: data_dir.to_owned(),
         listen: ListenSettings {
-            // Reserved, so that a restart gets it again.
+            // The port is reserved, so that a restart gets it again.
             client: vec![ListenUrl::tcp("127.0.0.1", ports::port())],
             client_http: Vec::new(),
             metrics: any(),

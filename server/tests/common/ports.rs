@@ -22,7 +22,7 @@ pub fn port() -> u16 {
     }
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("some port is free");
-    // Only now, so that the port cannot be one that is already shared.
+    // Reuse is enabled only after binding, so that the port cannot be one that is already shared.
     socket.set_reuse_address(true).expect("an open socket");
     let port = socket.local_addr().expect("it is bound").as_socket().expect("IPv4").port();
     reserved.push(socket);

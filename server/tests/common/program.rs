@@ -57,7 +57,7 @@ impl Running {
         (running, Lines::follow(stderr))
     }
 
-    /// Starts it without reading its log.
+    /// Starts the process without reading its log.
     pub fn spawn(command: &mut Command) -> Running {
         Running(command.spawn().expect("it runs"))
     }
@@ -103,7 +103,7 @@ impl Running {
 
 /// The log lines of a child process.
 pub struct Lines {
-    /// Taken from `coming`, but not yet given to the test.
+    /// Lines taken from `coming`, but not yet given to the test.
     unread: RefCell<VecDeque<String>>,
     coming: mpsc::Receiver<String>,
 }

@@ -25,7 +25,7 @@ pub struct Series {
 /// A parsed `/metrics` response.
 pub struct Scrape {
     pub series: Vec<Series>,
-    /// Type by family.
+    /// The type of each metric family.
     pub types: BTreeMap<String, String>,
 }
 

@@ -142,7 +142,7 @@ fn connect(settings: &mut Settings, port: u16) {
         dialer.with_replication_factor(Some(SET_SIZE)).with_compression(settings.dialer.compression());
     settings.listen.peer = vec![ListenUrl::tcp("127.0.0.1", port)];
     settings.peer_urls = urls(port);
-    // Tools find the members of each set by these.
+    // Tools find the members of each set by these URLs.
     settings.client_urls = settings.listen.client.iter().map(ToString::to_string).collect();
 }
 

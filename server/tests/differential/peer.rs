@@ -107,7 +107,7 @@ impl Peer {
                     let spent = answer.granted_ttl - answer.ttl;
                     assert!((0..RUN_SECONDS_MAX).contains(&spent), "{answer:?} has lost its time");
                     answer.ttl = answer.granted_ttl;
-                    // etcd keeps them in a map; they have no order.
+                    // etcd keeps a lease's keys in a map, so their order is arbitrary.
                     answer.keys.sort();
                 }
                 Outcome::of(result)

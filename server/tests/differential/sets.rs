@@ -50,7 +50,7 @@ async fn replay(name: &str, steps: Vec<(Step, Outcome)>, gateway: SocketAddr, ad
     let (mut done, mut moves) = (Vec::new(), 0);
     for (at, (step, etcd)) in steps.into_iter().enumerate() {
         if at % STEPS_PER_MOVE == 0 {
-            // Five boundaries and two groups: each range goes to and fro.
+            // With five boundaries and two groups, each range moves back and forth.
             let (key, group) = (BOUNDARIES[moves % BOUNDARIES.len()].into(), 1 + moves as u32 % 2);
             soon(groups.range_move(RangeMoveRequest { key, group })).await.expect("the move starts");
             moves += 1;

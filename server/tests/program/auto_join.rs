@@ -277,7 +277,7 @@ async fn two_sets_are_founded_and_lost_members_rejoin_their_own() {
     move_keys
         .args(["ranges", "move", "a", "--to=2", "--wait"])
         .arg(format!("--endpoints={}", cluster.address(0, 0)));
-    // It fails until the second set has its group.
+    // The move fails until the second set has its group.
     until(async || move_keys.output().expect("it runs").status.success()).await;
 
     cluster.lose(1, m1);

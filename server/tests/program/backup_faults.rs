@@ -146,7 +146,7 @@ async fn backups_keep_two_continuations_of_one_directory_apart() {
     member.end("TERM");
     let copy = place.files("data");
     let mut segments = Vec::new();
-    // Equal lengths, so that the segments' lengths do not tell them apart.
+    // The markers have equal lengths, so that the segments' lengths do not tell them apart.
     for marker in ["FIRST", "OTHER"] {
         std::fs::remove_dir_all(place.path("data")).unwrap();
         std::fs::create_dir(place.path("data")).unwrap();

@@ -18,7 +18,7 @@ async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() 
     let ports = [(); 6].map(|()| [port(), port()]);
     let command = |n| member(dir.path(), &ports, n, &[0, 1, 2], "");
     let connect = |n: usize| Connection::new(([127, 0, 0, 1], ports[n][0]).into());
-    // One of these two leads.
+    // One of these two members leads.
     let quorum = [0, 1].map(|n| Running::begin(&mut command(n)));
     quorum.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
     let (_follower, lines) = Running::ready(syncs.apply(&mut command(2)));

@@ -93,7 +93,7 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
         expect(keelson(&format!("diff --from {root}/enc --identity {root}/key --rev 1..")), Ok("4 created"));
     }
 
-    // It sends the request of a release without sets.
+    // `save` sends the request of a release without sets.
     let mut catalogue = Catalogue::open(&dir.path().join("part")).unwrap();
     let error = soon(save(&client, &mut catalogue, None, &mut |_| ())).await.unwrap_err();
     assert!(error.to_string().contains("only the keys of replica set 1"), "{error}");

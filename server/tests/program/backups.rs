@@ -95,7 +95,7 @@ fn backups_go_to_s3_and_come_back() {
             ("AWS_METADATA_ENDPOINT", &*endpoint),
             ("AWS_ACCESS_KEY_ID", id),
             ("AWS_SECRET_ACCESS_KEY", id),
-            // A machine without CAs.
+            // This simulates a machine without CA certificates.
             ("SSL_CERT_FILE", "/dev/null"),
         ];
         run(&args.split(' ').collect::<Vec<_>>(), &variables)

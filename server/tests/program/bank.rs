@@ -63,7 +63,7 @@ impl Cluster {
         )
     }
 
-    /// Begins with member `first`. Its certificate names no existing user.
+    /// A client that tries member `first` before the others. Its certificate names no existing user.
     fn client(&self, first: usize) -> ClientBuilder {
         let ports = self.ports.iter().cycle().skip(first).take(self.ports.len());
         let pair = self.ca.issue("nobody", "127.0.0.1", |_| ());
@@ -154,7 +154,7 @@ async fn transfers_keep_their_sum_while_members_are_killed() {
             until(async || count.load(Ordering::Relaxed) >= goal).await;
         }
     };
-    // Each member once, so the leader is among them.
+    // Kill each member once, so the leader is among them.
     for n in 0..3 {
         progress().await;
         cluster.running[n] = None;

@@ -67,7 +67,7 @@ async fn floods_on_all_ports_leave_descriptors_for_storage_peers_and_probes() {
     let floods = [a[0], a[1], http, metrics].map(flood);
     let _local: Vec<_> = (0..120).map(|_| UnixStream::connect(&socket).unwrap()).collect();
     for mut stream in floods.iter().flatten() {
-        // After a request they do not time out. Some are closed already.
+        // After a request the connections do not time out. Some are closed already.
         let _ = stream.write_all(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n");
     }
     lines.find("too many connections");
@@ -125,7 +125,7 @@ async fn a_proxy_gets_the_host_and_is_named_if_it_drops_the_upgrade() {
     let listener = tokio::net::TcpListener::from_std(listener).unwrap();
     let cluster = format!("a={},b=http://127.1:{proxy}", url(a[1]));
     let (_a, lines) = Running::begin(&mut node(dir.path(), "a", a, &url(a[1]), &cluster));
-    // The peer behind it starts late.
+    // The peer behind the proxy starts late.
     for status in [502, 502, 426, 426] {
         let mut stream = soon(listener.accept()).await.unwrap().0.into_std().unwrap();
         stream.set_nonblocking(false).unwrap();
@@ -227,7 +227,7 @@ fn a_response_before_the_request_body_is_not_followed_by_a_reset() {
         (grpc, "/v3/kv/range", JSON, "2"),
         (grpc, "/etcdserverpb.KV/None", GRPC, "12"),
     ];
-    // Side by side, since a response waits a second for the body.
+    // The requests are sent concurrently, since a response waits a second for the body.
     let begun = requests.map(|(port, path, header, _)| {
         let mut frames = Frames::connect(port);
         frames.post(1, "a", path, header);

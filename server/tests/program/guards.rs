@@ -94,7 +94,7 @@ impl Row<'_> {
         }
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
-            // The log first, so that the outcome is from after the reload that it reports.
+            // Read the log first, so that the outcome is from after the reload that it reports.
             let (log, outcome) = (log(), soon(self.admitted(fixtures, dir, port)).await);
             if self.changes.is_empty() || self.holds(&outcome, &log) || Instant::now() > deadline {
                 return (outcome, log);

@@ -144,7 +144,7 @@ async fn the_mirror_outlasts_the_restart_of_each_member() {
     grant(&connect(source[0]).await, 7, 600).await;
     for (side, n) in [(0, 0), (1, 0), (0, 1), (1, 1), (0, 2), (1, 2)] {
         let client = connect(source[(n + 1) % 3]).await;
-        // The member stops while these are on their way to the target.
+        // The member stops while these puts are on their way to the target.
         stream::iter(0..50)
             .for_each_concurrent(None, async |key| _ = put(&client, &format!("k{key}"), 7).await)
             .await;
@@ -185,7 +185,7 @@ async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
 #[tokio::test]
 async fn many_revisions_share_a_round_trip() {
     const PUTS: u32 = 400;
-    // So long that a busy host does not matter.
+    // The round trip is so long that a busy host does not matter.
     const ROUND_TRIP: Duration = Duration::from_millis(500);
     let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
     let (client, link) = (connect(source.client(0)).await, Proxy::to(target.client(0).port()));
@@ -234,7 +234,7 @@ async fn revisions_at_the_limits_of_a_request_are_mirrored() {
             prev_kv: false,
         })
     };
-    // The first two delete adjacent keys, and the put falls between them.
+    // The first two operations delete adjacent keys, and the put falls between them.
     let ops = [
         delete("k000", "k099x"),
         delete("k100", "k150"),

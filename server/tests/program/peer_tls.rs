@@ -107,7 +107,7 @@ fn members_speak_only_to_those_who_belong_to_them() {
         ),
     ] {
         let (refused, lines) = cluster.start(2, &cluster.files("m2", &pair));
-        // Its own attempts to connect fail for the same reason, before or after.
+        // The first member's own attempts to connect fail for the same reason, before or after.
         let mut found = std::iter::repeat_with(|| first.1.find(want));
         let line = found.find(|line| !line.contains("failed to reach peer")).expect("it is endless");
         assert!(line.contains("rejected connection on peer endpoint"), "{why}: {line}");

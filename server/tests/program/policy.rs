@@ -41,7 +41,7 @@ struct Outcome {
 }
 
 impl Member {
-    /// Starts one with `flags`, and waits until it is at `cluster_version`.
+    /// Starts a member with `flags`, and waits until it is at `cluster_version`.
     fn start(flags: &[&str], cluster_version: u32) -> Member {
         let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
         let mut args = member(dir.path(), client, port());
@@ -57,7 +57,7 @@ impl Member {
         Member { running, log, ..self }
     }
 
-    /// Runs `keelson policy` against it.
+    /// Runs `keelson policy` against this member.
     fn policy(&self, words: &str, stdin: &str) -> Outcome {
         run(policy(words).arg(format!("--endpoints={}", self.address)), stdin.as_bytes())
     }
@@ -97,7 +97,7 @@ fn policy(words: &str) -> Command {
 
 fn run(command: &mut Command, stdin: &[u8]) -> Outcome {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs");
-    // It may exit without reading.
+    // The command may exit without reading its input.
     let _ = child.stdin.take().expect("piped").write_all(stdin);
     let output = child.wait_with_output().expect("it ends");
     let text = |bytes| String::from_utf8(bytes).expect("text");
@@ -191,7 +191,7 @@ async fn a_rate_limit_rejects_requests_without_effect() {
     assert!(metrics.value(r#"keelson_admission_served_total{class="default"}"#) > f64::from(written));
     assert_eq!(metrics.select(r#"keelson_admission_wait_seconds_bucket{le="+Inf"}"#).len(), 5);
 
-    // The same through the JSON gateway; the key is /a/x.
+    // Repeat the put through the JSON gateway; the key is /a/x.
     let body = r#"{"key": "L2EveA=="}"#;
     let put = || {
         let mut stream = TcpStream::connect(member.address).expect("it listens");

@@ -254,7 +254,7 @@ fn memory_is_locked_or_the_log_says_what_is_missing() {
     assert_eq!(get(client, "/health"), 200);
     let status = std::fs::read_to_string(format!("/proc/{}/status", running.id())).expect("Linux has it");
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:")).expect("it is listed");
-    // Which of the two depends on the privileges of the tests.
+    // Which line is logged depends on the privileges of the tests.
     lines.find(if locked.trim() == "0 kB" { "LimitMEMLOCK=infinity" } else { "locked process memory" });
     running.end("TERM");
 }

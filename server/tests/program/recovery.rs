@@ -59,7 +59,7 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
         .expect("granted");
     soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
     drop((members, auth));
-    // As after a power cut: it is written without a sync.
+    // A power cut can lose this file, since it is written without a sync.
     let _ = std::fs::remove_file(dir.path().join("m0/COMMITTED"));
 
     let anonymous = async || {

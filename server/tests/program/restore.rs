@@ -109,7 +109,7 @@ fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
     let error = run(dir, &format!("{} --raft-groups=3", nodes[0].among(&nodes))).unwrap_err();
     assert!(error.contains("restored or imported for --raft-groups=1"), "{error}");
     block_on(async {
-        // The second time each is given a cluster of itself alone, which a restart ignores.
+        // The second time each member is given a cluster of itself alone, which a restart ignores.
         for (round, key) in [(0, "first"), (1, "second")] {
             let begun = [0, 1, 2].map(|n| {
                 let args = nodes[n].among(if round == 0 { &nodes } else { &nodes[n..=n] });
@@ -218,7 +218,7 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
     assert!(run(dir, &plain).unwrap_err().contains("--import-etcd-data"));
     assert!(!store.exists());
 
-    // An import that was killed.
+    // Leave the files of an import that was killed.
     std::fs::create_dir(&store).unwrap();
     for file in ["UNFINISHED", "ETCD-SOURCE", "CURRENT", "00000001.seg"] {
         std::fs::write(store.join(file), "torn").unwrap();

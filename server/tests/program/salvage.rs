@@ -18,7 +18,7 @@ use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{Connection, soon};
 
-/// Values under `plain` can be found in the files.
+/// Values under `plain` are not compressed, so they can be found in the files.
 const FLAGS: [&str; 4] = [
     "--log-segment-bytes=1048576",
     "--memtable-bytes=65536",
@@ -68,7 +68,7 @@ async fn put(kv: &mut KvClient<Connection>, key: &str, value: &str, lease: i64) 
     soon(kv.put(put)).await.expect("written").into_inner().header.expect("a header").revision
 }
 
-/// The exit code, and stdout or else stderr.
+/// Runs `keelson salvage`. Returns its exit code, and stdout or else stderr.
 fn salvage(from: &Path, target: &[String], flags: &[&str]) -> (Option<i32>, String) {
     let output =
         keelson(&[]).args(["salvage", "--from"]).arg(from).args(target).args(FLAGS).args(flags).output();
@@ -92,7 +92,7 @@ impl Store {
         put(&mut kv, "leased", "v", 7).await;
         put(&mut kv, "plain\n", "superseded", 0).await;
         put(&mut kv, "plain\n", "flushed-value", 0).await;
-        // Enough for a flush and a dictionary.
+        // Write enough for a flush and a dictionary.
         let shared = String::from_iter((0..40u64).map(|n| (n * n * 7919 % 100_003).to_string()));
         for n in 0..600 {
             put(&mut kv, &format!("/bulk/a/{n:0100}"), &format!("{shared}{n}"), 0).await;

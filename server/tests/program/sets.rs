@@ -56,7 +56,7 @@ async fn three_members_grow_to_six_and_shrink_again() {
     let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() };
     let before = soon(kv.range(all.clone())).await.expect("a list").into_inner().kvs;
 
-    // It fails until the cluster version is raised.
+    // The command fails until the cluster version is raised.
     until(old, "sets pause", "Moves are paused");
     let [d, e, f, g] = [3, 4, 5, 6].map(|n| members.peer_url(n));
     let add = format!("sets add m3={d} m4={e} m5={f}");
@@ -73,7 +73,7 @@ async fn three_members_grow_to_six_and_shrink_again() {
             ("sets drain 1", Err("no replica set 1")),
         ],
     );
-    // It fails until the members have been connected for a while.
+    // The command fails until the members have been connected for a while.
     until(old, &add, "added to set 1");
     let added: Value = serde_json::from_str(&until(old, &format!("{add} --json"), "")).expect("JSON");
     check(old, &[("sets", Ok("Set 1 gets its first group once"))]);

@@ -55,7 +55,7 @@ async fn the_proxy_delays_connections_and_bytes() {
     put(&connection, 1).await;
     assert!(start.elapsed() >= DELAY);
 
-    // The open connection is not affected by this.
+    // The open connection is not affected by the connect delay.
     proxy.set_connect_delay(STALL);
     proxy.set_latency(DELAY);
     assert!(put(&connection, 1).await >= 2 * DELAY);

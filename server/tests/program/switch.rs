@@ -144,7 +144,7 @@ impl Etcd {
         (1..=2).for_each(|id| self.keep_only_vote(id));
     }
 
-    /// Leaves what a crash in the middle of an import does.
+    /// Leaves the member's store as a crash in the middle of an import would.
     fn keep_only_vote(&self, id: u8) {
         let (store, vote) = (self.store(id), std::fs::read(self.store(id).join("ETCD-VOTE")).unwrap());
         std::fs::remove_dir_all(&store).unwrap();

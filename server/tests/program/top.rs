@@ -57,7 +57,7 @@ fn rows<'a>(report: &'a Value, table: &str) -> &'a [Value] {
     report[table].as_array().expect("a table")
 }
 
-/// Its windows are small, so that a stream which nobody reads stalls soon.
+/// Connects with small flow-control windows, so that a stream which nobody reads stalls soon.
 async fn connect(port: u16, user_agent: &str) -> Channel {
     let endpoint = Channel::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL");
     let endpoint = endpoint.user_agent(user_agent).expect("a header").initial_stream_window_size(16 * 1024);
@@ -100,7 +100,7 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
     let ports = [0, 1, 2].map(|n| members[n].1);
     until(ports[0], |report| rows(report, "members").iter().all(|member| member["missing"].is_null())).await;
 
-    // More than one step of the survey.
+    // These are more watches than one step of the survey covers.
     let _idle = watch(connect(ports[0], "idle").await, "/quiet", "", 2500).await;
     let _stalled = watch(connect(ports[2], "stalled").await, "/registry/pods/", "/registry/pods0", 1).await;
     let (heavy, light) = (

@@ -49,7 +49,8 @@ impl Transaction {
     }
 
     fn conflicts_with(&self, other: &Transaction, probe: &Probe) -> bool {
-        // Revokes share keys: each deletes only its own. Otherwise one that is stuck would hold up the other.
+        // Two revokes may lock the same keys, since each deletes only those of its own lease. Otherwise a
+        // stuck revoke would hold up the other.
         let shares =
             self.revokes().is_some() && other.revokes().is_some() && !probe.has(Bug::RevokesExcludeEachOther);
         let excludes =
@@ -174,7 +175,7 @@ impl Turn<'_> {
         !txn.is_waiting && txn.locks.iter().all(stands)
     }
 
-    /// Forgets a transaction, and decides all its numbers.
+    /// Removes a transaction, and marks the numbers of all its phases as decided. Returns its request.
     fn end(&mut self, at: usize) -> Request {
         let txn = self.home.across.remove(at);
         let oldest = |txn: &Transaction| match self.probe.has(Bug::FirstPhaseNotLive) {

@@ -46,9 +46,9 @@ struct Transaction {
     second_phase: Option<Set>,
     /// The transaction number of the current phase, once it has started.
     number: Option<usize>,
-    /// The groups that its lock request has not reached.
+    /// The groups that the transaction's lock request has not reached.
     unsent: Set,
-    /// The versions that it has read.
+    /// The version of each key when the transaction read it.
     read: Option<[u32; KEYS]>,
 }
 
@@ -74,7 +74,7 @@ struct Write {
 struct Group {
     locks: Vec<Lock>,
     requested: Vec<Lock>,
-    /// The highest number that was requested.
+    /// The highest transaction number that has requested a lock in this group.
     newest: usize,
     blocked: Vec<Write>,
 }
@@ -167,7 +167,7 @@ impl World {
         txn.unsent = (0..GROUPS).filter(|group| txn.keys.meets(keys_of(*group))).collect();
     }
 
-    /// With all locks held: queues a second phase, reads, or decides.
+    /// Advances a transaction that holds all its locks: it queues a second phase, reads, or is decided.
     fn finish_phase(&mut self, at: usize) -> Result<(), Violation> {
         let mut txn = self.txns.remove(at);
         if let Some(more) = txn.second_phase.take() {
@@ -230,7 +230,7 @@ impl World {
     }
 }
 
-/// Returns how often a claim was shared.
+/// Runs one seed, and returns how often a claim was shared.
 fn run(seed: u64, omit: Option<Omit>) -> Result<u32, Violation> {
     let (mut world, mut rng) = (World { omit, ..World::default() }, fastrand::Rng::with_seed(seed));
     let mut arrivals = 0..REQUESTS;

@@ -79,7 +79,7 @@ pub(crate) enum Item {
         from: Place,
         to: Place,
     },
-    /// Ends the transaction `number`, and all below `live`.
+    /// Ends transaction `number`, and all transactions with a number below `live`.
     Decide {
         number: u32,
         live: u32,
@@ -106,7 +106,7 @@ pub(crate) struct Batch {
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
     pub(crate) place: Place,
-    /// Empty if the batch is void.
+    /// The batch's items. A void batch has none.
     pub(crate) items: Vec<Item>,
 }
 

@@ -20,7 +20,7 @@ const SURVIVOR: usize = 2;
 /// Maximum number of stops in one history, with or without the loss of the volume.
 const FAULTS_MAX: u8 = 4;
 
-/// A part of the rule that is left out.
+/// A part of the founding rule that a run omits, to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
     UnreachableAgrees,
@@ -34,7 +34,7 @@ enum Bug {
 enum Volume {
     #[default]
     Empty,
-    /// It has an identity in this cluster, and no data yet.
+    /// The volume has an identity in the given cluster, but no data yet.
     Joining(u8),
     Data(u8),
 }
@@ -147,7 +147,7 @@ impl World {
             self.members[n].previous = Some(round);
             return;
         }
-        // The smallest number that nothing refers to keeps the state space finite.
+        // Reusing the smallest unused cluster number keeps the state space finite.
         let is_used = |cluster: u8| {
             self.members.iter().enumerate().filter(|(other, _)| *other != n).any(|(_, member)| {
                 member.admitted_by == Some(cluster)

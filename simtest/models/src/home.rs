@@ -23,7 +23,7 @@ pub(crate) struct HomeEvaluator {
     pub(crate) ahead: State,
     /// For each key, the revision of this evaluator's last write.
     written: [Revision; KEYS],
-    /// For each group, the highest report.
+    /// For each group, the highest committed position that a leader has reported.
     reports: [Place; GROUPS],
     /// Reports of draining groups, for the next batch.
     pub(crate) drains: Vec<(Group, Option<Index>)>,
@@ -43,7 +43,7 @@ pub(crate) struct Turn<'a> {
 }
 
 impl HomeEvaluator {
-    /// Starts once the leader's fence is applied.
+    /// Creates the evaluator. Returns `None` unless this member leads and has applied its fence.
     pub(crate) fn begin(log: &Log, applied: &State) -> Option<HomeEvaluator> {
         (applied.applied[HOME].order == log.leader.as_ref()?.order).then(|| HomeEvaluator {
             inbox: Vec::new(),

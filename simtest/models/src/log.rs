@@ -14,9 +14,9 @@ pub(crate) struct Log {
     pub(crate) term: Term,
     /// The entries by log index. Entry 0 is an empty placeholder.
     pub(crate) entries: Vec<Rc<Entry>>,
-    /// Entries up to here are gone. They stay in `entries`, and reading one breaks a promise.
+    /// Entries up to this index count as purged. They stay in `entries`, but reading one is a violation.
     pub(crate) purged: Index,
-    /// What this replica knows to be committed. It may have applied more, by a cut.
+    /// The highest index that this replica knows to be committed. A cut may have made it apply later entries.
     pub(crate) commit: Index,
     /// The group is retired, and this member has deleted its log and its vote.
     pub(crate) is_dropped: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Log {
 
 #[derive(Debug)]
 pub(crate) struct Leader {
-    /// What each member has acknowledged in this term.
+    /// The highest index that each member has acknowledged in this term.
     pub(crate) matched: [Index; MEMBERS_MAX],
     /// The order of the last proposed batch.
     pub(crate) order: Order,

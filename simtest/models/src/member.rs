@@ -33,7 +33,7 @@ impl Member {
         }
     }
 
-    /// Whether its replica of a group takes part in raft.
+    /// Whether this member's replica of a group takes part in raft.
     pub(crate) fn serves(&self, group: Group) -> bool {
         self.needs_image.is_none() && self.state.groups().has(group)
     }
@@ -52,7 +52,7 @@ impl Member {
         }
     }
 
-    /// Loses all that is not durable.
+    /// Restarts the member, which loses all state that is not durable.
     pub(crate) fn restart(&mut self) {
         self.state = self.flushed.clone();
         for group in 0..GROUPS {
@@ -63,7 +63,7 @@ impl Member {
         }
     }
 
-    /// Whether this member has all that the cuts in an entry name.
+    /// Whether this member's logs have all entries that the cuts in `entry` refer to.
     fn has_cuts_of(&self, entry: &Entry, probe: &Probe) -> bool {
         let has = |log: &Log, to: Place| match probe.has(Bug::CutWithoutTerm) {
             true => to.index <= log.last().index,

@@ -8,7 +8,7 @@
 
 const MEMBERS: usize = 5;
 
-/// The members that each one reaches, itself included, as bits.
+/// For each member, a bit mask of the members that it reaches, including itself.
 type Links = [u8; MEMBERS];
 
 /// A rule that a run leaves out, to show that it is needed.

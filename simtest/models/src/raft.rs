@@ -35,7 +35,7 @@ impl World {
         (self.leaders(group) - self.away).iter().any(|id| Some(term(id)) == newest)
     }
 
-    /// Some majority elects one of its members, if that one's log is up to date.
+    /// A random majority elects one of its members, if the candidate's log is up to date.
     pub(crate) fn elect(&mut self, group: Group) {
         let mut voters = self.reachable(group);
         while voters.len() > self.majority() {

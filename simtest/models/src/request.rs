@@ -5,7 +5,7 @@ use crate::set::Set;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request {
-    /// Unique in a run, and the value that a put writes.
+    /// The request's ID, which is unique in a run. A put also writes it as its value.
     pub(crate) id: u32,
     /// The highest revision that any client could have seen when the request was sent.
     pub(crate) seen: Revision,
@@ -27,11 +27,12 @@ pub(crate) enum Command {
     Compact,
 }
 
-/// A transaction that does the same to each of its keys.
+/// A transaction that applies the same operation to each of its keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Write {
     pub(crate) keys: Set,
-    /// It does nothing unless the first key was last modified at this revision; 0 if it must not exist.
+    /// The write does nothing unless the first key was last modified at this revision; 0 if it must not
+    /// exist.
     pub(crate) if_modified: Option<Revision>,
     pub(crate) action: Action,
     /// Whether the write is subject to permissions. Otherwise it comes from root.
@@ -50,9 +51,9 @@ pub(crate) enum Action {
 pub(crate) struct Row {
     pub(crate) value: u32,
     pub(crate) version: u32,
-    /// 0 until the write has its revision.
+    /// The key's mod revision, or 0 while the write has no revision yet.
     pub(crate) modified: Revision,
-    /// 0 until the write that created the key has its revision.
+    /// The key's create revision, or 0 while the write that created it has no revision yet.
     pub(crate) created: Revision,
     pub(crate) lease: Option<Lease>,
 }
@@ -68,12 +69,12 @@ impl Row {
 }
 
 impl Write {
-    /// Whether it compares the revision of one of these keys.
+    /// Whether the write compares the revision of one of `keys`.
     pub(crate) fn compares(&self, keys: Set) -> bool {
         self.if_modified.is_some() && self.keys.first().is_some_and(|key| keys.has(key))
     }
 
-    /// Whether one of its keys was created by a write without a revision.
+    /// Whether one of this write's keys was created by a write without a revision.
     pub(crate) fn follows_pending_creation(&self, rows: &[Option<Row>]) -> bool {
         self.keys.iter().any(|key| rows[key].is_some_and(|row| row.created == 0))
     }

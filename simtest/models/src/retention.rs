@@ -13,7 +13,8 @@ use crate::tally::Event;
 use crate::world::World;
 
 impl World {
-    /// Raises a group's floor to what all members have. Those that are away or slow may be abandoned.
+    /// Raises a group's floor to the index that all members have. Unreachable or slow members may be left
+    /// behind.
     pub(crate) fn raise_floor(&mut self, group: Group) {
         let committed = &self.checker.committed[group];
         let has = |id: MemberId| self.members[id].logs[group].common(committed);
@@ -27,7 +28,7 @@ impl World {
         self.abandoned = self.abandoned | abandoned.iter().filter(|id| has(*id) < floor).collect();
     }
 
-    /// Purges what is both below the floor and flushed.
+    /// Purges the entries of `group` on member `id` that are both below the floor and flushed.
     pub(crate) fn purge(&mut self, id: MemberId, group: Group) {
         let member = &mut self.members[id];
         let durable = if self.probe.has(Bug::PurgedBeforeFlush) { &member.state } else { &member.flushed };

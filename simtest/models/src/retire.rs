@@ -15,7 +15,8 @@ use crate::tally::Event;
 use crate::world::{Message, World};
 
 impl World {
-    /// The report of a draining group's leader. It waits for all members, also for those that are away.
+    /// Sends the report of a draining group's leader. The drain waits for all members, including unreachable
+    /// ones.
     pub(crate) fn report_drained(&mut self, id: MemberId, group: Group) {
         let member = &self.members[id];
         let Some(leader) = &member.logs[group].leader else { return };

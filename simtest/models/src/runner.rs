@@ -37,7 +37,7 @@ pub(crate) trait Model: Sized {
 
     fn start(probe: Probe<Self::Bug, Self::Tally>) -> Self;
     fn probe(&mut self) -> &mut Probe<Self::Bug, Self::Tally>;
-    /// One step, and perhaps a new request or a fault.
+    /// Runs one step, and may add a new request or a fault.
     fn step_with_faults(&mut self, is_second_half: bool);
     fn step_without_faults(&mut self);
     /// Ends the faults, and checks the promises of progress.

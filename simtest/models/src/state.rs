@@ -33,7 +33,7 @@ pub(crate) struct State {
     pub(crate) last_cut: [Revision; GROUPS],
     /// Locks that a cut has passed, of transactions that are not over.
     pub(crate) standing: Vec<Lock>,
-    /// The transactions of the current fence that are over: these, and all below `live`.
+    /// The finished transactions of the current fence. All numbers below `live` are finished too.
     over: Vec<u32>,
     live: u32,
 }

@@ -20,7 +20,7 @@
 
 use std::collections::HashSet;
 
-/// A part of the rule that is left out.
+/// A part of the protocol that a run omits, to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
     LongestLogWins,
@@ -152,7 +152,7 @@ impl Model<'_> {
             .then_some(best)
     }
 
-    /// The states that the protocol leads to.
+    /// The states that one protocol step can reach from `world`.
     fn steps(&self, world: &World) -> Vec<World> {
         let (mut all, running) = (Vec::new(), self.present() & !world.rejected);
         let source = members(world.chosen).next().filter(|_| world.stores & running != 0);
@@ -195,7 +195,7 @@ impl Model<'_> {
         World { changed: world.changed & !world.rejected, ..*world }
     }
 
-    /// The states that crashes and etcd lead to.
+    /// The states that a crash or an action of etcd can reach from `world`.
     fn faults(&self, world: &World) -> Vec<World> {
         let mut all = Vec::new();
         for n in members(self.present() & !world.stores) {

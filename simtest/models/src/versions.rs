@@ -62,7 +62,7 @@ fn successors(state: State, omit: Option<Omit>) -> Vec<State> {
             continue;
         }
         if member.has_store {
-            // No check here: a connection may be older than the raise.
+            // Replication does not check the member's version: its connection may predate the version raise.
             becomes(Member { has_new_formats: state.is_raised, ..member });
             if member.runs == Binary::New && state.attempt.is_some_and(|asked| asked[at]) {
                 becomes(Member { is_marked: true, ..member });

@@ -47,20 +47,20 @@ pub(crate) struct World {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stage {
     Route,
-    /// Sends it to the home leader as a cross-group transaction.
+    /// The member sends the request to the home leader as a cross-group transaction.
     Across,
-    /// Gets a read index from the home leader.
+    /// The member gets a read index from the home leader.
     Confirm,
-    /// Executes it as a read, once this home entry is applied.
+    /// The member executes the request as a read, once this home entry is applied.
     Read(Index),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Message {
-    /// From a group's leader to the home leader: what it has committed.
+    /// A group's leader reports its committed position to the home leader.
     Report(Group, Place),
     Lock(Lock),
-    /// From the leader of a draining group: the last cut, if every member has the log up to there.
+    /// The leader of a draining group reports the last cut, if every member has the log up to there.
     Draining(Group, Option<Index>),
 }
 
@@ -122,7 +122,8 @@ impl World {
         requests.into_iter().for_each(|lock| self.send(id, Message::Lock(lock)));
     }
 
-    /// One batch of decisions and requests, with the cuts at its end.
+    /// Lets the home evaluator of member `id` propose one batch of decisions and requests, with the cuts at
+    /// its end.
     pub(crate) fn home_turn(&mut self, id: MemberId) {
         let (mut returned, cuts) = (Vec::new(), self.probe.chance(self.mix.cuts));
         self.with_home(id, |turn| {

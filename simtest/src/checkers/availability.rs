@@ -91,7 +91,8 @@ impl Bounds {
         // A read waits for the current read index round and its own, each through the leader to a quorum.
         // Then the member applies.
         let read = 4 * self.peer_trip_ms() + self.commit_ms();
-        // Each entry follows a message to its leader. Then the member applies.
+        // Each log entry costs a message to its leader and its own commit. The member then has to apply the
+        // result.
         let write = |entries: u64| entries * (self.peer_trip_ms() + self.entry_ms()) + self.commit_ms();
         let steps = match (kind, self.has_groups) {
             (Kind::Read, _) => read,
@@ -142,12 +143,12 @@ pub(crate) struct Call {
     pub(crate) kind: Kind,
     /// The bytes that the request occupies in the write window.
     pub(crate) bytes: u64,
-    /// Whether the burst's client sent it. The others do not share its queue.
+    /// Whether the burst's client sent the request. Other clients do not share that client's queue.
     pub(crate) is_of_burst: bool,
     /// The member of each attempt, counted from 0.
     pub(crate) members: Vec<usize>,
     pub(crate) sent_ms: u64,
-    /// When and how it ended, if it did.
+    /// When and how the call ended, if it did.
     pub(crate) outcome: Option<(u64, Result<(), String>)>,
 }
 
@@ -158,7 +159,7 @@ pub(crate) struct Watch {
     pub(crate) events: Vec<(u64, i64)>,
     /// When streams ended.
     pub(crate) ends_ms: Vec<u64>,
-    /// The member of its last stream.
+    /// The member that served the watch's last stream.
     pub(crate) member: usize,
 }
 

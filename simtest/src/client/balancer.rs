@@ -67,7 +67,7 @@ impl Balancer {
                         && let Some((channel, mut state)) = handshake(stream).await
                     {
                         ready.send_modify(|ready| drop(ready.insert(endpoint, channel)));
-                        // An error means that the connection has ended.
+                        // An error here means that the connection has ended.
                         let _ = state.wait_for(|state| *state == State::Draining).await;
                         ready.send_modify(|ready| drop(ready.remove(&endpoint)));
                         pause = RECONNECT_PAUSE;

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// Creates an independent generator for each `task` of a seed.
 pub(crate) fn generator(seed: u64, task: u64) -> StdRng {
-    // Mixed, so that neighbouring seeds and tasks do not share streams.
+    // The inputs are mixed, so that neighbouring seeds and tasks get different random streams.
     StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ task.wrapping_mul(0xd1b5_4a32_d192_ed03))
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn skewed(random: &mut StdRng, len: usize) -> usize {
     ((share * len as f64) as usize).min(len - 1)
 }
 
-/// One of `choices` by weight.
+/// Draws one of `choices`, with a probability proportional to its weight.
 pub(crate) fn weighted<T: Copy>(random: &mut StdRng, choices: &[(u32, T)]) -> T {
     let sum: u32 = choices.iter().map(|(weight, _)| weight).sum();
     let mut left = random.random_range(0..sum);

@@ -34,7 +34,7 @@ pub(crate) struct Keeper {
     pub(crate) known: Arc<Mutex<Knowledge>>,
     pub(crate) clock: Clock,
     pub(crate) options: Options,
-    /// Closed when the other clients have ended.
+    /// This channel closes when the other clients have ended.
     pub(crate) working: watch::Receiver<()>,
 }
 

@@ -16,7 +16,7 @@ const LEASES_MAX: usize = 64;
 /// Maximum number of tracked keys. Further keys are ignored.
 const PAIRS_MAX: usize = 4096;
 
-/// Shared by the clients of a run.
+/// What the clients of a run have learned about the store. They all share it.
 #[derive(Debug, Default)]
 pub(crate) struct Knowledge {
     /// The highest revision in any response.

@@ -76,7 +76,7 @@ enum Kind {
 pub(crate) struct Habits {
     /// The next page of a list.
     page: Option<Range>,
-    /// The revision of its last round of compaction; 0 before the first.
+    /// The revision of this client's last round of compaction; 0 before the first.
     round: i64,
     /// The revision to compact to next, after winning a round.
     compact: Option<i64>,

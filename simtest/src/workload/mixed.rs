@@ -364,7 +364,7 @@ fn branch_pair(
 ) -> Txn {
     let compares = random.random_range(0..3);
     let compare = (0..compares).map(|_| compare(random, known)).collect();
-    // Only one branch is done, so both may put the same keys.
+    // Only one branch runs, so both may put the same keys.
     let (mut used_else, before) = (used.clone(), used.len());
     let success = branch(random, known, shape, depth, used);
     let failure = branch(random, known, shape, depth, &mut used_else);
@@ -459,7 +459,7 @@ fn spoil(random: &mut StdRng, known: &mut Knowledge, txn: &mut Txn) {
     }
 }
 
-/// A watch: of any interval, from any revision, with any option.
+/// Draws a watch request with a random interval, start revision and options.
 pub(crate) fn watch(random: &mut StdRng, known: &Knowledge) -> WatchCreate {
     let (key, range_end) = interval(random);
     let start_revision = match random.random_range(0..100) {

@@ -29,7 +29,7 @@ use crate::client::Client;
 use crate::history::{Clock, Operation, Outcome};
 use crate::op::{Answer, Delete, Put, Range, Request};
 
-/// Where the flood writes and lists.
+/// The prefix of the keys that the flood writes and lists.
 pub(crate) const FLOOD_PREFIX: &str = "noise/flood/";
 /// The prefix that the policy rate-limits.
 pub(crate) const LIMITED_PREFIX: &str = "noise/limited/";
@@ -67,9 +67,9 @@ const ROLES: [(Role, usize); 9] = [
 /// The stages of a noisy world, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    /// The policy is not set yet, and these clients wait.
+    /// The policy is not set yet, and the noisy clients wait.
     NoPolicy,
-    /// Bursts, beside the other clients and the faults.
+    /// The noisy clients send bursts while the other clients run and faults occur.
     Bursts,
     /// The other clients and the faults have ended, and every member serves. The world stops moving ranges,
     /// and lengthens the queue.
@@ -241,7 +241,8 @@ impl Role {
         }
     }
 
-    /// `number` is unique in the run; `lease` is the one that this client keeps alive.
+    /// Builds this role's next request. `number` is unique in the run, and `lease` is the lease that the
+    /// client keeps alive.
     fn request(self, client: u32, number: u64, lease: Option<i64>, random: &mut StdRng) -> Request {
         let put = |key: String, len| {
             Request::Put(Put { key: key.into(), value: value(number, len), ..Put::default() })

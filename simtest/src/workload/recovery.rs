@@ -24,7 +24,7 @@ use crate::history::{Clock, Stamp};
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_PAUSE: Duration = Duration::from_millis(40);
 const BACKUP_PAUSE: Duration = Duration::from_millis(2500);
-/// Keys that are written: with several raft groups, in different ones.
+/// The keys that the clients write. With several raft groups, they belong to different groups.
 const KEYS: [&str; 3] = ["a0", "b0", "c0"];
 /// The prefix of each value. The serial number follows in `DIGITS` digits.
 const MARK: &str = "serial:";

@@ -73,7 +73,7 @@ struct Live {
     next: i64,
     /// Whether `next` comes from a progress notification.
     bookmark: bool,
-    /// Whether the client has asked to cancel it.
+    /// Whether the client has asked to cancel this watch.
     leaving: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Worlds in which members compress values, and dictionaries come and go within a minute.
+//! Worlds in which members compress values, and dictionaries are trained and dropped within a minute.
 
 use engine::CompressionOptions;
 use raft::Store;
@@ -7,12 +7,14 @@ use super::coverage::Coverage;
 use super::network::Host;
 use super::plan::Plan;
 
-/// So few that most prefixes get a dictionary, and some a second one.
+/// The bytes of values needed to train a dictionary. It is low, so that most prefixes get a dictionary and
+/// some get a second one.
 const TRAINING_BYTES: u64 = 2 << 10;
 const EXCLUDED: [&str; 5] = ["/registry/pods/ns-01/", "a/0", "b/0", "c/0", "e/0"];
 
-/// A member's options. Members differ: one has exclusions below some prefixes, and in some worlds one compresses nothing. So many changes
-/// of the home leader remove dictionaries, while other groups still use them.
+/// The compression options of the member on `host`. Host 2 excludes some prefixes, and in some worlds host 3
+/// compresses nothing. A change of the home leader therefore often removes dictionaries that other groups
+/// still use.
 pub(super) fn options(plan: &Plan, host: Host) -> CompressionOptions {
     if !plan.compresses || host == 3 && plan.seed.is_multiple_of(5) {
         return CompressionOptions::default();
@@ -22,7 +24,7 @@ pub(super) fn options(plan: &Plan, host: Host) -> CompressionOptions {
     if host == 2 { EXCLUDED.into_iter().fold(options, CompressionOptions::excluding) } else { options }
 }
 
-/// What a member reports of compression.
+/// A member's compression counters, as it reports them to the world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Progress {
     /// Whether the process has reported yet.
@@ -43,7 +45,8 @@ impl Progress {
         }
     }
 
-    /// Counts what happened on a member since `before`.
+    /// Adds to `coverage` the bytes that the member has compressed since `before`, and the changes to its
+    /// dictionaries.
     pub(super) fn count_since(self, before: Progress, coverage: &mut Coverage) {
         coverage
             .count_many("compressed_bytes", self.compressed_bytes.saturating_sub(before.compressed_bytes));

@@ -42,7 +42,7 @@ pub(super) struct Computer {
     rots: Vec<Rot>,
     /// Whether the disk has lost data that it had reported as synced.
     forgot: bool,
-    /// Whether its `IDENTITY` may be corrupt, which excuses an exit that names that file.
+    /// Whether the member's `IDENTITY` may be corrupt, which excuses an exit that names that file.
     has_corrupt_identity: bool,
     /// The error with which the last process exited, if any.
     refusal: Option<String>,
@@ -51,7 +51,7 @@ pub(super) struct Computer {
     leaves: bool,
     /// Whether the member has given up its store, and does not serve from a new one yet.
     is_copying: bool,
-    /// The store that it gave up, until the new one is checked against it.
+    /// The store that the member gave up. It is kept until the new store has been checked against it.
     old_store: Option<OldStore>,
     /// The time until which the process is paused.
     paused_ms: u64,
@@ -296,7 +296,7 @@ impl Computer {
         self.running.as_ref().is_some_and(|running| *running.wire.served.lock())
     }
 
-    /// Takes it down in a blackout, for `down_ms` at least.
+    /// Takes the machine down in a blackout, for `down_ms` at least.
     pub(super) fn black_out(&mut self, outage: Outage, now_ms: u64, down_ms: u64, coverage: &mut Coverage) {
         self.paused_ms = 0;
         match (&self.running, outage) {
@@ -359,12 +359,12 @@ impl Computer {
         self.is_dismantled
     }
 
-    /// Whether its member is in another replica set than the first.
+    /// Whether this machine's member is in a replica set other than set 0.
     pub(super) fn is_in_a_later_set(&self) -> bool {
         self.sets.is_some() && sets::set_of(self.host) > 0
     }
 
-    /// Whether its member has yet to join the cluster.
+    /// Whether this machine's member has yet to join the cluster.
     pub(super) fn is_to_come(&self) -> bool {
         self.starts == 0 && self.start_ms.is_none()
     }
@@ -400,7 +400,7 @@ impl Computer {
         }
     }
 
-    /// Stops all work of its process on the disk, or resumes it.
+    /// Stalls or resumes all disk work of the running process.
     pub(super) fn set_disk_stalled(&self, is_stalled: bool) {
         if let Some(running) = &self.running {
             running.wire.is_disk_stalled.send_replace(is_stalled);
@@ -432,7 +432,7 @@ impl Computer {
         self.rots.extend(rots);
     }
 
-    /// Whether its disk has corruption, for which the member may be about to discard its store.
+    /// Whether this machine's disk has corruption, for which the member may be about to discard its store.
     pub(super) fn has_rot(&self) -> bool {
         !self.rots.is_empty()
     }

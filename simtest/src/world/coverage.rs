@@ -1,4 +1,4 @@
-//! What really happened in a run. A run whose faults never hit anything proves nothing.
+//! Counts the events of a run, to detect runs whose faults had no effect and so tested nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,12 +10,13 @@ use crate::history::{History, Outcome};
 use crate::model::refuse;
 use crate::op::Request;
 
-/// Counts, by what they count.
+/// How often each event occurred, by the event's name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Coverage(pub BTreeMap<String, u64>);
 
-/// What must happen in a thousand seeds at least. Below that, plans or faults have lost their bite.
+/// The minimum count of each event per thousand seeds. A lower count means that the plans or faults no longer
+/// exercise that case.
 const FLOORS: [(&str, u64); 5] = [
     ("power_cuts_with_unsynced_data", 500),
     ("torn_frames", 200),
@@ -24,7 +25,7 @@ const FLOORS: [(&str, u64); 5] = [
     ("kills", 300),
 ];
 
-/// The same of clusters of several members, beside the others.
+/// Additional minimum counts for clusters of several members.
 const CLUSTER_FLOORS: [(&str, u64); 9] = [
     ("blackouts", 500),
     ("rejected_unconfirmed", 5000),
@@ -37,7 +38,7 @@ const CLUSTER_FLOORS: [(&str, u64); 9] = [
     ("rot_healed", 20),
 ];
 
-/// The same of clusters with several raft groups, beside the others.
+/// Additional minimum counts for clusters with several raft groups.
 const GROUP_FLOORS: [(&str, u64); 12] = [
     ("auto_splits", 10_000),
     ("auto_merges", 10_000),
@@ -53,7 +54,7 @@ const GROUP_FLOORS: [(&str, u64); 12] = [
     ("back_to_one_group", 100),
 ];
 
-/// The same of clusters with several replica sets, beside [`FLOORS`].
+/// Minimum counts for clusters with several replica sets, beside [`FLOORS`].
 const SET_FLOORS: [(&str, u64); 27] = [
     ("timed_across_sets", 10_000),
     ("timed_with_a_set_down", 10_000),
@@ -84,7 +85,7 @@ const SET_FLOORS: [(&str, u64); 27] = [
     ("rot_healed", 20),
 ];
 
-/// The same of lone members.
+/// Additional minimum counts for single-member clusters.
 const LONE_FLOORS: [(&str, u64); 4] = [
     ("rot_refused_by_name", 50),
     ("refused_for_space", 10_000),
@@ -92,7 +93,7 @@ const LONE_FLOORS: [(&str, u64); 4] = [
     ("lies_refused_by_name", 30),
 ];
 
-/// The same of noisy worlds, of any shape, beside [`FLOORS`].
+/// Minimum counts for noisy worlds, of any shape, beside [`FLOORS`].
 const NOISY_FLOORS: [(&str, u64); 6] = [
     ("shed", 50_000),
     ("rate_limited", 10_000),
@@ -102,7 +103,7 @@ const NOISY_FLOORS: [(&str, u64); 6] = [
     ("flood_puts_over_the_heartbeat_bound", 10_000),
 ];
 
-/// The same of worlds with compression, beside those of their shape. Each member counts.
+/// Additional minimum counts for worlds with compression. Events are summed over all members.
 const COMPRESSION_FLOORS: [(&str, u64); 4] = [
     ("compressed_bytes", 10_000_000),
     ("dictionaries_added", 1_000),
@@ -110,7 +111,8 @@ const COMPRESSION_FLOORS: [(&str, u64); 4] = [
     ("starts_with_dictionaries", 1_000),
 ];
 
-/// The same of requests that the availability checker has timed. A hundred seeds need one of the rare bursts, and a few of the others.
+/// Minimum counts of the requests that the availability checker has timed. To reach them, a hundred seeds
+/// need one of the rare bursts and a few of the other bursts.
 const AVAILABILITY_FLOORS: [(&str, u64); 9] = [
     ("leases_timed_on_slow_disks", 50),
     ("timed_with_slow_connects", 20_000),
@@ -123,7 +125,7 @@ const AVAILABILITY_FLOORS: [(&str, u64); 9] = [
     ("timed_in_lease_bursts", 20_000),
 ];
 
-/// The same in clusters that can lose a member, beside the others.
+/// Additional minimum counts for the availability phase of clusters that can lose a member.
 const LASTING_FAULT_FLOORS: [(&str, u64); 9] = [
     ("timed_with_cut_links", 10_000),
     ("timed_with_a_stalled_disk", 1_000),
@@ -136,7 +138,7 @@ const LASTING_FAULT_FLOORS: [(&str, u64); 9] = [
     ("timed_watches_resumed", 400),
 ];
 
-/// The same of repair worlds, of any shape.
+/// Minimum counts for repair worlds, of any shape.
 const REPAIR_FLOORS: [(&str, u64); 24] = [
     ("rounds_files", 800),
     ("rounds_scattered", 150),
@@ -164,18 +166,19 @@ const REPAIR_FLOORS: [(&str, u64); 24] = [
     ("repair_reads_checked", 50_000),
 ];
 
-/// Fewer seeds than these say nothing about floors.
+/// The minimum counts are checked only for at least this many seeds.
 const SEEDS_MIN: u64 = 100;
 
 impl Coverage {
-    /// Adds what happened in another run.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Coverage) {
         for (what, count) in &other.0 {
             *self.0.entry(what.clone()).or_default() += count;
         }
     }
 
-    /// What happened less often in `seeds` runs with so many members and raft groups than it must; a few runs may miss anything.
+    /// The counters that stayed below their required minimum for `seeds` worlds with this many members and
+    /// raft groups. The result is empty if there are too few seeds to tell.
     #[must_use]
     pub fn below_floor(&self, seeds: u64, members: usize, groups: u32) -> Vec<String> {
         let others = if members > 1 { &CLUSTER_FLOORS[..] } else { &LONE_FLOORS[..] };
@@ -228,7 +231,8 @@ impl Coverage {
             .collect()
     }
 
-    /// Counts what clients were told while the disk was `full`.
+    /// Counts the requests rejected for lack of space or for their size, and the deletes and compactions that
+    /// succeeded while the disk was `full`.
     pub(super) fn note(&mut self, history: &History, full: &[Range<Duration>]) {
         for operation in &history.operations {
             let time = operation.invoked.time;

@@ -83,7 +83,7 @@ struct Control {
     last_writes: BTreeMap<String, Vec<(u64, u64)>>,
     /// The segment that was written to last.
     newest_segment: Option<String>,
-    /// What was written to segments and not synced.
+    /// The writes to segments that have not been synced.
     unsynced: Vec<Unsynced>,
     /// Whether a table is there that no manifest names yet.
     making_table: bool,
@@ -101,7 +101,7 @@ struct Control {
     rotten: BTreeSet<(String, u64)>,
     /// Number of reads that returned a corrupted byte.
     rotten_reads: u64,
-    /// What was read last, newest last: file, offset and length.
+    /// The file, offset and length of the latest reads, newest last.
     last_reads: VecDeque<(String, u64, u64)>,
 }
 
@@ -132,7 +132,7 @@ impl Unsynced {
     }
 }
 
-/// What a [`MemoryDisk`] writes atomically.
+/// The number of bytes that a [`MemoryDisk`] writes atomically.
 const SECTOR_BYTES: u64 = 512;
 /// Number of random crash outcomes to try in search of a torn frame.
 const TEAR_TRIES: usize = 16;
@@ -331,7 +331,7 @@ impl Machine {
         let (file, start, end) = places.swap_remove(place);
         let Some(before) = self.memory.file_bytes(&file) else { return Vec::new() };
         let flip = |_| {
-            // Zeros are mostly space that is not used yet.
+            // Prefer a nonzero byte, since zeros are mostly unused space.
             let draws = (0..TRIES).map(|_| dice.between(start, end - 1));
             let offset =
                 draws.reduce(|found, next| if before[found as usize] == 0 { next } else { found })?;

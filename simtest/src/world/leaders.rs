@@ -57,7 +57,7 @@ impl Leaders {
         }
         let all = members.iter().map(|member| (member.host, member.told()));
         for ((host, told), cuts) in all.zip(&mut self.cuts) {
-            // A new process counts from 0.
+            // The counter restarts at 0 with each new process.
             for _ in *cuts..told.cuts {
                 coverage.count("entries_cut_off");
             }

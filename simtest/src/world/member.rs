@@ -1,7 +1,8 @@
-//! The simulated member: the shipped engine, store and services, on the world's disk and network.
+//! The simulated member: the production engine, store and services, on the world's disk and network.
 //!
-//! Its life is the shipped one too ([`live_with_repair`]). Where the process has threads here are tasks, which wait as long as the
-//! disk takes before each step, and connections come from the world's network, those of other members too.
+//! It also runs the production lifecycle ([`live_with_repair`]). Tasks replace the server's threads, and wait
+//! for the simulated disk's latency before each step. Client and peer connections come from the world's
+//! network.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -28,53 +29,55 @@ use super::plan::Times;
 use super::range_policy;
 use super::sets::Sets;
 
-/// Time that connections have to end in at a clean stop, as in the process.
+/// How long open connections get to finish at a clean stop, as in the real server.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// How often a member says how it is, milliseconds.
+/// The interval at which a member reports its status, in milliseconds.
 pub(super) const TELL_MS: u64 = 50;
 
-/// What a member says of itself.
+/// The status that a member reports to the world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Told {
     pub(super) id: u64,
-    /// Whether it leads any raft group. Only reported in the availability phase of a world with replica sets.
+    /// Whether the member leads any raft group. Only reported in the availability phase of a world with
+    /// replica sets.
     pub(super) leads_a_group: bool,
-    /// The term in which it leads, if it does.
+    /// The member's raft term, if it leads the home group.
     pub(super) leads_in: Option<u64>,
-    /// Changes whenever the term of one of its groups does.
+    /// The sum of the terms of the member's groups, which changes whenever one of the terms does.
     pub(super) terms: u64,
-    /// How often it gave up entries for others in their place.
+    /// How often the member truncated its log to replace conflicting entries.
     pub(super) cuts: u64,
-    /// Damaged values and entries that it has healed.
+    /// The number of corrupt values and entries that the member has repaired.
     pub(super) mended: u64,
-    /// How often it found, as leader, that members have not the same.
+    /// How often the member, as leader, found that the members' data differs.
     pub(super) differ: u64,
-    /// Transactions over several groups that it decided, and those that it lost with its leadership.
+    /// The numbers of cross-group transactions that the member decided, and that it dropped on losing
+    /// leadership.
     pub(super) across: (u64, u64),
     pub(super) compression: Progress,
     pub(super) has_default_policies: bool,
-    /// Actions of its range reconciler, by kind.
+    /// The number of actions that the member's range reconciler has taken, by kind.
     pub(super) range_actions: [u64; range_policy::COVERAGE.len()],
 }
 
-/// What the world and a process tell each other.
+/// The state through which the world controls and observes a member's process.
 #[derive(Debug)]
 pub(super) struct Wire {
-    /// How long the disk takes for a step now.
+    /// The current minimum and maximum duration of a disk step.
     pub(super) disk_times: Mutex<Times>,
     pub(super) is_disk_stalled: watch::Sender<bool>,
     /// Raised to stop the process cleanly.
     pub(super) stop: FlagPole,
-    /// Whether it has come to take connections.
+    /// Whether the member has started to accept client connections.
     pub(super) served: Mutex<bool>,
-    /// Its engine, while that is open.
+    /// The member's engine, while it is open.
     pub(super) engine: Mutex<Weak<Engine>>,
     /// Whether [`Told::leads_a_group`] is reported, which reads the index.
     reports_groups: Mutex<bool>,
-    /// How it is.
+    /// The member's latest status report.
     pub(super) told: Mutex<Told>,
-    /// How it ended by itself, or as it was told to.
+    /// The process's result, once it has exited by itself or after `stop` was raised.
     pub(super) ended: Mutex<Option<Result<End, ServeError>>>,
 }
 
@@ -93,7 +96,6 @@ impl Wire {
     }
 }
 
-/// What a process is started with.
 pub(super) struct Start {
     pub(super) settings: Settings,
     pub(super) disk: Arc<dyn Disk>,
@@ -108,7 +110,7 @@ pub(super) struct Start {
     pub(super) sets: Option<Sets>,
 }
 
-/// Runs keepers as tasks, and takes its disk's time from the world.
+/// Runs the server's background work as tasks instead of threads, with the disk latency that the world sets.
 struct Tasks {
     wire: Arc<Wire>,
     dice: Mutex<Dice>,
@@ -137,7 +139,7 @@ impl Hardware for Tasks {
     }
 }
 
-/// The whole life of a process; its end is put on the wire.
+/// Runs a member's process until it exits, and stores the result in `Wire::ended`.
 pub(super) async fn run(start: Start) {
     let Start {
         settings,
@@ -177,7 +179,8 @@ pub(super) async fn run(start: Start) {
     *wire.ended.lock() = Some(ended);
 }
 
-/// Takes connections until the member stops; waits then until what is under way is answered.
+/// Starts accepting peer and client connections. The returned future completes once the member has stopped
+/// and its client connections have drained.
 async fn serve(
     member: Member,
     network: &Network,
@@ -188,7 +191,7 @@ async fn serve(
     has_sets: bool,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
     *wire.engine.lock() = Arc::downgrade(member.store().engine());
-    // Others must reach this member before it can serve.
+    // Peers must reach this member before it can serve.
     tokio::spawn(accept(network.listen(host, Port::Peer), member.peer_port(), member.stopping()));
     tokio::spawn(tell(member.store().clone(), Arc::clone(wire)));
     if let Some(noise) = noise {
@@ -203,12 +206,12 @@ async fn serve(
         tokio::spawn(accept(network.listen(host, Port::Client), member.client_port(), member.stopping()));
     *wire.served.lock() = true;
     Ok(async move {
-        // Also if it panicked, which the run notices by itself.
+        // A panic of the task is ignored here, since the run's panic hook records it.
         let _ = accepting.await;
     })
 }
 
-/// Says how the member is until it stops.
+/// Writes the member's status to `wire` every `TELL_MS`, until the process is stopped.
 async fn tell(store: Store, wire: Arc<Wire>) {
     let mut stop = wire.stop.flag();
     while tokio::time::timeout(Duration::from_millis(TELL_MS), stop.raised()).await.is_err() {
@@ -236,7 +239,7 @@ async fn tell(store: Store, wire: Arc<Wire>) {
     }
 }
 
-/// Serves whoever connects until `stop` is raised, and then what is under way.
+/// Serves connections until `stop` is raised, and then gives the open ones `DRAIN` to finish.
 async fn accept(listener: Listener, port: Served, mut stop: Flag) {
     let mut connections = JoinSet::new();
     loop {
@@ -250,7 +253,7 @@ async fn accept(listener: Listener, port: Served, mut stop: Flag) {
         }
     }
     drop(listener);
-    // Those that do not end in time are cut.
+    // Connections that are still open after the timeout are dropped.
     let _ = tokio::time::timeout(DRAIN, async { while connections.join_next().await.is_some() {} }).await;
 }
 
@@ -261,12 +264,11 @@ async fn accept_during_rebuild(listener: Listener, port: RepairPort) {
     }
 }
 
-/// The peer URL of a host.
 pub(super) fn peer_url(host: Host) -> String {
     format!("http://10.0.0.{host}:2380")
 }
 
-/// Reaches other members over the world's network, in the way that the process does over sockets.
+/// The server's dialer for peers, over the world's network instead of sockets.
 pub(super) fn dialer(network: &Network, from: Host) -> Dialer {
     let network = network.clone();
     dialer_over(move |url| {

@@ -93,7 +93,7 @@ const FREE_MS: u64 = 20_000;
 /// Simulated time after the last operation by which everything must have ended, milliseconds.
 const END_MS: u64 = 120_000;
 
-/// What the log sets aside for a full disk.
+/// The space that the log reserves for use when the disk is full.
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// How long the operator takes to notice a lost disk. It must act before the empty member stops waiting for
@@ -276,7 +276,7 @@ struct World {
     clients: Process,
     /// What the clients saw, once they have ended.
     history: Seen,
-    /// What the clients of a recovery world saw instead.
+    /// What the clients saw in a recovery world, which uses this field instead of `history`.
     recovered: Arc<Mutex<recovery::Seen>>,
     access: Access,
     /// The member replacement in progress, if any.
@@ -288,7 +288,7 @@ struct World {
     noise: Option<Arc<Noise>>,
     /// The last stage of the noise that the world has acted on.
     stage: Stage,
-    /// What is to happen to the replica sets, if there are several.
+    /// The scheduled changes to the replica sets, if there are several.
     schedule: Option<Schedule>,
     /// Whether the plan adds or removes members.
     changes_members: bool,

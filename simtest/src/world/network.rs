@@ -101,14 +101,14 @@ enum State {
     Open,
     Refused,
     Reset,
-    /// The process dropped it, or is gone.
+    /// The process has dropped this end, or has exited.
     Gone,
 }
 
 #[derive(Debug)]
 struct Segment {
     stream: u64,
-    /// Which of the stream's ends it goes to.
+    /// The end of the stream that receives the segment.
     to: usize,
     what: What,
 }
@@ -249,7 +249,7 @@ impl Network {
         }
     }
 
-    /// Resets every stream of the host, which itself lives on.
+    /// Resets every stream of `host`. The host stays up.
     pub(super) fn reset_all(&self, host: Host) {
         let mut inner = self.0.lock();
         let with_host: Vec<u64> = inner

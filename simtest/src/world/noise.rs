@@ -49,7 +49,7 @@ const HARD_KEYS: u64 = 5;
 /// How often a member reports.
 const REPORT_PERIOD: Duration = Duration::from_millis(50);
 
-/// Shared by the world, its members and its clients.
+/// The state of the noise, shared by the world, its members and its clients.
 #[derive(Debug)]
 pub(super) struct Noise {
     pub(super) stage: watch::Sender<Stage>,
@@ -60,7 +60,7 @@ pub(super) struct Noise {
 struct Observed {
     /// The last report of each member.
     usage: BTreeMap<Host, Vec<QuotaUsage>>,
-    /// When a member may have lacked the policy or an exact count.
+    /// The periods in which a member may have lacked the policy or an exact count.
     recounts: Vec<Span<Duration>>,
     /// Whether a member had no policy after the faults.
     has_lost_policy: bool,
@@ -85,7 +85,8 @@ impl Noise {
             if next == Stage::Settled && store.policy().quotas.is_empty() {
                 self.observed.lock().has_lost_policy = true;
             }
-            // It fails while there is no leader, and until the cluster version has been raised.
+            // Setting the policy fails while there is no leader, and until the cluster version has been
+            // raised.
             if store.set_policy(&policy(queue_bytes)).await.is_ok() {
                 self.stage.send_modify(|stage| *stage = next.max(*stage));
             }
@@ -178,7 +179,7 @@ impl Noise {
                 flood.iter().any(|put| overlaps(put) && lacked_space(put)),
             );
         }
-        // These show that a heartbeat would miss its bound behind the flood.
+        // Slow flood puts show that a heartbeat would miss its bound behind the flood.
         for put in
             puts(FLOOD_PREFIX).filter(has_succeeded).filter(|put| observed.storm.contains(&put.invoked.time))
         {

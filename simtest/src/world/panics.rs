@@ -9,7 +9,7 @@ static FIRST: OnceLock<String> = OnceLock::new();
 pub(super) fn watch() {
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // Only the first one counts: others follow from it.
+        // Only the first panic is kept, since later ones are its consequences.
         let _ = FIRST.set(panic.to_string());
         before(panic);
     }));

@@ -219,7 +219,7 @@ pub enum Fault {
         /// Whether the disk is lost first. The member then restarts empty under its old identity, before it
         /// is removed.
         lost: bool,
-        /// Whether it is added as a learner, and promoted later.
+        /// Whether the new member is added as a learner, and promoted later.
         learner: bool,
         /// Milliseconds between the removal and the addition.
         away_ms: u64,
@@ -352,7 +352,8 @@ impl Plan {
         // Sometimes start with a single member, to cover a leader that gains followers during its term.
         let joiners = if members > 1 && dice.one_in(4) { members - 1 } else { 0 };
         if members > 1 && seed.is_multiple_of(2) {
-            // Long enough for the minority to give up waiting for a quorum, and to take clients.
+            // The blackouts last long enough for the minority to give up waiting for a quorum, and to take
+            // clients.
             faults.extend([4_000, 22_000].map(|from_ms| Timed {
                 at_ms: dice.between(from_ms, from_ms + 6_000),
                 member: dice.between(0, members as u64 - 1) as usize,
@@ -363,7 +364,8 @@ impl Plan {
             }));
         }
         if members > 1 && !seed.is_multiple_of(2) {
-            // Late, so that segments are sealed; a blackout would leave no peer to repair it from.
+            // The corruption comes late, so that segments are sealed; a blackout would leave no peer to
+            // repair it from.
             faults.push(Timed {
                 at_ms: dice.between(CALM_MS / 2, CALM_MS - LASTING_ROT_MS),
                 member: dice.between(0, members as u64 - 1) as usize,
@@ -384,7 +386,7 @@ impl Plan {
             plan.faults.insert(0, Timed { at_ms, member: 0, fault });
         }
         if Plan::is_recovery(seed, members) {
-            // Its clients log in once, and never compact.
+            // The clients of a recovery world log in once, and never compact.
             plan.faults.retain(|timed| !matches!(timed.fault, Fault::WallClock { .. }));
             plan = Plan {
                 recovers: true,
@@ -412,7 +414,7 @@ impl Plan {
             let [absent, killed] = dice.pick(&[[1, 2], [2, 1]]).map(|step| (keeper + step) % plan.members);
             let (at_ms, down_ms) = (dice.between(2_000, 4_000), dice.between(12_000, 15_000));
             let kill = Fault::Kill { after: 0, down_ms: dice.between(2_000, 5_000) };
-            // The others must write, compact and flush meanwhile, or they purge nothing.
+            // The other members must write, compact and flush meanwhile, or they purge nothing.
             plan.faults.retain(|timed| timed.at_ms > at_ms + down_ms + 1_000);
             (plan.profile, plan.pause_max_ms, plan.joiners) = (Profile::Mixed, 50, 0);
             (plan.request_bytes_max, plan.quota_bytes) = (None, None);

@@ -47,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The gRPC status code for corrupt data.
 const DATA_LOSS: i32 = 15;
 
-/// Reads what the member has, once it serves.
+/// Reads the member's keys at several revisions, once it serves.
 pub(super) async fn read(network: Network, read: Arc<Mutex<Option<Read>>>) {
     let mut client = Client::new(super::channel(&network, 1));
     let mut found = Read::default();

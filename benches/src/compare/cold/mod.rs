@@ -35,7 +35,7 @@ const FILL_CALLS: usize = 256;
 /// Pause between a heartbeat's response and the next one.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(20);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-/// The lists, with their limits. Each follows a start of its own.
+/// The name and page limit of each list. The server is started afresh for each.
 const LISTS: [(&str, i64); 2] = [("one Range", 0), ("pages of 500", 500)];
 const FIGURES: [&str; 7] =
     ["start s", "list s", "both s", "disk reads", "heartbeat p50 ms", "heartbeat p99 ms", "warm list s"];

@@ -19,7 +19,7 @@ const BYTES_PER_SECOND: u64 = 100 << 20;
 /// A mounted loop device and the cgroup that limits it. Its processes must have ended before it is dropped.
 pub(super) struct Volume {
     pub(super) mount_point: PathBuf,
-    /// Such as `loop0`.
+    /// The loop device's name, such as `loop0`.
     device: String,
     cgroup: PathBuf,
     _cleanup: Cleanup,
@@ -29,7 +29,7 @@ pub(super) struct Volume {
 struct Cleanup(Vec<String>);
 
 impl Volume {
-    /// Creates an empty one in `directory`.
+    /// Creates an empty volume in `directory`.
     pub(super) fn create(directory: &Path) -> Result<Volume, Failure> {
         let name = format!("keelson-load-{}-cold", std::process::id());
         let (mount_point, mut cleanup) = (directory.join(&name), Cleanup(Vec::new()));
@@ -55,7 +55,7 @@ impl Volume {
         Ok(Volume { mount_point, device, cgroup, _cleanup: cleanup })
     }
 
-    /// Empties its page cache.
+    /// Remounts the volume, which empties its page cache.
     pub(super) fn remount(&self) -> Result<(), Failure> {
         let target = word(&self.mount_point);
         shell(&format!("umount {target} && mount /dev/{} {target}", self.device)).map(drop)

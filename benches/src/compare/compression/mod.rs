@@ -48,13 +48,13 @@ enum Contender {
 pub(crate) struct Options {
     /// The binaries, their directory and ports, the number of members and of rounds, and kubemix's seconds.
     pub(crate) servers: runner::Options,
-    /// Turns Keelson's compression off.
+    /// The flag that turns Keelson's compression off.
     pub(crate) off_flag: String,
-    /// Pods of the case `pods`.
+    /// The number of pods in the case `pods`.
     pub(crate) pods: u64,
-    /// Nodes of the case `kubemix`.
+    /// The number of nodes in the case `kubemix`.
     pub(crate) nodes: usize,
-    /// Pairs of servers of the case `overhead`.
+    /// The number of server pairs in the case `overhead`.
     pub(crate) pairs: u32,
 }
 
@@ -68,7 +68,7 @@ struct Row {
     content: Content,
     load: &'static str,
     figure: &'static str,
-    /// By contender, then by round.
+    /// The measured values, by contender, then by round.
     samples: [Vec<f64>; 3],
 }
 

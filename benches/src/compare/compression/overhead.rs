@@ -18,13 +18,13 @@ const KEYS: u64 = 100_000;
 const VALUE_BYTES: usize = 1024;
 const BURSTS: u64 = 60;
 const PUTS_BY_BURST: u64 = 1000;
-/// More than the 32 MiB after which a new store writes its first spare segments.
+/// The warm-up writes more than the 32 MiB after which a new store writes its first spare segments.
 const WARM_UP_PUTS: u64 = 32_000;
 
 /// Measures one fresh pair of servers.
 pub(super) async fn run(options: &Options, pair: u32) -> Result<[(Contender, Figures); 2], Failure> {
     let (keys, values) = (Keys::new(PREFIX, KEY_BYTES, KEYS)?, Values::unlearnable(VALUE_BYTES, 1));
-    // Which of them is first, in time and in ports, alternates.
+    // The two contenders take turns to start first and to get the lower ports.
     let on = pair as usize % 2;
     let mut sides = Vec::new();
     for place in 0..2 {

@@ -23,7 +23,7 @@ use crate::load::work::Work;
 
 /// The pause after the first values of a resource, in which its dictionary is trained.
 pub(super) const TRAINING_PAUSE: Duration = Duration::from_secs(1);
-/// Connections and calls on each.
+/// The number of connections, and of concurrent calls on each.
 pub(super) const CALLERS_64: (usize, usize) = (8, 8);
 /// The cluster version from which values are compressed.
 const COMPRESSION_VERSION: f64 = 3.0;
@@ -47,7 +47,7 @@ pub(super) struct Counters {
     device_bytes: f64,
     /// The size of Keelson's segment files, which it fills with zeros when it creates them.
     segment_bytes: f64,
-    /// `None` for etcd.
+    /// The bytes that Keelson has written to its log; `None` for etcd.
     logged_bytes: Option<f64>,
     peer_bytes: f64,
 }
@@ -74,7 +74,7 @@ impl Server {
         runner::remove(&self.options.directory)
     }
 
-    /// A closed loop at the leader.
+    /// A plan for a closed-loop load against the leader.
     pub(super) fn plan(&self, (connections, calls): (usize, usize), limit: Limit) -> Plan {
         Plan { endpoint: endpoint(self.port), connections, calls, limit, rate: None }
     }

@@ -31,7 +31,8 @@ pub(crate) fn delayed<T: Send>(
     let (listener, started) = filtered.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(|error| {
         Failure::Usage(format!("cannot delay syncs: {error}; this needs Linux 5.19 or later, with seccomp notifications allowed"))
     })?;
-    // It ends with the last process that has the filter. If it fails, so do their syncs.
+    // The thread ends with the last process that has the filter. If the thread fails, so do those processes'
+    // syncs.
     thread::Builder::new().name("syncs".to_owned()).spawn(move || {
         let read = || receive(&listener).map(Some);
         if let Err(error) = delay_line::run(listener.as_fd(), || delay, read, |id| resume(&listener, id)) {

@@ -17,7 +17,6 @@ use crate::client::Failure;
 use crate::kube::tally::{API_SERVER_START, HEARTBEAT};
 use crate::load::process::Processes;
 
-/// The servers' quota.
 pub(crate) const QUOTA_BYTES: u64 = 20_000_000_000;
 const PODS_PER_NODE: u32 = 40;
 /// The kinds of latency, with the bound of each p99 in milliseconds. One second is Kubernetes' objective.
@@ -44,7 +43,7 @@ pub(crate) struct Run {
     pub(crate) setup: Setup,
     machine: Machine,
     version: String,
-    /// `None` if the cluster was stopped for its memory.
+    /// The run's figures, or `None` if the cluster was stopped for using too much memory.
     figures: Option<Figures>,
 }
 
@@ -52,9 +51,9 @@ pub(crate) struct Run {
 struct Figures {
     errors: f64,
     writes_per_second: f64,
-    /// In the order of [`BOUNDS_MS`].
+    /// The p99 of each kind of latency, in the order of [`BOUNDS_MS`].
     p99_ms: [f64; 3],
-    /// `None` if the API server failed to start.
+    /// How long the API server's restart took, or `None` if it failed to start.
     restart_seconds: Option<f64>,
     peak_bytes: f64,
     /// The end of each interval in seconds, and its `p99_ms`.
@@ -62,7 +61,7 @@ struct Figures {
 }
 
 impl Run {
-    /// Whether it had no error, and stayed within all bounds.
+    /// Whether the run had no error, and stayed within all bounds.
     pub(crate) fn holds(&self) -> bool {
         self.figures.as_ref().is_some_and(Figures::holds)
     }

@@ -11,7 +11,8 @@ const TOP: f64 = 44.0;
 const WIDTH: f64 = 560.0;
 const HEIGHT: f64 = 220.0;
 
-/// The longest and then largest run, on a logarithmic scale from 1 ms; `None` if no run has finished.
+/// Plots the longest run (the largest, if several tie) on a logarithmic scale from 1 ms; `None` if no run has
+/// finished.
 pub(crate) fn over_time(runs: &[Run]) -> Option<String> {
     let finished = runs.iter().filter_map(|run| Some((run.setup, run.figures.as_ref()?)));
     let (Setup { members, side, nodes, seconds }, figures) =

@@ -27,7 +27,7 @@ pub(super) struct Setup {
     pub(super) tls: bool,
     pub(super) peer_round_trip_us: u32,
     pub(super) sync_us: u32,
-    /// 0 if each cluster had its own.
+    /// The slow-motion factor, or 0 if each cluster had its own.
     #[serde(default)]
     pub(super) factor: u32,
 }
@@ -51,7 +51,7 @@ impl Series {
 
 pub(crate) struct Archive {
     directory: PathBuf,
-    /// In the order of their latest valid samples.
+    /// The series, in the order of their latest valid samples.
     series: Vec<Series>,
 }
 

@@ -21,14 +21,14 @@ pub(super) struct Cgroups {
     _generator: Cgroup,
 }
 
-/// Its processes must have ended before it is dropped.
+/// A cgroup whose processes must have ended before it is dropped.
 pub(super) struct Cgroup {
     directory: PathBuf,
     is_v2: bool,
 }
 
 impl Cgroups {
-    /// `parent` is by default this process's own cgroup.
+    /// Moves this process into a new cgroup below `parent`, which defaults to its current cgroup.
     pub(super) fn enter(parent: Option<&Path>) -> Result<Cgroups, Failure> {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         let origin = own("cpu", &read("/proc/self/cgroup"), &read("/proc/self/mounts"))

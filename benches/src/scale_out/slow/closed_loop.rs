@@ -32,7 +32,7 @@ const READINGS: usize = 10;
 struct Shared {
     /// Response latencies. They are reset at the end of the warm-up.
     latency: RefCell<Histogram<u64>>,
-    /// Its credits are closed at the end of the load.
+    /// The watchers' progress. Its `credits` are closed at the end of the load.
     received: Rc<Received>,
     is_paced: bool,
 }

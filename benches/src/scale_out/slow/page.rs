@@ -159,7 +159,8 @@ fn distinct(rounds: &[&Sample], value: fn(&Sample) -> f64) -> String {
     Vec::from_iter(BTreeSet::from_iter(rounds.iter().map(|it| value(it).to_string()))).join(" or ")
 }
 
-/// By set, in the round with the median rate: the leaders differ between rounds.
+/// Formats the members' CPU use by set. It uses only the round with the median rate, since the leaders differ
+/// between rounds.
 fn member_cpu(rounds: &[&Sample]) -> String {
     let mut rounds = rounds.to_vec();
     rounds.sort_by(|a, b| a.figures.rate.total_cmp(&b.figures.rate));

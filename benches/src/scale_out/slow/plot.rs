@@ -16,7 +16,7 @@ const BOTTOM: f64 = 290.0;
 const CURVES: [(&str, &[Load], &str, f64); 2] =
     [("puts", &[Load::Puts], ETCD, 19.0), ("linearizable gets", &[Load::Gets], BETTER, -10.0)];
 
-/// Medians and ranges of the clusters with one group in each set; `None` without any.
+/// Plots the medians and ranges of the clusters with one group in each set; `None` without any.
 pub(super) fn by_members(samples: &[Sample]) -> Option<String> {
     let shapes = samples.iter().map(|sample| sample.subject.shape);
     let shapes =

@@ -8,9 +8,9 @@ use super::shape::{Shape, Subject, Variant};
 use crate::compare::nodes::BOUNDS_MS;
 use crate::compare::samples::Spread;
 
-/// A rate counts only if the watchers receive this part of it.
+/// A rate counts only if the watchers receive this fraction of it.
 const DELIVERED_MIN: f64 = 0.98;
-/// The part of the machine, and of the load generator's thread, that must stay idle.
+/// The fraction of the machine, and of the load generator's thread, that must stay idle.
 pub(super) const SPARE_MIN: f64 = 0.15;
 /// The standard emulation must be this close to each of [`VALIDATIONS`].
 const DEVIATION_MAX: f64 = 0.2;
@@ -19,7 +19,7 @@ pub(super) const VALIDATIONS: [Subject; 3] = [
     Subject { shape: Shape::NINE, variant: Variant::DoubleFactor },
     Subject { shape: Shape::NINE, variant: Variant::DoubleBurst },
 ];
-/// The parts of a load for which the lag is kept.
+/// The number of intervals of a load for which the watchers' lag is recorded.
 pub(super) const INTERVALS: usize = 10;
 
 /// The loads, in the order in which a cluster runs them.
@@ -34,11 +34,11 @@ pub(super) enum Load {
     Paced,
     /// A long [`Load::Watched`].
     Lag,
-    /// With the number of nodes.
+    /// The Kubernetes load for this number of nodes.
     Kubemix(u32),
 }
 
-/// One load on one cluster.
+/// The measurements of one load on one cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub(super) subject: Subject,
@@ -66,7 +66,7 @@ pub(super) struct Figures {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Kubemix {
     pub(super) errors: u64,
-    /// In the order of [`BOUNDS_MS`].
+    /// The p99 of each kind of latency, in the order of [`BOUNDS_MS`].
     pub(super) p99_ms: [f64; 3],
 }
 

@@ -9,7 +9,7 @@ const MEMBERS_MAX: usize = 99;
 /// With a lower factor, the host's wake-up times would be a large part of a sync or a round trip.
 const FACTOR_MIN: usize = 4;
 
-/// More than three members form sets of three.
+/// The size of a cluster. More than three members form sets of three.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Shape {
     pub(super) members: usize,
@@ -23,10 +23,10 @@ pub(super) enum Variant {
     Standard,
     /// Another binary, identified by its file name.
     Baseline(String),
-    /// In real time, on one real core.
+    /// Each member runs in real time, on one real core.
     Pinned,
     DoubleFactor,
-    /// Twice the quota and period.
+    /// The cgroup's CPU quota and period are both doubled.
     DoubleBurst,
 }
 

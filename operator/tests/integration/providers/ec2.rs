@@ -278,7 +278,8 @@ async fn credentials_come_from_the_configured_source_only_and_are_cached() {
             check(ask(&providers, &request(ID, true)).await, Ok(true), signer);
         }
         let asked = std::mem::take(&mut *asked.lock().expect("no panic"));
-        // Auto Scaling and EC2 each load them once, and share the session token of the metadata service.
+        // Auto Scaling and EC2 each load the credentials once, and share the session token of the metadata
+        // service.
         assert_eq!(asked.len(), loads + 4, "{asked:?}");
         let (text, headers) = &asked[loads + 1];
         assert_eq!(verify(text, headers), signer);

@@ -11,7 +11,7 @@ const KEY: &str = "requestId=00000000-0000-4000-8000-000000000007";
 const ZONAL: &str = "projects/7/zones/eu-b/instanceGroupManagers/pool";
 const REGIONAL: &str = "projects/7/regions/eu/instanceGroupManagers/pool";
 
-/// Before the drain began, and after the operation was created.
+/// `BEFORE` is a time before the drain began, and `AFTER` a time after the operation was created.
 const BEFORE: &str = "2026-12-01T01:02:03.456-08:00";
 const AFTER: &str = "2026-12-17T04:11:00.000-08:00";
 

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{add_set, move_range, six};
 
-/// Longer than a tick of the event log, in virtual time.
+/// This wait is longer than a tick of the event log, in virtual time.
 const OBSERVED_WITHIN: Duration = Duration::from_secs(2);
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ use crate::harness::division::to;
 
 const QUOTA_BYTES: i64 = 200_000;
 
-/// Of set 0 only member 3 has a quota.
+/// Starts a cluster in whose set 0 only member 3 has a quota.
 async fn with_small_member() -> Cluster {
     let mut cluster = unstarted();
     cluster.quotas = [(3, QUOTA_BYTES)].into_iter().collect();
@@ -20,7 +20,7 @@ async fn with_small_member() -> Cluster {
     cluster
 }
 
-/// Writes more than that quota to set 1.
+/// Writes more than `QUOTA_BYTES` to set 1.
 async fn fill(cluster: &Cluster) {
     for number in 10..50 {
         cluster.server(1).put(&format!("z{number}"), &"v".repeat(6000)).await;
@@ -77,11 +77,11 @@ async fn a_move_that_no_longer_fits_is_cancelled_with_a_reason() {
 #[tokio::test(start_paused = true)]
 async fn one_members_alarm_makes_its_whole_set_free_space() {
     let mut cluster = unstarted();
-    // Less than a segment, which a member does not end by itself.
+    // The quota is less than a segment, which a member does not end by itself.
     cluster.quotas = [(3, 40_000)].into_iter().collect();
     let cluster = start(cluster).await;
     let store = cluster.store(1);
-    // Member 3 rejects the last ones if it leads.
+    // Member 3 rejects the last puts if it leads.
     for _ in 0..8 {
         let _ = store.put(crate::harness::put("a", &"v".repeat(5500))).await;
     }

@@ -24,7 +24,7 @@ struct Twins {
 /// Everything that a hash or a snapshot reads.
 #[derive(Debug, PartialEq)]
 struct Read {
-    /// The revision that it ends with, the newest one, and the compaction revision.
+    /// The history's last revision, the store's newest revision, and the compaction revision.
     revisions: [i64; 3],
     has_live_keys: bool,
     sizes: Vec<(Revision, bool, String)>,
@@ -40,7 +40,7 @@ impl Twins {
         [self.cluster.store(1), &self.single.store]
     }
 
-    /// One transaction; an empty value deletes.
+    /// Applies `changes` to both stores as one transaction. An empty value deletes its key.
     async fn write(&self, changes: &[(&str, &str)]) -> i64 {
         let op = |(key, value): &(&str, &str)| match *value {
             "" => TxnOp::DeleteRange(delete(key, "")),
@@ -178,7 +178,7 @@ async fn a_snapshot_has_its_moment_whatever_happens_while_its_client_waits() {
     let whole = twins.caught_up(2).await.whole_read().await.expect("opened");
     twins.move_to("x", 0).await;
     twins.compact(twins.write(&[("x001", "")]).await).await;
-    // Longer than a session may be idle.
+    // Wait longer than a session may be idle.
     sleep(Duration::from_secs(45)).await;
     assert_eq!(whole.leases.iter().map(|lease| lease.id).collect::<Vec<_>>(), [7]);
     assert!(read(whole.history).await == want);
@@ -250,7 +250,7 @@ async fn sessions_are_bounded_and_end_when_closed_or_idle() {
     drop(tokio::join!(gateway.open_history(0), close).0.expect("it waits for a session"));
     sleep(Duration::from_millis(100)).await;
     let open = open_all().await;
-    // The holder hears neither that they are in use nor that they are closed.
+    // The holder hears neither that the sessions are in use nor that they are closed.
     twins.cluster.network.cut(6, true);
     drop(open);
     sleep(Duration::from_secs(10)).await;

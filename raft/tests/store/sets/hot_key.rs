@@ -23,7 +23,7 @@ async fn committed(store: &Store) -> u64 {
 
 async fn settled() -> Cluster {
     let cluster = six().await;
-    // The group reaches its preferred leader.
+    // Wait until the group reaches its preferred leader.
     sleep(Duration::from_secs(10)).await;
     cluster
 }
@@ -52,7 +52,7 @@ async fn concurrent_writes_of_one_key_respond_as_on_a_single_store() {
         let deletion = TxnOp::DeleteRange(DeleteRange { prev_kv, ..delete("z", "zz") });
         txn(vec![], vec![deletion, write("y", "deleted")], vec![])
     };
-    // Each has effects, so their revisions give their order.
+    // Each request has effects, so their revisions give their order.
     let requests = [
         only(write("z", "1")),
         only(TxnOp::Put(Put { prev_kv: true, ..put("z", "2") })),

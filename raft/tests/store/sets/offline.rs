@@ -86,7 +86,7 @@ async fn a_deposed_leader_follows_the_newer_home_log_of_another_set() {
 
     tokio::time::sleep(Duration::from_secs(10)).await;
     cluster.store(4).put(put("z", "later")).await.expect("written");
-    // Its effects on both sets are in the home log. The stopped member lacks only a lock.
+    // The revocation's effects on both sets are in the home log. The stopped member lacks only a lock.
     cluster.store(4).lease_revoke(7).await.expect("revoked");
     let wanted = keys(cluster.store(4), 0).await;
     let (report, found) =

@@ -13,7 +13,7 @@ use crate::harness::cluster::{Cluster, member};
 use crate::harness::division::to;
 use crate::harness::{bytes, delete, put, txn};
 
-/// Far less than any timeout.
+/// The time limit for a prompt response, far below any timeout.
 const PROMPT: Duration = Duration::from_millis(200);
 const UNAVAILABLE: raft::Result<()> = Err(Error::SetUnavailable(1));
 

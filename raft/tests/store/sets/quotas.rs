@@ -16,12 +16,12 @@ async fn with_quota(quota: serde_json::Value) -> Cluster {
     let cluster = six().await;
     until("version 4", async || (1..=6).all(|id| cluster.store(id).allows(FormatVersion::V4))).await;
     cluster.server(1).set_policy(json!({ "quotas": [quota] })).await;
-    // The groups reach their preferred leaders.
+    // Wait until the groups reach their preferred leaders.
     sleep(Duration::from_secs(10)).await;
     cluster
 }
 
-/// Keys, bytes, and whether they are exact.
+/// The first quota's usage in keys and bytes, and whether those counts are exact.
 async fn usage(store: &Store) -> (u64, u64, bool) {
     store.linearizable_barrier().await.expect("a leader");
     store.refresh_quota_usage().await;

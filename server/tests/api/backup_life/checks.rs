@@ -12,9 +12,9 @@ use super::cluster::{SPARE_SEGMENTS, eventually};
 use super::model::{Keys, Moment, Taken};
 use super::{DESCRIPTORS_MAX, Life};
 
-/// Backups of a quiet member, with a put before each.
+/// The number of backups of a quiet member, with a put before each.
 const QUIET_BACKUPS: usize = 40;
-/// Files of a small member after a compaction.
+/// The most files that a small member may have after a compaction.
 const FILES_MAX: usize = 100;
 /// Descriptors of one store outside the cache: its directory, its lock, and files with unsynced writes.
 const PINNED_MAX: usize = 8;
@@ -30,9 +30,10 @@ pub(super) fn files(directory: &Path) -> Vec<(PathBuf, u64)> {
 }
 
 impl Life {
-    /// The location passes its check; each backup, some revisions and some times restore to the model's state.
+    /// Asserts that the location passes its check, and that each backup, some revisions and some times
+    /// restore to the model's state.
     pub(super) fn check_location(&mut self) {
-        // Its own generator, so that the number of backups does not change later events.
+        // The check has its own generator, so that the number of backups does not change later events.
         let mut random = self.random.fork();
         let (catalogue, (history, newest)) = (self.reader(), self.model.newest());
         let listed = catalogue.backups().iter().map(|it| it.made_ms);
@@ -75,7 +76,7 @@ impl Life {
         );
     }
 
-    /// A backup is reported as stale if it has older data, and never if it had a quorum.
+    /// Asserts that a backup is reported as stale if it has older data, and never if it had a quorum.
     pub(super) fn check_last_backup(&self) {
         let (last, is_stale) = (self.model.taken.last().unwrap(), self.reader().stale_last().is_some());
         assert!(
@@ -111,7 +112,8 @@ impl Life {
         false
     }
 
-    /// A time that only a stale backup follows is rejected, or its candidates include the newest data.
+    /// Asserts that a time that only a stale backup follows is rejected, or its candidates include the newest
+    /// data.
     pub(super) fn check_time_without_quorum(&self, time_ms: u64) {
         if !self.has_clock_steps {
             let text = self.restore(&self.reader(), At::Time(time_ms)).map(drop).unwrap_err().to_string();
@@ -123,7 +125,8 @@ impl Life {
         }
     }
 
-    /// Prunes. The newest data stays, and nothing but the kept backups' files.
+    /// Prunes the location, and asserts that the newest data stays and that only the kept backups' files
+    /// remain.
     pub(super) fn prune(&mut self, keep: usize) {
         println!("keep {keep}");
         let (newest, before) = (self.model.newest(), self.model.taken.len());
@@ -148,7 +151,7 @@ impl Life {
         assert!(bytes <= kept.iter().map(|it| it.bytes()).sum());
     }
 
-    /// Member `n` serves the model's state.
+    /// Asserts that member `n` serves the model's state.
     pub(super) async fn check_member(&self, n: usize) {
         let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
         let got = self.cluster.call(n, async |client| client.kv().range(all.clone()).await).await;
@@ -170,7 +173,8 @@ impl Life {
         );
     }
 
-    /// Many backups with little between them leave no files or bytes behind, once the history is compacted.
+    /// Asserts that many backups with little between them leave no files or bytes behind, once the history is
+    /// compacted.
     pub(super) async fn check_quiet_member(&mut self) {
         for number in 0..QUIET_BACKUPS {
             self.write_key(format!("quiet{number}").into(), Some(100)).await;
@@ -182,7 +186,7 @@ impl Life {
         let spare = (SPARE_SEGMENTS as u64 + 3) * u64::from(self.cluster.segment_bytes);
         assert!(bytes <= 2 * written as u64 + spare, "the directory has {bytes} bytes");
         if self.cluster.segment_bytes < 64 << 10 {
-            // More segments than descriptors for them.
+            // Write more segments than there are descriptors for them.
             for _ in 0..DESCRIPTORS_MAX / 3 / self.cluster.all().len() {
                 self.write_key("large".into(), Some(self.cluster.segment_bytes as usize / 2)).await;
             }
@@ -197,7 +201,7 @@ impl Life {
             };
             let data: usize = self.model.keys().values().map(|(value, _)| value.len()).sum();
             let small_max = 16 + 2 * count("tab") + 2 * data.div_ceil(self.cluster.segment_bytes as usize);
-            // Also the newest one, and one of the backup since the compaction.
+            // The 2 allows for the newest segment, and for one from the backup since the compaction.
             if all.len() <= FILES_MAX && count("seg") <= small_max + SPARE_SEGMENTS + 2 {
                 Ok(())
             } else {

@@ -30,7 +30,7 @@ pub(super) fn now_ms(skew_ms: &AtomicI64) -> u64 {
         .strict_add_signed(skew_ms.load(Ordering::Relaxed))
 }
 
-/// Retries through elections and repairs.
+/// Retries `attempt` until it succeeds, to outlast elections and repairs.
 pub(super) async fn eventually<T, E: Display>(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
@@ -47,7 +47,7 @@ pub(super) async fn eventually<T, E: Display>(
 
 enum State {
     Stopped,
-    /// It serves, but has not seen a quorum yet.
+    /// The member serves, but has not seen a quorum yet.
     Starting(oneshot::Receiver<Server>),
     Ready(Server),
 }

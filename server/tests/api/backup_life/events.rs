@@ -68,7 +68,7 @@ impl Life {
     }
 
     fn any_member(&mut self) -> usize {
-        // Mostly the same one, so that backups share files.
+        // Mostly choose the same member, so that backups share files.
         let ready = self.cluster.ready();
         if self.random.bool() { ready[0] } else { self.random.choice(ready).unwrap() }
     }
@@ -234,7 +234,7 @@ impl Life {
         println!("interrupt a backup of m{n}");
         let (mut how, percent, reached) =
             (self.options(), self.random.u64(..100), tokio::sync::Notify::new());
-        // With a rate it yields after each chunk.
+        // With a rate limit, the backup yields after each chunk.
         how.rate = Some(u64::MAX);
         let mut told = |at: Progress| {
             if at.copied * 100 >= at.new * percent {
@@ -339,7 +339,7 @@ impl Life {
         self.cluster.until_ready().await;
         let accepts = !is_foreign && self.random.u32(..3) == 0;
         if !accepts && self.random.bool() {
-            // It overtakes the backups, unless their revision was bumped.
+            // The new cluster's revision overtakes the backups, unless their revision was bumped.
             let put = pb::PutRequest { key: "other".into(), ..Default::default() };
             for _ in 0..self.model.newest().1.min(100) {
                 self.cluster.call(n, async |client| client.kv().put(put.clone()).await).await;

@@ -1,6 +1,7 @@
-//! Ordinary bad surroundings for a member in a process of its own: a slow network, few open files, a slow disk.
+//! Common adverse conditions for a member's process: a slow network, a low limit on open files, and a slow
+//! disk.
 //!
-//! They combine, and need neither root nor a switch in the binary.
+//! They can be combined, and need neither root nor a switch in the binary.
 
 mod proxy;
 mod slow_syncs;

@@ -17,7 +17,7 @@ const CHUNKS_MAX: usize = 4096;
 
 type Delay = watch::Receiver<Duration>;
 
-/// Runs on a thread of its own, so a test may block. Dropping it closes its connections.
+/// The proxy runs on a thread of its own, so a test may block. Dropping it closes its connections.
 pub struct Proxy {
     address: SocketAddr,
     connect_delay: watch::Sender<Duration>,

@@ -12,7 +12,7 @@ const LIBRARY: &str = "libslow_syncs.so";
 
 /// One delay for all members that it is applied to. Dropping it ends the delay.
 pub struct SlowSyncs {
-    /// Its size is the delay in milliseconds.
+    /// A file whose size is the delay in milliseconds.
     delay: NamedTempFile,
     library_dir: TempDir,
 }
@@ -20,7 +20,7 @@ pub struct SlowSyncs {
 impl SlowSyncs {
     /// Adds `delay` to every sync.
     pub fn new(delay: Duration) -> SlowSyncs {
-        // Not in /tmp, which may be mounted `noexec`.
+        // The library is not built in /tmp, which may be mounted `noexec`.
         let library_dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let source = library_dir.path().join("slow_syncs.c");
         std::fs::write(&source, include_str!("slow_syncs.c")).expect("written");
@@ -40,7 +40,7 @@ impl SlowSyncs {
         command.env("SLOW_SYNCS_FILE", self.delay.path())
     }
 
-    /// Also applies to syncs in progress.
+    /// Sets the delay, including for syncs in progress.
     pub fn set_delay(&self, delay: Duration) {
         let delay_ms = u64::try_from(delay.as_millis()).expect("a finite delay");
         self.delay.as_file().set_len(delay_ms).expect("a sparse file");

@@ -41,7 +41,7 @@ async fn every_fault_of_a_stopped_member_is_repaired_or_has_a_remedy() {
 async fn each_cell(cell: impl AsyncFn(&mut Cluster, Fault, &(PathBuf, u64))) {
     let mut cluster = Cluster::found();
     let dictionary = fill(&mut cluster).await;
-    // After this it no longer leads, and has its successor's entries.
+    // After this restart the victim no longer leads, and has its successor's entries.
     cluster.stop(VICTIM);
     cluster.start(&[VICTIM]);
     cluster.stop(VICTIM);

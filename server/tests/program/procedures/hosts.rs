@@ -133,7 +133,7 @@ impl Hosts {
         self.running[n].as_ref().unwrap().1.find(part)
     }
 
-    /// Retries until it succeeds, and returns the revision.
+    /// Retries a put until it succeeds, and returns the revision.
     pub(super) async fn put(&self, n: usize, key: &str, value: &str) -> i64 {
         let put = pb::PutRequest {
             key: key.to_owned().into(),

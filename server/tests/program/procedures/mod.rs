@@ -27,7 +27,7 @@ fn systemd_hears_of_readiness_only_with_a_quorum() {
     };
     let (_running, lines) = Running::begin(hosts.command(0, 3, "").env("NOTIFY_SOCKET", path));
     lines.find(READY);
-    // The second comes five seconds after the member began to serve without a quorum.
+    // The second notification comes five seconds after the member began to serve without a quorum.
     assert_eq!([next(), next()], ["EXTEND_TIMEOUT_USEC=60000000"; 2]);
     hosts.spawn(1, 3, "");
     assert!((0..12).any(|_| next() == "READY=1"));

@@ -116,7 +116,7 @@ fn directories_that_a_command_or_a_release_has_written() {
         compat::archive::unpack(compat::surface::release_file(release, "one-member.tar.gz"), hosts.root());
         let dir = hosts.dir(0);
         std::fs::rename(hosts.dir(1), &dir).unwrap();
-        // The first start may convert it.
+        // The first start may convert the directory.
         hosts.start(0, 1, "");
         hosts.stop(0);
         assert_scrubbed(&mut hosts, 0, &dir, release);

@@ -105,7 +105,7 @@ async fn scrape_all(address: SocketAddr) -> String {
     let mut policies = PoliciesClient::new(Connection::new(address).await);
     let policy = r#"{"quotas": [{"prefix": "a", "hard_bytes": 1, "hard_keys": 1}]}"#;
     loop {
-        // It fails until the cluster version is raised.
+        // The request fails until the cluster version is raised.
         let _ =
             soon(policies.policy_set(PolicySetRequest { policy: policy.to_owned(), dry_run: false })).await;
         let text = page(address, "GET", "/metrics").await.text;

@@ -26,7 +26,7 @@ use std::collections::HashSet;
 use read::Read;
 use world::World;
 
-/// A rule that is left out.
+/// A protocol rule that a run omits, to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
     /// A read's round accepts openraft's time of a follower's last response.

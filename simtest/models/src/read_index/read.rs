@@ -22,7 +22,7 @@ pub(super) struct Request {
 pub(super) enum Read {
     #[default]
     NotStarted,
-    /// On its way to the leader, from a follower that confirms the leader's term.
+    /// The request is on its way to the leader, from a follower that confirms the leader's term.
     Sent(Request),
     InRound(Request, Round),
     Confirmed(Request),
@@ -121,7 +121,8 @@ impl World {
         } else if rules.scenario != Scenario::Notices
             && self.followers.iter().any(|follower| follower.log >= request.index)
         {
-            // The worst case: either leader brings it to the read index, and no further.
+            // Assume the worst case: one of the two leaders brings the reader up to the read index, and no
+            // further.
             self.serve_at(request, request.index);
         }
     }

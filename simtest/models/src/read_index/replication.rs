@@ -8,7 +8,8 @@ use super::{Bug, Rules, Scenario, Step};
 /// The response to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Response {
-    /// The leader would step down. Here it goes on, as if the response were lost.
+    /// The follower has a higher vote. A real leader would step down; the model's continues as if the
+    /// response were lost.
     HigherVote,
     Quarantined,
     Trusted,
@@ -27,7 +28,7 @@ impl World {
                 step(&|world| world.receive_acknowledgement(n, rules));
             }
             if progress.sent_commit < self.committed {
-                // A notice, which gets no response.
+                // The leader sends a commit notice, which gets no response.
                 step(&|world| _ = world.send(n, progress.sent, rules));
             }
             step(&|world| world.openraft_heartbeat(n, rules));
@@ -35,7 +36,8 @@ impl World {
         self.readmission_steps(rules, step);
     }
 
-    /// A heartbeat of a round: it has no commit index, and openraft does not see the response.
+    /// Sends a round's heartbeat to follower `n`. It has no commit index, and openraft does not see the
+    /// response.
     pub(super) fn heartbeat(&mut self, n: usize, rules: Rules) -> Response {
         if self.followers[n].is_in_next_term {
             return Response::HigherVote;
@@ -51,7 +53,7 @@ impl World {
         }
         let progress = &mut self.progress[n];
         if self.followers[n].log < progress.matching {
-            // `allow_log_reversion`: replication starts over.
+            // As with openraft's `allow_log_reversion`, replication to this follower starts over.
             (progress.matching, progress.sent) = (0, 0);
         } else if rules.scenario == Scenario::Notices {
             self.followers[n].applied = self.committed.min(self.followers[n].log);
@@ -81,7 +83,7 @@ impl World {
         true
     }
 
-    /// A conflict is left to the next heartbeat, which finds it too.
+    /// Sends follower `n` its next entry. A conflict is ignored here, since the next heartbeat finds it too.
     fn append(&mut self, n: usize, rules: Rules) {
         if self.send(n, self.progress[n].sent + 1, rules) && rules.scenario == Scenario::TwoRestores {
             self.receive_acknowledgement(n, rules);
@@ -122,7 +124,7 @@ impl World {
         }
     }
 
-    /// `Reversions::admits`, for a match or a conflict at `index`.
+    /// Models `Reversions::admits` for a response that reports a match or a conflict at `index`.
     fn admits(&mut self, n: usize, index: u8, is_match: bool, rules: Rules) -> bool {
         let progress = &mut self.progress[n];
         if progress.is_quarantined {
@@ -140,7 +142,7 @@ impl World {
     fn readmission_steps(&self, rules: Rules, step: &mut Step) {
         let quarantined = self.progress.map(|progress| progress.is_quarantined);
         if quarantined.contains(&true) {
-            // The first round, or the next after a timeout.
+            // Start a readmission round. It replaces any running round, as after a timeout.
             step(&|world| {
                 world.readmission = Some(Readmission { waiting: quarantined, ..Readmission::default() })
             });

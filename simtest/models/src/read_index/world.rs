@@ -19,7 +19,7 @@ pub(super) struct Follower {
     pub(super) log: u8,
     pub(super) applied: u8,
     pub(super) is_in_next_term: bool,
-    /// No request of the leader has matched its log since it started.
+    /// No request of the leader has matched this follower's log since the follower started.
     pub(super) is_unmatched: bool,
     is_restored: bool,
     /// Used only by the checker. The follower forgot a vote, but no entry whose acknowledgement the leader
@@ -44,7 +44,7 @@ pub(super) struct Progress {
     pub(super) awaited: u8,
 }
 
-/// A round of heartbeats, by follower.
+/// The state of one round of heartbeats to the followers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Round {
     /// A follower that counts has responded: with the leader, that is a quorum.
@@ -58,7 +58,7 @@ pub(super) struct Round {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Readmission {
     pub(super) round: Round,
-    /// The followers that were quarantined at its start.
+    /// The followers that were quarantined when the round started.
     pub(super) waiting: [bool; 2],
     /// The followers that have accepted a heartbeat while quarantined.
     pub(super) accepted: [bool; 2],
@@ -68,7 +68,7 @@ pub(super) struct Readmission {
 pub(super) struct World {
     pub(super) followers: [Follower; 2],
     pub(super) progress: [Progress; 2],
-    /// The leader's indexes. Invariant: applied <= committed.
+    /// The leader's commit index. Invariant: applied <= committed.
     pub(super) committed: u8,
     pub(super) applied: u8,
     pub(super) readmission: Option<Readmission>,

@@ -30,7 +30,7 @@ pub(super) struct Checker {
     pub(super) leaders: Vec<(Term, usize)>,
     /// The log up to each entry that a leader has committed in its own term.
     pub(super) commits: Vec<Vec<Term>>,
-    /// Entries that were taken for torn writes. Their loss is the stated exception.
+    /// Entries that were taken for torn writes. Losing one of them is not a violation.
     pub(super) torn: Vec<EntryId>,
     /// Members with the consent or promise of a peer that became corrupt after its scrub. No rule can prevent
     /// that.

@@ -8,7 +8,8 @@ use super::checker::Violation;
 use super::world::{World, last};
 
 impl World {
-    /// A consent lasts until the member has rebuilt its store.
+    /// Member `n` requests the consent of `peer` to discard its store. A consent lasts until `n` has rebuilt
+    /// the store.
     pub(super) fn request_consent(&mut self, n: usize, peer: usize) {
         let is_bound = if self.has(Bug::ConsentToSeveral) {
             self.members[n].consents.contains(&peer)
@@ -27,7 +28,7 @@ impl World {
         }
     }
 
-    /// A promise ends once its member runs again.
+    /// Ends the promise of member `n` to keep its store for `peer`, if `peer` is running again.
     pub(super) fn release_promise(&mut self, n: usize, peer: usize) {
         if self.members[peer].is_running() || self.has(Bug::PromiseReleasedEarly) {
             self.members[n].keeps_for.remove(&peer);

@@ -21,7 +21,7 @@ mod run;
 mod tests;
 mod world;
 
-/// A rule that is left out.
+/// A protocol rule that a run omits, to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
     /// The new log may end before the known reach.

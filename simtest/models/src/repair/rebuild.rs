@@ -10,7 +10,7 @@ use super::world::{EntryId, Member, Role, Term, Vote, World, last};
 #[derive(Debug, Clone)]
 struct Inventory {
     is_running: bool,
-    /// The highest term of its vote and its entries, as far as it knows them.
+    /// The highest term in the member's vote and entries, as far as it knows them.
     term: Term,
     reach: Option<EntryId>,
     log: Vec<Term>,
@@ -97,7 +97,7 @@ impl World {
             && (!self.is_majority(1 + ahead) || self.has(Bug::StoppedVotersIgnored))
     }
 
-    /// `None` while the member must wait for responses.
+    /// The term and vote of member `n` after its rebuild, or `None` while it must wait for survey responses.
     fn new_vote(&self, n: usize, own: &Inventory) -> Option<(Term, Vote)> {
         let old = &self.members[n];
         let term = old.survey.responses().map(|peer| peer.term).fold(own.term, Term::max);

@@ -93,7 +93,7 @@ fn the_image_of_a_diverged_peer_does_not_void_later_commits() {
     assert_needed(Bug::ImageOverridesReach, 3, &script, CommitLost);
 }
 
-/// The script fails with `bug`, and only with it.
+/// Asserts that `script` fails with `bug`, and only with it.
 fn assert_needed(bug: Bug, members: usize, script: &[&[Step]], want: Violation) {
     for (bug, want) in [(None, Ok(())), (Some(bug), Err(want))] {
         let mut world = World::new(members, bug);

@@ -70,7 +70,7 @@ impl Member {
         &self.log[..self.gap_after.unwrap_or(self.log.len())]
     }
 
-    /// Whether it can read the last entry of `log`.
+    /// Whether this member can read the last entry of `log`.
     pub(super) fn supplies(&self, log: &[Term]) -> bool {
         self.known_log().starts_with(log) && !self.corrupt.contains(&log.len())
     }

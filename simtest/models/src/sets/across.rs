@@ -28,7 +28,7 @@ pub(super) struct Transaction {
     /// Assigned when the first phase starts.
     id: Option<TxnId>,
     locks: Vec<Lock>,
-    /// The last batch that was proposed when its phase started.
+    /// The last batch that was proposed when the transaction's current phase started.
     barrier: Index,
     stage: Stage,
 }
@@ -44,7 +44,7 @@ enum Stage {
 }
 
 impl Transaction {
-    /// The groups that it has locked, or moves keys to.
+    /// The groups that the transaction has locked, or moves keys to.
     pub(super) fn groups(&self) -> Set {
         self.locks.iter().map(|lock| lock.group).chain(self.target()).collect()
     }
@@ -61,14 +61,14 @@ impl Transaction {
         if let Command::Write(write) = self.request.command { write.lease() } else { None }
     }
 
-    /// The groups in which it has locked its lease.
+    /// The groups in which the transaction has locked its lease.
     fn lease_groups(&self) -> Set {
         self.locks.iter().filter(|lock| lock.lease.is_some()).map(|lock| lock.group).collect()
     }
 
     fn conflicts_with(&self, other: &Transaction, probe: &Probe) -> bool {
         match (self.revokes(), other.revokes()) {
-            // Revocations share keys: each deletes only its own.
+            // Two revocations may lock the same keys, since each deletes only those of its own lease.
             (Some(a), Some(b)) => a == b && !probe.has(Bug::RevokedTwice) || probe.has(Bug::RevokesInTurn),
             (Some(lease), None) if other.attaches() == Some(lease) => true,
             (None, Some(lease)) if self.attaches() == Some(lease) => true,
@@ -251,7 +251,8 @@ impl HomeLeader {
             let lease = txn.revokes().filter(|_| open.has(group));
             txn.locks.push(Lock { txn: id, group, keys: keys & ahead.keys_of(Set::of(group)), lease });
         }
-        // A standing lock implies the barrier, but a revocation may have none.
+        // Only a revocation needs the barrier: a standing lock implies it, but a revocation may have no
+        // locks.
         txn.barrier = if txn.revokes().is_some() { ahead.index } else { 0 };
         txn.stage = Stage::Locking;
     }

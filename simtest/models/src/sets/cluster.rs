@@ -19,7 +19,7 @@ pub(super) struct Cluster {
     pub(super) probe: Probe,
     pub(super) checker: Checker,
     pub(super) logs: Logs,
-    /// The home log up to here can no longer be replicated.
+    /// The home log up to this index can no longer be replicated.
     pub(super) floor: Index,
     /// The number of sets that the cluster started with.
     pub(super) founded: usize,

@@ -27,7 +27,7 @@ pub(super) type Rows = Vec<(Key, Row)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TxnId {
-    /// The home index of its leader's fence.
+    /// The index, in the home log, of the fence of the leader that started the transaction.
     pub(super) fence: Index,
     pub(super) number: u32,
 }
@@ -62,7 +62,7 @@ pub(super) struct Prefix {
 pub(super) struct Move {
     /// The number of earlier moves between sets.
     pub(super) number: u32,
-    /// The cluster's revision when it happened.
+    /// The cluster's revision when the move happened.
     pub(super) revision: Revision,
     pub(super) keys: Set,
     /// The moved keys that exist. Listing them lets the source release them without a read.
@@ -83,7 +83,7 @@ pub(super) enum Item {
         to: Prefix,
         locks: Vec<Lock>,
     },
-    /// Ends a transaction, and all below `live`.
+    /// Ends transaction `number`, and all transactions with a number below `live`.
     Decide {
         number: u32,
         live: u32,
@@ -101,7 +101,7 @@ pub(super) enum Item {
         group: Group,
         transfer: Option<(Move, Index)>,
     },
-    /// `history` is at or before the batch that made `revision`.
+    /// Compacts at `revision`. The index `history` is at or before the batch that produced that revision.
     Compact {
         revision: Revision,
         history: Index,

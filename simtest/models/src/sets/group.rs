@@ -14,7 +14,7 @@ pub(super) struct GroupLeader {
     pub(super) member: MemberId,
     /// The log index of this leader's fence.
     fence: Index,
-    /// The number of entries at its last report.
+    /// The number of entries in the group's log when this leader last reported.
     reported: Index,
 }
 

@@ -20,7 +20,7 @@ pub(super) struct HomeLeader {
     pub(super) member: MemberId,
     /// False after a crash, when only the batches in flight still matter.
     pub(super) is_leading: bool,
-    /// The state after all that it has proposed.
+    /// The state after all items that this leader has proposed.
     pub(super) ahead: State,
     pub(super) in_flight: VecDeque<Batch>,
     /// The batch that is being built.
@@ -57,7 +57,6 @@ impl HomeLeader {
         }
     }
 
-    /// Whether the next batch has items.
     pub(super) fn has_items(&self) -> bool {
         !self.batch.items.is_empty()
     }
@@ -164,7 +163,7 @@ impl HomeLeader {
     fn change_set(&mut self, cluster: &Cluster, set: SetId, is_added: bool) {
         let (ahead, groups) = (&self.ahead, groups_of(set));
         if is_added {
-            // A set's ID is used once.
+            // The ID of a removed set is never reused.
             if !ahead.sets.has(set) && !cluster.checker.removed.has(set) && self.in_flight.is_empty() {
                 self.push(cluster, Item::AddSet(set));
             }

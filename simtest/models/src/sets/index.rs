@@ -60,7 +60,7 @@ impl Versions {
         self.0[key].insert(at, (position, row));
     }
 
-    /// Keeps what reads at `at` and later need.
+    /// Drops the versions that no read at or after `at` needs.
     pub(super) fn compact(&mut self, at: Position) {
         for versions in &mut self.0 {
             let earlier = versions.partition_point(|(position, _)| *position <= at);

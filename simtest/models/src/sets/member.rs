@@ -17,7 +17,7 @@ use crate::entry::{Index, MemberId};
 pub(super) struct Store {
     pub(super) state: State,
     pub(super) versions: Versions,
-    /// The first batch that it has ever had: a new set starts without history.
+    /// The first batch that this store has ever had: a new set starts without history.
     pub(super) first: Index,
 }
 

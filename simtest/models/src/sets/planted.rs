@@ -1,4 +1,4 @@
-//! Bugs that a run can be given. Each takes one rule of the protocol away; the checkers must notice.
+//! Bugs that can be planted in a run. Each removes one rule of the protocol, and the checkers must detect it.
 
 macro_rules! bugs {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {

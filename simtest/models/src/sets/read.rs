@@ -18,7 +18,7 @@ pub(super) struct Read {
     is_count: bool,
     /// The read index, which the gateway must have applied.
     confirmed: Index,
-    /// How far before the gateway's revision it reads.
+    /// How many revisions before the gateway's current one the read is for.
     age: u32,
     revision: Option<Revision>,
     /// The keys that no page has covered.
@@ -42,7 +42,7 @@ impl Read {
         }
     }
 
-    /// One step of a read. Returns whether it has ended.
+    /// Advances the read by one step. Returns whether it has ended.
     pub(super) fn step(&mut self, cluster: &mut Cluster) -> bool {
         let state = &cluster.members[self.gateway].store.state;
         if state.index < self.confirmed {

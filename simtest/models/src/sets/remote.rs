@@ -14,7 +14,7 @@ use crate::set::Set;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum At {
-    /// Under a lock: the newest rows, once this batch is applied.
+    /// The newest rows, once the holder has applied the batch with this index. The keys must be locked.
     Newest(Index),
     /// The rows at `revision`. `epoch` is the number of moves that the gateway has applied.
     Revision { revision: Revision, epoch: u32 },
@@ -56,7 +56,7 @@ impl Fetch {
         Ok(())
     }
 
-    /// Where a holder reads; `None` while it must wait.
+    /// The position at which member `id` serves this fetch, or `None` while it must wait.
     fn position(&self, cluster: &mut Cluster, id: MemberId) -> Result<Option<Position>, Rejection> {
         let (member, probe, set) = (&cluster.members[id], &mut cluster.probe, id / REPLICAS);
         let state = &member.store.state;

@@ -64,7 +64,7 @@ impl Model for World {
     }
 }
 
-/// Connects the parts, and draws which of them acts next.
+/// The cluster, its leaders and its clients. A random one of them acts in each step.
 struct World {
     cluster: Cluster,
     home: HomeLeader,
@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    /// Kills a set, sends requests that need it, and requires that the others finish.
+    /// Kills a set, sends requests that need it, and requires that the other requests finish.
     fn outlive(&mut self, set: SetId) {
         let World { cluster, home, groups, clients, .. } = self;
         // Start a move and perhaps a write, so that one is in progress when the set dies.

@@ -28,7 +28,7 @@ pub(super) struct State {
     /// Locks that a cut has passed, of transactions that are not over.
     pub(super) standing: Vec<Lock>,
     pub(super) fence: Index,
-    /// The transactions of this fence that are over: these, and all below `live`.
+    /// The finished transactions of the current fence. All numbers below `live` are finished too.
     over: Vec<u32>,
     live: u32,
 }

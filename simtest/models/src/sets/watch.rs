@@ -33,7 +33,7 @@ struct Watcher {
     cursor: Revision,
     /// For each set, the revision up to which it has responded, and its events that are not sent yet.
     sources: [(Revision, Vec<KeyEvent>); SETS],
-    /// The sets that it sends requests to, until it chooses again.
+    /// The sets that the watcher sends requests to, until it chooses again.
     chosen: Set,
     /// The client has all events below this revision.
     received: Revision,

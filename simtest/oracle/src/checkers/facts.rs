@@ -12,7 +12,7 @@ use crate::op::{Answer, Request};
 pub(crate) struct Bounds {
     /// For each moment, the highest revision that a client had seen by then.
     told: BTreeMap<u64, i64>,
-    /// By moment: the oldest revision that was written by a request made at that moment or later.
+    /// For each moment, the oldest revision that was written by a request made at that moment or later.
     written: BTreeMap<u64, i64>,
     /// The revision before the history.
     first: i64,
@@ -87,7 +87,7 @@ struct Compaction {
 /// Tracks which compactions may have taken effect at each moment.
 #[derive(Debug)]
 pub(crate) struct Compactions {
-    /// Compaction revision before all of `all`.
+    /// The compaction revision before the first compaction in `all`.
     first: i64,
     all: Vec<Compaction>,
 }

@@ -63,7 +63,7 @@ pub struct Options {
     /// Whether clients used several members. A lagging member may serve non-linearizable requests from stale
     /// state, and starts a watch without a start revision at its own current revision.
     pub several_members: bool,
-    /// When the disk was full, in the history's time.
+    /// The periods in which the disk was full, in the history's time.
     pub full: Vec<Range<Duration>>,
     /// Whether there is a quota that the clients can use up.
     pub has_quota: bool,
@@ -94,7 +94,7 @@ impl Default for Options {
 /// What the checkers know of a noisy world.
 #[derive(Debug, Clone)]
 pub struct Noise {
-    /// When the flood was continuous and nothing else went on, in the history's time.
+    /// The period in which the flood was continuous and nothing else went on, in the history's time.
     pub(crate) storm: Range<Duration>,
     /// The latency bound for a heartbeat during the storm.
     pub(crate) heartbeat_max: Duration,
@@ -355,7 +355,7 @@ impl Judge {
     }
 }
 
-/// At most `most` violations of each guarantee.
+/// Keeps at most `most` violations of each guarantee.
 fn few_of_each(violations: Vec<Violation>, most: usize) -> Vec<Violation> {
     let mut counts: BTreeMap<&'static str, usize> = BTreeMap::new();
     let mut few = Vec::new();

@@ -7,7 +7,7 @@ use crate::checkers::{Case, MODEST_CLIENT as GUARANTEE, Violation, describe};
 use crate::history::Outcome;
 use crate::model::refuse;
 
-/// Puts of the modest client that were shed, and a storm in which too many were late.
+/// Reports the modest client's puts that were shed, and a storm in which too many of its puts were late.
 pub(crate) fn modest_client(case: &Case<'_>) -> Vec<Violation> {
     let Some(noise) = case.noise else { return Vec::new() };
     let puts = case.history.operations.iter().filter(|put| puts_under(&put.request, MODEST_PREFIX));

@@ -21,11 +21,11 @@ pub(crate) struct HardQuota {
     pub(crate) bytes_max: u64,
     /// The limit on the number of keys, including the same tolerance.
     pub(crate) keys_max: u64,
-    /// When a member's count may have been too low, in the history's time.
+    /// The periods in which a member's count may have been too low, in the history's time.
     pub(crate) recounts: Vec<Range<Duration>>,
 }
 
-/// Revisions that grew the prefix beyond a limit.
+/// Reports each revision that grew the quota's prefix beyond a limit.
 pub(crate) fn quota(case: &Case<'_>, model: &Model, replayed: &Replayed) -> Vec<Violation> {
     let Some(quota) = case.noise.map(|noise| &noise.quota) else { return Vec::new() };
     let mut violations = Vec::new();

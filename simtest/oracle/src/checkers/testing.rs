@@ -29,7 +29,7 @@ pub(crate) fn held(guarantee: &str, why: &str, change: impl FnOnce(&mut History)
     assert!(found.iter().all(|(name, _)| *name != guarantee), "{why}: {found:#?}");
 }
 
-/// What the good history violates after `change`: guarantees and messages.
+/// The guarantees that the good history violates after `change`, each with its message.
 fn violated(change: impl FnOnce(&mut History)) -> Vec<(&'static str, String)> {
     let mut history = good();
     change(&mut history);

@@ -40,7 +40,7 @@ pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 /// The state, other than the keys, against which a request is evaluated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// The store's revision when the request takes effect; what it writes gets the next.
+    /// The store's revision when the request takes effect. Its writes get the next revision.
     pub revision: i64,
     /// The compaction revision; -1 before the first compaction.
     pub compacted: i64,

@@ -25,11 +25,11 @@ pub(super) struct Administrator {
 }
 
 impl Administrator {
-    /// `members` has each one's id and host.
+    /// Connects to `members`, which are given as pairs of ID and host.
     pub(super) async fn connect(access: &Access, members: Vec<(u64, usize)>, trace: Trace) -> Administrator {
         let mut members = Vec::from_iter(members.into_iter().map(|(id, host)| (id, access.client(host))));
         for (_, client) in &mut members {
-            // The request opens the connection.
+            // This request only serves to open the connection.
             let _ = client.members(&MemberRequest::List).await;
         }
         Administrator { members, trace }

@@ -46,7 +46,7 @@ const SHORT_TTL_SECONDS: u64 = 2;
 /// The overhead of an operation in the write window, in addition to its key and value.
 const OPERATION_BYTES: usize = 256;
 
-/// How far the phase has come.
+/// The stages of the availability phase, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     Connecting,
@@ -55,7 +55,7 @@ pub(super) enum Stage {
     Over,
 }
 
-/// Shared by the world and the clients' tasks.
+/// The state shared by the world and the clients' tasks.
 pub(super) struct Clients {
     access: Access,
     phase: Phase,
@@ -138,7 +138,7 @@ impl Clients {
                 sleep(PROBE_PAUSE).await;
             }
         };
-        // The checker reports what is missing.
+        // A timeout is ignored here, since the checker reports the missing responses and events.
         let _ = timeout(PATIENCE, complete).await;
         self.advance(Stage::Over);
     }
@@ -234,7 +234,7 @@ impl Sender {
             }
             let is_heartbeat = number % 5 == 0;
             if is_heartbeat && self.balancer.ready_count() == PROBE_KINDS {
-                // Otherwise each kind would always go to the same member.
+                // Skip an endpoint, or each kind of probe would always go to the same member.
                 self.balancer.pick().await;
             }
             let (kind, request) = match number % 5 {

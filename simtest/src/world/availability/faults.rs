@@ -69,7 +69,7 @@ impl World {
         let Faults { phase, victim, ranked, .. } = faults;
         let members = ranked.iter().map(|at| (self.members[*at].told().id, self.members[*at].host)).collect();
         let (access, trace, actions) = (self.access.clone(), self.trace.clone(), phase.actions.clone());
-        // Empty while the actions run, and then their results.
+        // This is `None` while the actions run, and then holds their results.
         let results = Arc::new(Mutex::new(None));
         let shared = Arc::clone(&results);
         let administrator = Process::start(self.now_ms, async move {
@@ -128,7 +128,7 @@ impl World {
         leaders.max_by_key(|(_, term)| *term)
     }
 
-    /// The members that need not serve under the home `leader`. That one always must.
+    /// The members that need not serve under the home `leader`. The leader itself must always serve.
     pub(super) fn excused(&self, faults: &Faults, leader: usize) -> Excused {
         let Faults { phase, victim, topology, .. } = faults;
         // In one set, all leaders can be on one member. With several, a member needs the leaders of the other

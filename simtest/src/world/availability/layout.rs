@@ -23,7 +23,7 @@ pub(super) const HEARTBEATS: [&str; 2] = ["/registry/leases/~/", "/registry/leas
 /// The prefix in the set that is lost.
 pub(super) const LOST: &str = "z~";
 
-/// Shared by the world and its members.
+/// The layout's state, shared by the world and its members.
 #[derive(Default)]
 pub(in crate::world) struct Layout {
     pub(super) loses_set: bool,
@@ -35,7 +35,7 @@ pub(in crate::world) struct Layout {
 }
 
 impl Layout {
-    /// Runs in a member's process until it stops.
+    /// Arranges the layout whenever this member leads. Runs in the member's process until `stop` is raised.
     pub(in crate::world) async fn run(self: Arc<Self>, store: Store, mut stop: Flag) {
         while tokio::time::timeout(Duration::from_millis(TELL_MS), stop.raised()).await.is_err() {
             if store.leader() == Some(store.member_id()) && has_default_policies(&store) {

@@ -58,7 +58,7 @@ struct Interruption {
     ms: u32,
 }
 
-/// Shared by the world and the clients. A time is 0 until its event.
+/// The observations that the world and the clients share. Each time is 0 until its event has happened.
 #[derive(Default)]
 struct Observed {
     requested_ms: AtomicU64,
@@ -72,7 +72,7 @@ struct Observed {
 }
 
 impl LeasePhase {
-    /// Every second world with faults has the phase.
+    /// Draws the lease phase for `plan`. Half of the worlds with faults have one.
     pub(super) fn draw(plan: &Plan) -> Option<LeasePhase> {
         let mut dice = Dice::new(plan.seed).apart(21);
         let mut disk = || {

@@ -136,10 +136,10 @@ pub(super) enum Action {
 #[serde(rename_all = "snake_case")]
 pub(super) enum LastingFault {
     Down,
-    /// Cut off from the other members, but not from the clients.
+    /// The victim is cut off from the other members, but not from the clients.
     Isolated,
     FullDisk,
-    /// Its syncs take over four times as long as the others'.
+    /// The victim's syncs take over four times as long as the others'.
     SlowDisk,
     StalledDisk,
     /// The disk stalls for three election timeouts.
@@ -205,7 +205,8 @@ impl Phase {
             .expect("it is endless")
     }
 
-    /// The same conditions with another fault, cuts and actions. They may leave no majority.
+    /// Returns this phase with a newly drawn fault, cut links and actions. The result may have no connected
+    /// majority.
     fn with_partial_faults(&self, plan: &Plan, dice: &mut Dice) -> Phase {
         use LastingFault::{DiskHiccup, DiskStall, Down, SlowDisk, StalledDisk};
         let (members, set_size) = final_size(plan);
@@ -225,7 +226,7 @@ impl Phase {
             let links = (0..members).flat_map(|a| (a + 1..members).map(move |b| [a, b]));
             (dice.pick(&[None, None, None, Some(Down), Some(StalledDisk), Some(DiskStall)]), links.collect())
         };
-        // The leader's links matter most.
+        // The leader's links matter most, so each is cut with a probability of one half.
         let rarity = dice.pick(&[2, 4, 8]);
         cuts.retain(|[a, _]| dice.one_in(if *a == 0 { 2 } else { rarity }));
         let directed =
@@ -291,7 +292,7 @@ impl Phase {
             + if self.hits_last_set || self.loses_set() { members - set_size } else { 0 }
     }
 
-    /// The lasting state, by rank. A lost set is left out.
+    /// The members' health and links under the lasting faults, by rank. A lost set is left out.
     pub(super) fn topology(&self, members: usize, set_size: usize) -> Topology {
         use LastingFault::{Down, FullDisk, Isolated, SlowDisk, StalledDisk};
         let (victim, mut cuts) = (self.victim(members, set_size), self.cuts.clone());

@@ -34,7 +34,7 @@ pub(super) enum Pace {
     Fast,
 }
 
-/// Shared by the world and the clients' process.
+/// The state shared by the world and the clients' process.
 pub(super) struct Clients {
     pub(super) ledger: Mutex<Ledger>,
     orders: Mutex<Orders>,
@@ -91,7 +91,7 @@ impl Clients {
         self.orders.lock().audits = (0..self.members).map(|member| (member, String::new())).collect();
     }
 
-    /// `None` once the audit is complete.
+    /// Why the audit is still incomplete, or `None` once it is complete.
     pub(super) fn audit_problem(&self) -> Option<String> {
         let orders = self.orders.lock();
         orders
@@ -136,7 +136,7 @@ impl Clients {
         }
     }
 
-    /// Returns the revision, if the put is acknowledged.
+    /// Puts the key with this `id`. Returns the revision if the put is acknowledged.
     async fn put(&self, client: &mut Client, id: usize) -> Option<i64> {
         let put = Put { key: key(id).into(), value: value(id).into(), ..Put::default() };
         let Ok(Answer::Put(response)) = call(client, Request::Put(put)).await else { return None };

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::op::KeyValue;
 use crate::world::dice::mix;
 
-/// Keys start with these in turn. Neighbours belong to different raft groups.
+/// The prefixes that keys get in turn. Adjacent prefixes belong to different raft groups.
 pub(super) const PREFIXES: [char; 8] = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'];
 /// The start of every value. The id follows in [`ID_DIGITS`] digits.
 pub(super) const TAG: &str = "<value ";
@@ -43,7 +43,7 @@ struct Record {
     /// The time of the first response that showed the key, and its revision.
     present: Option<(u64, i64)>,
     may_vanish: bool,
-    /// The time of the first response that showed that it has vanished.
+    /// The time of the first response that showed that the key has vanished.
     absent_ms: Option<u64>,
 }
 

@@ -236,7 +236,7 @@ impl Victim {
     }
 }
 
-/// Whether a member still knows the end of its log afterwards.
+/// Whether a member still knows the end of its log after this corruption and `outage`.
 fn keeps_reach((kind, effect): (FileKind, Effect), outage: Option<Outage>) -> bool {
     match kind {
         FileKind::LogEnd => false,

@@ -47,7 +47,7 @@ impl Promises {
         Ok(())
     }
 
-    /// A member that is replaced by a new one has nothing to keep.
+    /// Stops checking a member that is being replaced, since its successor need not keep its data.
     pub(super) fn release(&mut self, member: usize) {
         self.floors.remove(&member);
         self.marked.remove(&member);

@@ -113,7 +113,7 @@ impl Driver<'_> {
         let with = |outage| {
             Vec::from_iter(round.victims.iter().filter(|it| it.outage == Some(outage)).map(|it| it.member))
         };
-        // Its peers must have all of a victim's data, also in the groups of a later set.
+        // A victim's peers must have all of its data, also in the groups of a later set.
         self.sleep(QUIET_MS)?;
         self.take_down(&with(Outage::Stop), Outage::Stop)?;
         self.sleep(QUIET_MS)?;

@@ -19,7 +19,7 @@ use crate::world::system;
 
 /// How long members may take to reach the same state, and then moves to end, milliseconds.
 const SETTLE_MS: u64 = 30_000;
-/// Longer than an observer takes to report.
+/// This pause is longer than an observer takes to report.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// A snapshot of one member's local index.
@@ -35,7 +35,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// `None` if the disk fails.
+    /// Reads the index of `engine` at its current revision. Returns `None` if the disk fails.
     pub(super) fn read(engine: &Engine, owners: Owners) -> Option<Index> {
         let (revision, all) = (engine.revision(), KeyRange::all());
         let scan = |space| {

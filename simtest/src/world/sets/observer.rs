@@ -55,7 +55,7 @@ pub(super) fn set_of_group(status: &SetsStatus, group: u32) -> SetId {
     status.sets.iter().find(|set| set.groups.contains(&group)).map_or(FIRST_SET, |set| set.id)
 }
 
-/// `None` if the disk fails.
+/// The set that owns each key interval, according to `store`. Returns `None` if the disk fails.
 fn owners(store: &Store, status: &SetsStatus) -> Option<Owners> {
     let ranges = store.ranges().ok()?.into_iter();
     let mut starts = Vec::from_iter(ranges.map(|range| (range.start, set_of_group(status, range.group))));

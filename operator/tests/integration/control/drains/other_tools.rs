@@ -1,4 +1,5 @@
-//! Beside autoscalers, termination handlers and load balancers. What only concerns plans is in `golden/other_tools`.
+//! Drains that run beside autoscalers, termination handlers and load balancers. What only concerns plans is
+//! in `golden/other_tools`.
 
 use super::*;
 

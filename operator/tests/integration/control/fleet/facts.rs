@@ -13,17 +13,17 @@ pub(super) struct Machine {
     pub(super) is_ready: bool,
     /// When `is_ready` last changed.
     pub(super) changed: i64,
-    /// It has been ready, or been drained, and so counts as a replacement.
+    /// The machine has been ready, or been drained, and so counts as a replacement.
     pub(super) has_arrived: bool,
     pub(super) has_notice: bool,
-    /// A user has created a NodeDrain for it.
+    /// A user has created a NodeDrain for this machine.
     pub(super) is_requested: bool,
-    /// When its drain started.
+    /// When the machine's drain started.
     pub(super) admitted: Option<i64>,
-    /// A migration was the only cause at that time.
+    /// A migration was the only cause of the drain when it started.
     pub(super) is_migrating: bool,
     pub(super) is_cordoned: bool,
-    /// Its node group has been told to replace it.
+    /// The machine's node group has been told to replace it.
     pub(super) is_ending: bool,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Facts {
     pub(super) pools: Vec<Pool>,
     /// The node group of each pool, indexed like `pools`.
     pub(super) groups: Vec<Group>,
-    /// By node name, which is also the provider ID.
+    /// The machines by node name, which is also the provider ID.
     pub(super) machines: BTreeMap<String, Machine>,
     /// The times from which API server faults or takeovers, and provider faults, no longer excuse a delay.
     pub(super) api_recovered: i64,
@@ -78,12 +78,12 @@ impl Facts {
         self.pools[machine.pool].is_preemptible && self.now - machine.created >= age
     }
 
-    /// Whether no budget applies.
+    /// Whether the machine must be drained regardless of any budget.
     pub(super) fn is_urgent(&self, machine: &Machine) -> bool {
         machine.has_notice || self.has_lived(machine, LAST_CALL)
     }
 
-    /// By how many nodes its drain may exceed the budgets.
+    /// By how many nodes the machine's drain may exceed the budgets.
     pub(super) fn over_budget(&self, machine: &Machine) -> usize {
         self.has_lived(machine, MUST_GO).into()
     }

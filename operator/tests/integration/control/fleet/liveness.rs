@@ -104,7 +104,8 @@ fn is_expired(facts: &Facts, machine: &Machine) -> bool {
     facts.pools[machine.pool].policy.expiry().is_some_and(|(_, age)| facts.now - machine.created >= age)
 }
 
-/// The status `Completed` or `Paused` is an excuse only if the facts support it.
+/// Whether a migration must replace `machine`. The status `Completed` or `Paused` is an excuse only if the
+/// facts support it.
 fn must_migrate(facts: &Facts, machine: &Machine, world: &World) -> bool {
     let (pool, group) = (&facts.pools[machine.pool], &facts.groups[machine.pool]);
     let is_in =

@@ -120,7 +120,7 @@ fn run(seed: u64) -> (Result<Facts, String>, Vec<String>) {
     })
 }
 
-/// Fails if any fleet does. Returns how often each event occurred.
+/// Runs a fleet for each seed, and panics if any fails. Returns how often each event occurred.
 fn check(seeds: &[u64]) -> BTreeMap<&'static str, usize> {
     let (mut coverage, mut failed) = (BTreeMap::new(), Vec::new());
     for &seed in seeds {
@@ -161,8 +161,9 @@ fn seeded_fleets_keep_the_rules() {
         ));
         return;
     }
-    // 2: equal versions. 3: a missing replacement. 18: a notice while the error budget is spent.
-    // 47: a Node that is deleted during its termination. 1018: a migration whose desired version is raised.
+    // These seeds cover specific cases. 2: equal versions. 3: a missing replacement. 18: a notice while the
+    // error budget is spent. 47: a Node that is deleted during its termination. 1018: a migration whose
+    // desired version is raised.
     let coverage = check(&[1, 2, 3, 4, 18, 47, 1018]);
     for (prefix, kinds) in [("drain:", 5), ("replacement:", 4), ("fault:", 8)] {
         assert_eq!(

@@ -149,7 +149,7 @@ impl Migration {
 #[derive(Debug, Clone)]
 pub(super) struct Pool {
     pub(super) name: &'static str,
-    /// The size that its node group maintains.
+    /// The size that the pool's node group maintains.
     pub(super) size: usize,
     pub(super) is_autoscaled: bool,
     pub(super) is_preemptible: bool,

@@ -86,7 +86,7 @@ pub(crate) fn ended(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option
     None
 }
 
-/// Messages that belong to no watch.
+/// Reports the messages that belong to no watch.
 pub(crate) fn strays(case: &Case<'_>, strays: &[Stray<'_>]) -> Vec<Violation> {
     let line = |stray: &Stray<'_>| vec![describe::message(&stray.stamp, stray.message)];
     let text = || "a message came for a watch that there is not".to_owned();

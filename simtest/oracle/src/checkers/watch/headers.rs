@@ -5,7 +5,7 @@ use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 use crate::model::Model;
 
-/// The first response of `watch` whose header is below its last event, or at or above the next one.
+/// Reports the first response of `watch` whose header is below its last event, or at or above the next one.
 pub(crate) fn headers(case: &Case<'_>, model: &Model, watch: &Watch<'_>) -> Option<Violation> {
     const GUARANTEE: &str = "watch_headers";
     watch.messages.iter().filter(|(_, message)| !message.fragment).find_map(|(stamp, message)| {

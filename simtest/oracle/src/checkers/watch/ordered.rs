@@ -3,7 +3,7 @@
 use crate::checkers::watch::Watch;
 use crate::checkers::{Case, Violation};
 
-/// The first event of `watch` that is older than one before it.
+/// Reports the first event of `watch` that is older than one before it.
 pub(crate) fn ordered(case: &Case<'_>, watch: &Watch<'_>) -> Option<Violation> {
     let mut newest = 0;
     for (stamp, event) in watch.told() {
