@@ -215,17 +215,42 @@ impl Encoder {
     pub fn compressed_txn(
         &mut self,
         ops: &[Op],
+        compress: impl FnMut(&[u8], &[u8]) -> Option<(Vec<u8>, Compression)>,
+    ) {
+        self.txn_with(ops, compress, |_, value_crc| value_crc);
+    }
+
+    /// As [`Encoder::compressed_txn`], but ignores each `value_crc` and checksums the stored bytes itself. The
+    /// original of a compressed value then needs no checksum.
+    ///
+    /// # Panics
+    /// If `ops` is empty.
+    pub fn checksummed_txn(
+        &mut self,
+        ops: &[Op],
+        compress: impl FnMut(&[u8], &[u8]) -> Option<(Vec<u8>, Compression)>,
+    ) {
+        self.txn_with(ops, compress, |value, _| crc32fast::hash(value));
+    }
+
+    /// `checksum` is given each value that stays uncompressed, and its op's `value_crc`.
+    #[inline]
+    fn txn_with(
+        &mut self,
+        ops: &[Op],
         mut compress: impl FnMut(&[u8], &[u8]) -> Option<(Vec<u8>, Compression)>,
+        checksum: impl Fn(&[u8], u32) -> u32,
     ) {
         self.begin_txn(ops.len());
         for op in ops {
-            let put = match op.change {
-                Change::Delete => None,
+            let (put, compressed) = match op.change {
+                Change::Delete => (None, None),
                 Change::Put { create, version, lease, ref value, value_crc, .. } => {
-                    Some(PutRef { create, version, lease, value, value_crc })
+                    let compressed = compress(&op.key, value);
+                    let value_crc = if compressed.is_some() { 0 } else { checksum(value, value_crc) };
+                    (Some(PutRef { create, version, lease, value, value_crc }), compressed)
                 }
             };
-            let compressed = put.as_ref().and_then(|put| compress(&op.key, put.value));
             self.op(&OpRef { key: &op.key, old_lease: op.old_lease, put }, compressed.as_ref());
         }
     }

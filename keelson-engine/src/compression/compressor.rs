@@ -14,6 +14,7 @@ use super::codec::{VALUE_BYTES_MIN, compress, looks_random};
 use super::dictionary::Dictionary;
 use super::options::CompressionOptions;
 use super::prefix::prefix_of;
+use super::prepared::Prepared;
 use super::training::{Samples, Trained};
 use crate::types::Compression;
 
@@ -58,6 +59,8 @@ pub struct CompressorStats {
     pub original_bytes: u64,
     /// Total size of the compressed values after compression, bytes.
     pub stored_bytes: u64,
+    /// The part of `original_bytes` that [`Compressor::prepare`] had compressed.
+    pub prepared_bytes: u64,
 }
 
 impl std::fmt::Debug for Compressor {
@@ -88,20 +91,61 @@ impl Compressor {
         value: &[u8],
         may_read: impl FnOnce(&[u8]) -> bool,
     ) -> Option<(Vec<u8>, Compression)> {
-        if !self.options.is_enabled
-            || !(VALUE_BYTES_MIN as u64..=Compression::ORIGINAL_LEN_MAX).contains(&(value.len() as u64))
-            || looks_random(value)
-            || self.options.excludes(key)
-        {
+        self.compress_prepared(key, value, may_read, None)
+    }
+
+    /// Whether the value of `key` would be given to zstd. Inspects a few of its bytes.
+    #[must_use]
+    pub fn is_compressible(&self, key: &[u8], value: &[u8]) -> bool {
+        self.permits(key, value) && !looks_random(value)
+    }
+
+    /// Does the costly part of [`Compressor::compress_for`] ahead, for a write that may still be rejected. It
+    /// takes no sample and counts nothing. `None` unless the value [is compressible](Self::is_compressible).
+    #[must_use]
+    pub fn prepare(
+        &self,
+        key: &[u8],
+        value: &Bytes,
+        may_read: impl FnOnce(&[u8]) -> bool,
+    ) -> Option<Prepared> {
+        if !self.is_compressible(key, value) {
+            return None;
+        }
+        let prefix = prefix_of(key);
+        let dictionary = if may_read(prefix) { self.state.lock().current.get(prefix).cloned() } else { None };
+        let mut frame = compress(value, dictionary.as_deref());
+        frame.iter_mut().for_each(Vec::shrink_to_fit);
+        Some(Prepared { value: value.clone(), dictionary: dictionary.map_or(0, |used| used.id()), frame })
+    }
+
+    /// Has the result and the effects of [`Compressor::compress_for`]. It reuses `prepared` if that was made
+    /// from `value` with the dictionary that this call chooses, and otherwise compresses again.
+    #[must_use]
+    pub fn compress_prepared(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        may_read: impl FnOnce(&[u8]) -> bool,
+        prepared: Option<Prepared>,
+    ) -> Option<(Vec<u8>, Compression)> {
+        let prepared = prepared.filter(|prepared| prepared.is_for(value));
+        // A prepared value was inspected already, and its bytes are in another core's cache.
+        if !self.permits(key, value) || prepared.is_none() && looks_random(value) {
             return None;
         }
         let prefix = prefix_of(key);
         let dictionary = if may_read(prefix) { self.sample(prefix, value) } else { None };
-        let frame = compress(value, dictionary.as_deref())?;
+        let id = dictionary.as_ref().map_or(0, |used| used.id());
+        let (frame, is_reused) = match prepared {
+            Some(prepared) if prepared.dictionary == id => (prepared.frame?, true),
+            _ => (compress(value, dictionary.as_deref())?, false),
+        };
         let stats = &mut self.state.lock().stats;
         stats.original_bytes += value.len() as u64;
         stats.stored_bytes += frame.len() as u64;
-        Some((frame, Compression::new(value.len() as u64, dictionary.map_or(0, |used| used.id()))?))
+        stats.prepared_bytes += if is_reused { value.len() as u64 } else { 0 };
+        Some((frame, Compression::new(value.len() as u64, id)?))
     }
 
     /// Replaces the dictionaries that compress new values. Later calls of [`Compressor::compress`] use only these dictionaries.
@@ -167,6 +211,12 @@ impl Compressor {
     #[must_use]
     pub fn stats(&self) -> CompressorStats {
         self.state.lock().stats
+    }
+
+    fn permits(&self, key: &[u8], value: &[u8]) -> bool {
+        self.options.is_enabled
+            && (VALUE_BYTES_MIN as u64..=Compression::ORIGINAL_LEN_MAX).contains(&(value.len() as u64))
+            && !self.options.excludes(key)
     }
 
     fn follows_options(&self, prefix: &[u8], exclusions: u32) -> bool {
@@ -246,6 +296,33 @@ mod tests {
         assert!(compressor.compress(b"/a/b/c", &[0; VALUE_BYTES_MIN - 1]).is_none());
         assert_eq!(compressor.stats(), CompressorStats::default());
         assert_eq!(compressor.state.lock().sample_bytes, 0);
+    }
+
+    #[test]
+    fn a_prepared_frame_is_kept_only_if_compressing_again_would_give_it() {
+        const POD: &str = "/registry/pods/a/b";
+        let first = trained(&Compressor::new(small()), POD, 0).unwrap();
+        let (value, other) = (Bytes::from(object(9999)), Bytes::from(object(9998)));
+        for (key, written, ids, may_read, is_kept, why) in [
+            (POD, &value, [1, 1], [true, true], true, "nothing has changed"),
+            (POD, &value, [1, 2], [false, false], true, "the writer uses neither dictionary"),
+            (POD, &value, [1, 2], [true, true], false, "the dictionary was superseded"),
+            (POD, &value, [1, 0], [true, true], false, "the dictionary was removed"),
+            (POD, &value, [0, 1], [true, true], false, "a dictionary was added"),
+            (POD, &value, [1, 1], [true, false], false, "the writer lost its permission"),
+            (POD, &other, [1, 1], [true, true], false, "another value"),
+            ("/registry/pods/secrets/b", &value, [1, 1], [true, true], false, "an excluded key"),
+        ] {
+            let compressor = Compressor::new(small());
+            compressor.set_dictionaries(first.with_id(ids[0]).map(Arc::new));
+            let prepared = compressor.prepare(POD.as_bytes(), &value, |_| may_read[0]);
+            assert_eq!(compressor.stats(), CompressorStats::default(), "{why}");
+            assert_eq!(compressor.state.lock().sample_bytes, 0, "only accepted writes are sampled");
+            compressor.set_dictionaries(first.with_id(ids[1]).map(Arc::new));
+            let result = compressor.compress_prepared(key.as_bytes(), written, |_| may_read[1], prepared);
+            assert_eq!(compressor.stats().prepared_bytes > 0, is_kept, "{why}");
+            assert_eq!(result, compressor.compress_for(key.as_bytes(), written, |_| may_read[1]), "{why}");
+        }
     }
 
     #[test]

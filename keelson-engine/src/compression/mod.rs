@@ -9,7 +9,8 @@
 //! 1. `options` selects the values to compress, and `prefix` decides which keys share a dictionary.
 //! 2. `dictionary` defines a dictionary and its encoding, and `codec` wraps zstd.
 //! 3. `training` samples recent values, and trains a dictionary from them.
-//! 4. `compressor` compresses new values, and `registry` holds the dictionaries that reads need.
+//! 4. `compressor` compresses new values, also ahead of their writes (`prepared`), and `registry` holds the
+//!    dictionaries that reads need.
 //! 5. `stored` defines a value that has been read but not yet decompressed.
 //!
 //! DICTIONARY LIFECYCLE. The owner of the engine decides each step but the last.
@@ -29,6 +30,7 @@ mod dictionary;
 pub(crate) mod examples;
 mod options;
 mod prefix;
+mod prepared;
 mod registry;
 mod stored;
 mod training;
@@ -37,6 +39,7 @@ pub use crate::types::Compression;
 pub use compressor::{Compressor, CompressorStats, DICTIONARIES_MAX};
 pub use dictionary::{Dictionary, DictionaryId};
 pub use options::CompressionOptions;
+pub use prepared::Prepared;
 pub(crate) use registry::{DictionaryHold, Registry};
 pub use stored::StoredValue;
 pub use training::Trained;

@@ -85,6 +85,14 @@ impl Engine {
         Ok(stored)
     }
 
+    /// Pairs a compressed value from the log with its dictionary, for [`Engine::append_value`].
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the store lacks the dictionary.
+    pub fn logged_value(&self, stored: Bytes, compression: Compression) -> Result<StoredValue> {
+        self.damages.noted(self.values.dictionaries.stored(stored, compression, &mut None))
+    }
+
     /// Appends a value to `out`, decompressing it if necessary. It needs no [`crate::Pin`], and reads no file.
     ///
     /// # Errors
