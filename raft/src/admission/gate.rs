@@ -145,6 +145,14 @@ impl Gate {
         Some(self.memory.get()?.charge(client.connection))
     }
 
+    /// Charges optional work to the memory budget, if there is one.
+    ///
+    /// # Errors
+    /// [`Error::TooManyRequests`] if memory is short. That counts as no rejection.
+    pub(crate) fn charge_spare(&self, bytes: usize) -> Result<Option<MemoryCharge>> {
+        self.memory.get().map(|memory| memory.charge_spare(bytes)).transpose()
+    }
+
     /// Counts a request as shed that passed admission but was then rejected by a full queue.
     pub(crate) fn note_shed(&self, profile: Option<Profile<'_>>, caller: &Caller) {
         self.shed(profile.map_or(Class::Default, |profile| profile.class(&self.applied.policy(), caller)));

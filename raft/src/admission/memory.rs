@@ -25,6 +25,9 @@ const LIGHT_CONNECTION_BYTES: usize = 256 * 1024;
 /// frame, which is decoded at once, and a request's overhead.
 const SMALL_REQUEST_BYTES: usize = 24 * 1024;
 
+/// Stands for the connection in a charge of the member itself.
+const NO_CONNECTION: u64 = u64::MAX;
+
 /// A member's memory budget for requests.
 #[derive(Debug)]
 pub(super) struct Memory {
@@ -55,6 +58,18 @@ impl Memory {
 
     pub(super) fn charge(self: &Arc<Self>, connection: u64) -> MemoryCharge {
         MemoryCharge { memory: Arc::clone(self), connection, bytes: 0.into() }
+    }
+
+    /// Charges `bytes` for work that the member can do without, if they fit into the first half of the budget.
+    /// The other half stays free for requests, which would be rejected.
+    pub(super) fn charge_spare(self: &Arc<Self>, bytes: usize) -> Result<MemoryCharge> {
+        let mut used = self.used.lock();
+        if used.bytes.saturating_add(bytes) > self.bytes_max / 2 {
+            return Err(Error::TooManyRequests);
+        }
+        used.bytes += bytes;
+        *used.by_connection.entry(NO_CONNECTION).or_default() += bytes;
+        Ok(MemoryCharge { memory: Arc::clone(self), connection: NO_CONNECTION, bytes: bytes.into() })
     }
 
     /// Reserves `bytes` more of the budget for a request of `class`. With 0, it only checks that the request may keep its memory.

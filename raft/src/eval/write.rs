@@ -29,7 +29,8 @@ const BOUNDS: (usize, usize) = (100_000, 64 * 1024 * 1024);
 /// What a [`Write`] came to.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    /// The effects, in order; empty if nothing changes, and then no revision is taken.
+    /// The effects, in order; empty if nothing changes, and then no revision is taken. They have no checksums:
+    /// see [`engine::batch::Encoder::checksummed_txn`].
     pub(crate) ops: Vec<Op>,
     /// What each op leaves of its key.
     pub(crate) rows: Vec<Option<Row>>,
@@ -309,8 +310,10 @@ fn check_lease(put: &Put, context: &Context<'_>) -> Result<()> {
 struct Run<'a, V> {
     view: &'a V,
     context: &'a Context<'a>,
-    /// Its own writes so far.
+    /// The first `indexed` of `ops`, for the operations that follow them. Most transactions have only one
+    /// operation, and leave it empty.
     own: Overlay,
+    indexed: usize,
     ops: Vec<Op>,
     rows: Vec<Option<Row>>,
     allowance: Allowance,
@@ -319,7 +322,8 @@ struct Run<'a, V> {
 impl<'a, V: View> Run<'a, V> {
     fn new(view: &'a V, context: &'a Context<'a>) -> Self {
         let allowance = Allowance::new(context.response_bytes_max);
-        Run { view, context, own: Overlay::default(), ops: Vec::new(), rows: Vec::new(), allowance }
+        let (ops, rows) = (Vec::with_capacity(1), Vec::with_capacity(1));
+        Run { view, context, own: Overlay::default(), indexed: 0, ops, rows, allowance }
     }
 
     /// The revision of its writes.
@@ -336,8 +340,16 @@ impl<'a, V: View> Run<'a, V> {
         Layered::new(self.view, &self.own, self.revision()).get(key, self.revision())
     }
 
+    /// Makes the writes so far visible to the next operation.
+    fn index_writes(&mut self) {
+        let revision = self.own_revision();
+        for (op, row) in self.ops[self.indexed..].iter().zip(&self.rows[self.indexed..]) {
+            self.own.put(&op.key, revision, row.clone());
+        }
+        self.indexed = self.ops.len();
+    }
+
     fn record(&mut self, op: Op, row: Option<Row>) {
-        self.own.put(&op.key, self.own_revision(), row.clone());
         self.ops.push(op);
         self.rows.push(row);
     }
@@ -372,7 +384,7 @@ impl<'a, V: View> Run<'a, V> {
             create: (create != modified || version != 1).then_some(create),
             version,
             lease,
-            value_crc: crc32fast::hash(&value),
+            value_crc: 0,
             value,
             value_at: 0,
         };
@@ -405,7 +417,10 @@ impl<'a, V: View> Run<'a, V> {
     fn txn(&mut self, txn: &Txn, path: &Path) -> Result<TxnAnswer> {
         let mut answer = TxnAnswer { succeeded: path.succeeded, ..TxnAnswer::default() };
         let mut nested = path.nested.iter();
-        for op in branch(txn, path.succeeded) {
+        let ops = branch(txn, path.succeeded);
+        answer.answers.reserve_exact(ops.len());
+        for op in ops {
+            self.index_writes();
             let one = match op {
                 TxnOp::Range(request) => {
                     let layered = Layered::new(self.view, &self.own, self.revision());

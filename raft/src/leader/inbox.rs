@@ -83,7 +83,7 @@ impl Inbox {
     pub(super) fn take_probes(&mut self) -> Vec<Reply> {
         let mut replies = Vec::new();
         self.kept.retain_mut(|(request, reply)| {
-            let is_probe = matches!(request, Request::Command(Command::Mark));
+            let is_probe = matches!(request, Request::Command(Command::Mark, _));
             replies.extend(reply.take_if(|_| is_probe));
             !is_probe
         });
@@ -105,13 +105,22 @@ pub(super) fn is_abandoned((request, reply): &Queued) -> bool {
 }
 
 fn is_renewal(request: &Request) -> bool {
-    matches!(request, Request::Command(command) if matches!(command.without_caller(), Command::LeaseRenew(_)))
+    matches!(request, Request::Command(command, _) if matches!(command.without_caller(), Command::LeaseRenew(_)))
 }
 
-/// Bytes that `requests` are expected to add to the log.
+/// Bytes that `requests` are expected to take in a batch, given the values that are compressed already.
+pub(super) fn expected_stored_bytes(requests: &[Queued]) -> usize {
+    let saved = |(request, _): &Queued| match request {
+        Request::Command(_, frames) => frames.saved_bytes(),
+        Request::Internal(_) => 0,
+    };
+    expected_bytes(requests).saturating_sub(requests.iter().map(saved).sum())
+}
+
+/// Bytes that `requests` are expected to add to the log, before compression.
 pub(super) fn expected_bytes(requests: &[Queued]) -> usize {
     let bytes = |(request, _): &Queued| match request {
-        Request::Command(command) => Demand::of(command).bytes,
+        Request::Command(command, _) => Demand::of(command).bytes,
         Request::Internal(_) => 0,
     };
     requests.iter().map(bytes).sum()

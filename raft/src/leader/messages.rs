@@ -103,7 +103,7 @@ impl ToGroups {
         let (group, queue) = self.groups.others.get(id).zip(self.queues.get(id)).ok_or(Error::NoLeader)?;
         let leader = group.leader().ok_or(Error::NoLeader)?;
         if leader != group.member() {
-            let link = self.links.for_group(leader, Lane::Requests, id);
+            let link = self.links.for_writes(leader, id);
             return forwarded_result(
                 send(link, kinds::ASK_GROUP, vec![codec::encode(&(id, command))]).await,
             )?

@@ -6,7 +6,7 @@
 //! * `messages` sends one-way commands between the two kinds of evaluator.
 //!
 //! Both kinds use these modules:
-//! * `inbox` queues the requests.
+//! * `precompression` compresses values on other shards, and `inbox` then queues the requests.
 //! * `terms` runs the evaluator in each term in which this member leads.
 //! * `admission` checks alarms, the database quota and back-pressure. `quotas` enforces hard limits by key
 //!   prefix.
@@ -21,6 +21,7 @@ mod inbox;
 mod member_rules;
 mod messages;
 mod pipeline;
+mod precompression;
 mod quotas;
 mod terms;
 
@@ -30,3 +31,4 @@ pub(crate) use home::{HomeInputs, run_home_evaluator};
 pub(crate) use inbox::{Inbox, Queue, Queued};
 pub(crate) use member_rules::set_without_quorum;
 pub(crate) use messages::{ToGroups, ToHome};
+pub(crate) use precompression::Precompression;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::Remote;
 use crate::consensus::unless_deposed;
 use crate::state::Placement;
-use crate::transport::{CallError, Lane, Link, kinds};
+use crate::transport::{CallError, Link, kinds};
 use crate::types::request::At;
 use crate::types::sets::SetId;
 use crate::types::{Command, Error, FormatVersion, Response, Result, codec};
@@ -100,7 +100,7 @@ impl Remote {
         let (set, request) = (placement.sets.of_group(group), codec::encode(&(group, command)));
         for _ in 0..LEADER_ATTEMPTS {
             let known = self.leaders.lock().get(&group).copied();
-            let link_to = |member| self.links.for_group(member, Lane::Requests, group);
+            let link_to = |member| self.links.for_writes(member, group);
             let (member, link) = self.choose(&placement, set, known, link_to).ok_or(Error::NoLeader)?;
             let next = after(placement.members(set), member);
             let mut attempt =

@@ -1,5 +1,5 @@
-//! Compresses values as this member's evaluators encode them into batches, with the applied state's current
-//! dictionaries. It also trains new dictionaries.
+//! Compresses values for this member's evaluators, with the applied state's current dictionaries: ahead of
+//! the evaluation if possible, and otherwise as they are encoded into batches. It also trains new dictionaries.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 use super::auth::Published;
 use crate::state::Dictionaries;
 use crate::types::auth::Caller;
-use crate::types::{Error, FormatVersion, Result};
+use crate::types::request::Put;
+use crate::types::{Error, FormatVersion, Frames, Result, Write};
 
 /// Maximum number of trained dictionaries that wait to be proposed. Training pauses at this limit.
 const TRAINED_MAX: usize = 16;
@@ -39,19 +40,38 @@ impl ValueCompression {
         }
     }
 
-    /// Appends a transaction to `batch`, compressing its values if allowed. `caller` is `None` for rows moved between sets; those use no
-    /// dictionary if users or roles have changed since the index of writers was built.
-    pub(crate) fn encode(&self, batch: &mut Encoder, ops: &[Op], auth: &Published, caller: Option<&Caller>) {
+    /// The bytes of the values that [`ValueCompression::prepare`] would compress.
+    pub(crate) fn compressible_bytes(&self, write: &Write) -> usize {
+        if !self.is_allowed.load(Ordering::Acquire) {
+            return 0;
+        }
+        let puts = write.expected_puts().filter(|put| self.compressor.is_compressible(&put.key, &put.value));
+        puts.map(|put| put.value.len()).sum()
+    }
+
+    /// Compresses the values that `write` is expected to put, on any thread. It has no other effect.
+    pub(crate) fn prepare(&self, write: &Write, auth: &Published, caller: &Caller) -> Frames {
+        let prepare = |Put { key, value, .. }: &Put| {
+            self.compressor.prepare(key, value, |prefix| may_read(auth, Some(caller), key, prefix))
+        };
+        write.expected_puts().filter_map(prepare).collect()
+    }
+
+    /// Appends a transaction to `batch`, compressing its values if allowed, and checksumming them. `frames`
+    /// only save time: the batch is the same without them. `caller` is `None` for rows moved between sets.
+    pub(crate) fn encode(
+        &self,
+        batch: &mut Encoder,
+        ops: &[Op],
+        mut frames: Frames,
+        auth: &Published,
+        caller: Option<&Caller>,
+    ) {
         let is_allowed = self.is_allowed.load(Ordering::Acquire);
-        batch.compressed_txn(ops, |key, value| {
-            let may_read = |prefix: &[u8]| {
-                if !auth.is_enabled() {
-                    return true;
-                }
-                let auth = auth.read();
-                (caller.is_some() || auth.knows_writers()) && auth.writer_may_read(caller, key, prefix)
-            };
-            is_allowed.then(|| self.compressor.compress_for(key, value, may_read))?
+        batch.checksummed_txn(ops, |key, value| {
+            let may_read = |prefix: &[u8]| may_read(auth, caller, key, prefix);
+            is_allowed
+                .then(|| self.compressor.compress_prepared(key, value, may_read, frames.take_for(value)))?
         });
     }
 
@@ -90,4 +110,14 @@ impl ValueCompression {
     pub(crate) fn take_trained(&self) -> Option<Trained> {
         self.trained.lock().pop_front()
     }
+}
+
+/// Whether the value of `key` may use the dictionary of `prefix`. Moved rows, which have no caller, may not if
+/// users or roles have changed since the index of writers was built.
+fn may_read(auth: &Published, caller: Option<&Caller>, key: &[u8], prefix: &[u8]) -> bool {
+    if !auth.is_enabled() {
+        return true;
+    }
+    let auth = auth.read();
+    (caller.is_some() || auth.knows_writers()) && auth.writer_may_read(caller, key, prefix)
 }

@@ -7,7 +7,7 @@
 //! | module | holds | written by |
 //! | --- | --- | --- |
 //! | `applied`, `auth` | the replicated state, as applied | the state machine |
-//! | `tail` | recent changes, for watches | the state machine |
+//! | `tail`, `lazy_batch`, `batch` | recent changes, for watches | the state machine |
 //! | `usage` | live bytes and keys under each quota | the state machine, the initial scan |
 //! | `compression` | the compressor, with the current dictionaries | the state machine, the evaluators |
 //! | `load` | a sample of the keys written | the state machine |
@@ -16,6 +16,7 @@
 //! | `quota` | the size that counts against the quota | the engine |
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
 //! | `shards` | the channel to each shard | the store |
+//! | `offload` | each shard's share of the work that any shard can do | the shards with such work |
 //! | `disk_reads` | the queue of reads that missed the page cache | long reads |
 //! | `flushes` | the progress of the engine's maintenance | the store |
 //! | `sync_times` | how long the log's syncs take | the log thread |
@@ -28,6 +29,7 @@
 mod applied;
 mod auth;
 mod availability;
+mod batch;
 mod compression;
 mod corruption;
 mod disk_reads;
@@ -35,10 +37,12 @@ mod event_holders;
 mod flushes;
 mod groups;
 mod holds;
+mod lazy_batch;
 mod leadership;
 mod lease_clock;
 mod lifecycle;
 mod load;
+mod offload;
 mod placement;
 mod proposals;
 mod quota;
@@ -52,6 +56,7 @@ mod usage;
 
 pub(crate) use applied::{AppliedState, StateWriter};
 pub(crate) use availability::{Availability, Participation};
+pub(crate) use batch::Batch;
 pub(crate) use compression::ValueCompression;
 pub(crate) use corruption::{CorruptFiles, Replacement};
 pub use disk_reads::DiskReader;
@@ -60,10 +65,12 @@ pub(crate) use event_holders::EventHolders;
 pub(crate) use flushes::Flushes;
 pub(crate) use groups::{GroupProgress, OtherGroups, Position, Unnumbered, position_of, unless_retired};
 pub(crate) use holds::{Holds, Indexes};
+pub(crate) use lazy_batch::LazyBatch;
 pub(crate) use leadership::Leadership;
 pub(crate) use lease_clock::{LEASE_TIME_EVERY, LeaseClock};
 pub(crate) use lifecycle::Lifecycle;
 pub(crate) use load::{LoadSampler, Sample};
+pub(crate) use offload::{OFFLOAD_BYTES_MIN, Offload, TAKE_BACK_AFTER};
 pub(crate) use placement::LeaseView;
 pub(crate) use proposals::{Pending, Proposals};
 pub(crate) use quota::size_for_quota;
@@ -71,5 +78,5 @@ pub(crate) use registry::Registry;
 pub(crate) use reports::Report;
 pub(crate) use shards::{HOME_SHARD, HubPort, Shards};
 pub(crate) use sync_times::{SyncTimes, is_much_slower};
-pub(crate) use tail::{Batch, Recent, Tail};
+pub(crate) use tail::{Recent, Tail};
 pub(crate) use usage::{Share, Shares, Size, Usage, keys_under};

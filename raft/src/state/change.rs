@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use engine::batch::{Op, StoredOp};
-use engine::compression::Compression;
+use engine::compression::StoredValue;
 use engine::{Engine, KeyRange};
 
 use engine::batch;
@@ -71,17 +71,10 @@ impl KeyChange {
         engine: &Engine,
     ) -> engine::Result<KeyChange> {
         let mut change = KeyChange::of(revision, sub, &stored.op);
-        if let Some(compression) = stored.compression {
-            change.decompress(compression, engine)?;
+        if let (Some(compression), Some(put)) = (stored.compression, &mut change.put) {
+            put.value = engine.decompress(revision, &put.value, compression)?;
         }
         Ok(change)
-    }
-
-    pub(super) fn decompress(&mut self, compression: Compression, engine: &Engine) -> engine::Result<()> {
-        if let Some(put) = &mut self.put {
-            put.value = engine.decompress(self.revision, &put.value, compression)?;
-        }
-        Ok(())
     }
 
     /// Whether the key did not exist before this revision.
@@ -102,6 +95,22 @@ impl KeyChange {
     /// The change's size without the previous key-value pair.
     pub(crate) fn event_size(&self) -> usize {
         self.key.len() + self.put.as_ref().map_or(0, |put| put.value.len()) + CHANGE_OVERHEAD
+    }
+}
+
+/// Applied changes, some of whose values are still compressed.
+#[derive(Debug, Default)]
+pub(crate) struct StoredChanges {
+    /// The changes, with empty values in place of those in `compressed`.
+    pub(crate) changes: Vec<KeyChange>,
+    /// The compressed values, each with the position of its change.
+    pub(crate) compressed: Vec<(usize, StoredValue)>,
+}
+
+#[cfg(test)]
+impl From<Vec<KeyChange>> for StoredChanges {
+    fn from(changes: Vec<KeyChange>) -> Self {
+        StoredChanges { changes, compressed: Vec::new() }
     }
 }
 

@@ -11,7 +11,7 @@ use engine::log::GroupId;
 use engine::{Engine, Revision, Space, Write};
 
 use super::attachments::attachment;
-use super::change::{KeyChange, LargeChange, created};
+use super::change::{KeyChange, LargeChange, StoredChanges, created};
 use super::groups::Cut;
 
 /// The location of an entry's body in this member's log.
@@ -169,15 +169,17 @@ impl Effects {
         });
     }
 
-    /// Takes the changes for watches, with their values decompressed. The engine must already have the dictionaries.
+    /// Takes the changes for watches, without decompressing them. The engine must already have the dictionaries.
     ///
     /// # Errors
-    /// Those of [`Engine::decompress`].
-    pub(crate) fn take_events(&mut self, engine: &Engine) -> engine::Result<Vec<KeyChange>> {
-        let mut events = std::mem::take(&mut self.events);
+    /// Those of [`Engine::logged_value`].
+    pub(crate) fn take_events(&mut self, engine: &Engine) -> engine::Result<StoredChanges> {
+        let mut changes = std::mem::take(&mut self.events);
+        let mut compressed = Vec::with_capacity(self.compressed_events.len());
         for (at, compression) in self.compressed_events.drain(..) {
-            events[at].decompress(compression, engine)?;
+            let put = changes[at].put.as_mut().expect("it has a compressed value");
+            compressed.push((at, engine.logged_value(std::mem::take(&mut put.value), compression)?));
         }
-        Ok(events)
+        Ok(StoredChanges { changes, compressed })
     }
 }

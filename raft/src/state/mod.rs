@@ -34,7 +34,7 @@ mod sets;
 
 pub(crate) use attachments::{attachment, attachment_key, attachments, holder};
 pub(crate) use auth::Auth;
-pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, Previous, PutChange};
+pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, Previous, PutChange, StoredChanges};
 pub(crate) use dictionaries::{Dictionaries, DictionaryNote};
 pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
 pub(crate) use expiry::ExpiringLeases;

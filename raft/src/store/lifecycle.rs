@@ -37,7 +37,7 @@ impl Store {
     pub async fn serve_peer_with(&self, connection: impl Connection, admitted: impl FnOnce()) {
         let Some(connection) = self.parts.peer_service.admit(Box::new(connection)).await else { return };
         admitted();
-        match self.parts.group_shards.of(connection.group) {
+        match self.parts.group_shards.for_connection(connection.group) {
             None => self.parts.peer_service.serve(connection, self.shard.number, &self.shard.lanes).await,
             Some((spawner, shard, lanes)) => {
                 let parts = Arc::clone(&self.parts);

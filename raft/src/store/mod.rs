@@ -54,8 +54,8 @@ use crate::local::{StoreConfig, Versions};
 use crate::read::Histories;
 use crate::remote::Remote;
 use crate::replica::{
-    AppliedState, Availability, CorruptFiles, Flushes, Holds, HubPort, Leadership, Lifecycle, OtherGroups,
-    Shards, Usage,
+    AppliedState, Availability, CorruptFiles, Flushes, HOME_SHARD, Holds, HubPort, Leadership, Lifecycle,
+    OtherGroups, Shards, Usage,
 };
 use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
@@ -136,12 +136,11 @@ impl Store {
     /// them may run at once. The nth new shard paces its long reads, and runs its connections to other replica sets, on the nth spawner, so
     /// it should run on that spawner too.
     pub fn new_shard(&self) -> (Store, impl Future<Output = ()> + Send + use<>) {
-        let Parts { shards, relays, watch_sources, remote, client_shards, group_shards, .. } = &*self.parts;
+        let Parts { relays, watch_sources, remote, client_shards, group_shards, .. } = &*self.parts;
         let number = client_shards.fetch_add(1, Ordering::Relaxed);
-        let has_spawner = number as usize <= group_shards.spawners.len();
-        let (remote, lanes) =
-            (remote.for_clients(number), has_spawner.then(|| group_shards.lanes_of(number)).flatten());
-        let (shard, task) = add_shard(shards, relays, Arc::clone(watch_sources), remote, lanes);
+        let position = Some(number as usize - 1).filter(|position| *position < group_shards.spawners.len());
+        let (sources, remote) = (Arc::clone(watch_sources), remote.for_clients(number));
+        let (shard, task) = add_shard(group_shards, relays, sources, remote, position);
         (Store { shard, ..self.clone() }, task)
     }
 
@@ -203,7 +202,13 @@ impl Store {
     async fn confirm(&self) -> Result<()> {
         self.parts.availability.check_replicating()?;
         self.enter(Phase::Raft);
-        self.parts.router.confirm().await?;
+        let (Parts { router, relays, confirmer, .. }, shard) = (&*self.parts, self.shard.number);
+        if shard != HOME_SHARD && confirmer.is_needed() {
+            // The home shard confirms many reads at once, and then wakes only the relay.
+            relays.of(shard).wait(router.confirm()).await?;
+        } else {
+            router.confirm().await?;
+        }
         self.enter(Phase::Execute);
         Ok(())
     }
@@ -237,21 +242,22 @@ impl Store {
     }
 }
 
-/// Adds a shard, and returns it with the task that it must run. `lanes` are read schedulers that are already running; with `None`, the
-/// shard creates and runs its own.
+/// Adds a shard, and returns it with the task that it must run. `position` is that of the shard's spawner,
+/// which runs its read schedulers; without a spawner, the shard runs its own.
 fn add_shard(
-    shards: &Shards,
+    shards: &GroupShards,
     relays: &Relays,
     sources: Arc<Sources>,
     remote: Remote,
-    lanes: Option<Arc<Lanes>>,
+    position: Option<usize>,
 ) -> (Arc<Shard>, impl Future<Output = ()> + Send + use<>) {
-    let port = Arc::new(HubPort::default());
+    let (port, lanes) = (Arc::new(HubPort::default()), position.map(|position| shards.lanes_at(position)));
     let (seed, pressure) = (sources.config.seed, Arc::clone(sources.gate.pressure()));
     let (has_own_lanes, lanes, remote) = (lanes.is_none(), lanes.unwrap_or_default(), Arc::new(remote));
     let rounds = future::OptionFuture::from(has_own_lanes.then(|| lanes.run(pressure)));
-    let (hub, watching) = Hub::new(sources, Arc::clone(&port), &remote, Arc::clone(&lanes));
-    let (number, deliveries) = shards.add(port);
-    let task = future::join4(deliveries, relays.add(number), watching, rounds).map(drop);
+    let (hub, watching) =
+        Hub::new(sources, Arc::clone(&port), &remote, Arc::clone(&lanes), shards.offload.on(position));
+    let (number, writing) = shards.register(port, position);
+    let task = future::join4(writing, relays.add(number), watching, rounds).map(drop);
     (Arc::new(Shard { number, hub, lanes, remote, dice: Dice::new(seed ^ number as u64) }), task)
 }

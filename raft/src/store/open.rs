@@ -21,7 +21,7 @@ use crate::consensus::{
     Awaited, Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher,
     RaftService, Starter, StoredState, start_groups, with_seed,
 };
-use crate::leader::{Inbox, Queue};
+use crate::leader::{Inbox, Precompression, Queue};
 use crate::local::{MemberFiles, Met, StoreConfig, Versions};
 use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
@@ -59,7 +59,8 @@ impl Store {
     }
 
     /// As [`Store::open`], but the raft groups other than home run on the shards of `spawners`, round-robin: each with its raft instance,
-    /// its evaluator and its peer connections. A connection must therefore be usable from the runtimes of those shards.
+    /// its evaluator and its peer connections. Those shards also receive forwarded writes, and share the work of
+    /// compression. A connection must therefore be usable from their runtimes.
     ///
     /// # Errors
     /// As [`Store::open`].
@@ -142,6 +143,7 @@ struct Paths {
     remote: Arc<Remote>,
     watch_sources: Arc<Sources>,
     shard: Arc<Shard>,
+    group_shards: GroupShards,
     confirmer: Confirmer,
     router: Arc<Router>,
     leaders: Arc<Leaders>,
@@ -281,8 +283,16 @@ impl Base {
             merged: SourceState::default(),
         });
         tokio::spawn(watch_sources.clone().wake_polls());
+        let precompression =
+            Arc::new(Precompression::new(self.compression.clone(), self.applied.clone(), self.gate.clone()));
+        let group_shards = GroupShards::new(
+            self.spawners.clone(),
+            self.shards.clone(),
+            self.gate.clone(),
+            precompression.clone(),
+        );
         let (shard, shard_task) =
-            add_shard(&self.shards, &self.relays, watch_sources.clone(), remote.for_clients(0), None);
+            add_shard(&group_shards, &self.relays, watch_sources.clone(), remote.for_clients(0), None);
         assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
         tokio::spawn(shard_task);
         let confirmer = Confirmer::new(
@@ -300,6 +310,7 @@ impl Base {
             groups: groups.clone(),
             links: self.links.clone(),
             relays: self.relays.clone(),
+            precompression,
             remote: remote.clone(),
             confirmer: confirmer.clone(),
             home_queue,
@@ -309,7 +320,7 @@ impl Base {
         let probe =
             ReachabilityProbe::new(self.applied.clone(), self.availability.clone(), self.links.clone());
         let leaders = Arc::new(Leaders::new(remote.election, groups.clone(), probe, router.clone()));
-        Paths { groups, remote, watch_sources, shard, confirmer, router, leaders }
+        Paths { groups, remote, watch_sources, shard, group_shards, confirmer, router, leaders }
     }
 
     fn into_parts(self, paths: Paths) -> Parts {
@@ -334,11 +345,7 @@ impl Base {
             recorder: peer_service.activity.recorder.clone(),
             versions: self.versions,
             memberships: self.memberships,
-            group_shards: GroupShards::new(
-                self.spawners,
-                self.shards.clone(),
-                peer_service.watch_sources.gate.clone(),
-            ),
+            group_shards: paths.group_shards,
             shards: self.shards,
             relays: self.relays,
             histories: Arc::new(Histories::new(paths.remote.clone())),

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Lane;
 use super::hello::Us;
 use super::link::{Keeper, Link};
-use crate::types::{Dialer, HOME, Spawners, TRANSFERS};
+use crate::types::{Dialer, End, HOME, Spawners, TRANSFERS, WRITES};
 
 /// The links to all other members. The connections close once this struct and every `Link` that it returned are dropped.
 pub(crate) struct Links {
@@ -42,6 +42,12 @@ impl Links {
     /// The link to a member for one raft group's messages. Its connection runs on that group's shard.
     pub(crate) fn for_group(&self, member: u64, lane: Lane, group: GroupId) -> Link {
         self.among(&mut self.made.lock(), member, lane, group)
+    }
+
+    /// The link for the writes that are forwarded to a group's leader. At both ends it runs beside the group's
+    /// shard, which thus neither decrypts nor decodes them.
+    pub(crate) fn for_writes(&self, member: u64, group: GroupId) -> Link {
+        self.for_group(member, Lane::Requests, WRITES + group)
     }
 
     /// The link for the reads of one shard; 0 is the home shard. The shard number is used as the link's group ID, even if no such group
@@ -76,8 +82,12 @@ impl Links {
             silence: self.silence,
             seed: self.seed ^ member.rotate_left(lane as u32) ^ u64::from(group),
         });
-        match self.spawners.of(group) {
-            Some(spawner) => spawner.spawn(kept),
+        let position = match (lane, group) {
+            (Lane::Data, HOME) => self.spawners.place_home_entries(),
+            _ => self.spawners.place_connection(group, End::Dialing),
+        };
+        match position {
+            Some(position) => self.spawners.at(position).spawn(kept),
             None => drop(self.runtime.spawn(kept)),
         }
         made.insert((member, lane, group), link.clone());
@@ -96,7 +106,8 @@ impl Links {
 
     /// Closes the connections of a retired group once their last link is dropped.
     pub(crate) fn close_group(&self, group: GroupId) {
-        self.made.lock().retain(|(_, lane, of), _| *of != group || *lane == Lane::Reads);
+        let closed = [group, WRITES | group];
+        self.made.lock().retain(|(_, lane, of), _| !closed.contains(of) || *lane == Lane::Reads);
     }
 
     /// Closes all connections once their last link is dropped.

@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use super::auth::{AuthChange, Caller};
 use super::codec;
 use super::dictionary::DictionaryChange;
+use super::frames::Frames;
 use super::lock::Lock;
 use super::lock::TxnId;
 use super::ranges::Step;
 use super::request::{
-    Alarm, DeleteRange, LeaseGrant, Member, MemberChange, Put, RangeChange, Txn, TxnOpAnswer,
+    Alarm, DeleteRange, LeaseGrant, Member, MemberChange, Put, RangeChange, Txn, TxnOp, TxnOpAnswer,
 };
 use super::sets::{SentRow, SetCommand};
 use super::version::FormatVersion;
@@ -120,7 +121,7 @@ pub(crate) enum Internal {
 /// An item in an evaluator's queue.
 #[derive(Debug)]
 pub(crate) enum Request {
-    Command(Command),
+    Command(Command, Frames),
     Internal(Internal),
 }
 
@@ -142,6 +143,19 @@ pub(crate) enum Response {
     Home,
     /// The id of a new group.
     Group(GroupId),
+}
+
+impl Write {
+    /// The puts that are sure to run, in order, if the write's comparisons hold.
+    pub(crate) fn expected_puts(&self) -> impl Iterator<Item = &Put> {
+        let (put, ops) = match self {
+            Write::Put(put) => (Some(put), &[][..]),
+            Write::DeleteRange(_) => (None, &[][..]),
+            Write::Txn(txn) => (None, &txn.success[..]),
+        };
+        put.into_iter()
+            .chain(ops.iter().filter_map(|op| if let TxnOp::Put(put) = op { Some(put) } else { None }))
+    }
 }
 
 impl Command {
@@ -185,7 +199,7 @@ impl Command {
 
 impl From<Command> for Request {
     fn from(command: Command) -> Self {
-        Request::Command(command)
+        Request::Command(command, Frames::default())
     }
 }
 

@@ -24,6 +24,7 @@ mod counters;
 mod dialer;
 pub(crate) mod dictionary;
 mod error;
+mod frames;
 #[cfg(test)]
 pub(crate) mod golden;
 pub(crate) mod interval;
@@ -46,11 +47,12 @@ pub(crate) use command::{Command, Internal, Request, Response, Write};
 pub(crate) use counters::Counters;
 pub use dialer::{Connection, Dialer, Dialing};
 pub use error::{Error, Result};
+pub(crate) use frames::Frames;
 pub(crate) use kubernetes::Resource;
 pub(crate) use lock::{Lock, TxnId};
 pub(crate) use range_rules::path_of;
 pub(crate) use reply::{Reply, Settled};
-pub(crate) use spawner::Spawners;
+pub(crate) use spawner::{End, Spawners};
 pub use spawner::{Spawner, Task};
 pub use version::{Build, FormatVersion, MemberVersion};
 
@@ -59,6 +61,10 @@ pub(crate) const HOME: engine::log::GroupId = 0;
 
 /// A pseudo group ID, for the handshake of a connection that carries only store transfers. It runs on the home shard.
 pub(crate) const TRANSFERS: engine::log::GroupId = u32::MAX;
+
+/// Added to a group's ID, it gives the pseudo group ID of the connection for that group's forwarded writes.
+/// An older release takes it for a group, which only selects the shard that serves the connection.
+pub(crate) const WRITES: engine::log::GroupId = 1 << 31;
 
 /// Whether `counts` holds for more than half of `voters`.
 pub(crate) fn is_majority(voters: &std::collections::BTreeSet<u64>, counts: impl Fn(u64) -> bool) -> bool {

@@ -2,7 +2,7 @@
 
 use tokio::sync::oneshot;
 
-use super::command::Response;
+use super::command::{Response, Write};
 use super::error::{Error, Result};
 use super::request::At;
 
@@ -11,6 +11,7 @@ pub(crate) struct Reply {
     /// The shard on which the receiver waits.
     pub(crate) shard: usize,
     sender: oneshot::Sender<Settled>,
+    evaluated: Option<Write>,
 }
 
 /// The result of a request, and whether leadership must be confirmed before it is returned.
@@ -25,7 +26,13 @@ impl Reply {
     /// A reply to a task on `shard`, and its receiver.
     pub(crate) fn channel(shard: usize) -> (Reply, oneshot::Receiver<Settled>) {
         let (sender, receiver) = oneshot::channel();
-        (Reply { shard, sender }, receiver)
+        (Reply { shard, sender, evaluated: None }, receiver)
+    }
+
+    /// Takes an evaluated write along, so that the shard that allocated it frees it, off the ordered path.
+    pub(crate) fn returning(mut self, write: Write) -> Reply {
+        self.evaluated.replace(write);
+        self
     }
 
     /// Whether the receiver has stopped waiting.

@@ -4,9 +4,14 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use engine::log::GroupId;
 use tokio::sync::oneshot;
+
+/// With this many other shards, the home shard is the busiest even without clients. Encrypting and sending
+/// its entries elsewhere is then worth two more wake-ups per commit.
+const SPARE_SHARDS_MIN: usize = 5;
 
 /// A task for a [`Spawner`].
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -20,7 +25,18 @@ pub struct Spawner(Arc<dyn Fn(Task) + Send + Sync>);
 
 /// The shards that the groups other than home are assigned to, round-robin. Without any, all groups run on the home shard.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Spawners(Arc<[Spawner]>);
+pub(crate) struct Spawners {
+    shards: Arc<[Spawner]>,
+    /// How many connections for forwarded writes were placed, for each [`End`].
+    placed: Arc<[AtomicUsize; 2]>,
+}
+
+/// This member's end of a peer connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum End {
+    Dialing,
+    Accepting,
+}
 
 impl Spawner {
     /// A spawner that starts tasks with `spawn`, which is called from any thread and must not block.
@@ -54,21 +70,46 @@ impl fmt::Debug for Spawner {
 
 impl Spawners {
     pub(crate) fn new(spawners: Vec<Spawner>) -> Self {
-        Spawners(spawners.into())
+        Spawners { shards: spawners.into(), placed: Arc::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.shards.len()
     }
 
     /// The index of a group's spawner; `None` if the group runs on the home shard.
     pub(crate) fn position(&self, group: GroupId) -> Option<usize> {
-        (group.checked_sub(1).filter(|_| group != super::TRANSFERS)? as usize).checked_rem(self.0.len())
+        (group.checked_sub(1).filter(|_| group != super::TRANSFERS)? as usize).checked_rem(self.len())
+    }
+
+    /// The index of the spawner for a new peer connection whose handshake names `group`; `None` for the home
+    /// shard. Connections for forwarded writes take the middle third of the shards in turn, since groups fill
+    /// the shards from the first, and the server's clients from the last.
+    pub(crate) fn place_connection(&self, group: GroupId, end: End) -> Option<usize> {
+        if !(super::WRITES..super::TRANSFERS).contains(&group) {
+            return self.position(group);
+        }
+        let (first, turn) = (self.len() / 3, self.placed[end as usize].fetch_add(1, Ordering::Relaxed));
+        let step = turn.checked_rem(self.len() - 2 * first)?;
+        Some(match end {
+            End::Accepting => first + step,
+            End::Dialing => self.len() - 1 - first - step,
+        })
+    }
+
+    /// The index of the spawner for a new connection that sends the home group's entries; `None` for the home
+    /// shard.
+    pub(crate) fn place_home_entries(&self) -> Option<usize> {
+        (self.len() >= SPARE_SHARDS_MIN).then(|| self.place_connection(super::WRITES, End::Dialing))?
+    }
+
+    pub(crate) fn at(&self, position: usize) -> &Spawner {
+        &self.shards[position]
     }
 
     /// The spawner of a group's shard; `None` if the group runs on the home shard.
     pub(crate) fn of(&self, group: GroupId) -> Option<&Spawner> {
-        self.position(group).map(|position| &self.0[position])
+        self.position(group).map(|position| self.at(position))
     }
 
     /// Starts a task on a group's shard. To be called on the home shard.
@@ -83,6 +124,21 @@ impl Spawners {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn forwarded_writes_avoid_the_shards_of_the_evaluators() {
+        for (shards, end, want) in [
+            (0, End::Accepting, [None; 4]),
+            (1, End::Dialing, [Some(0); 4]),
+            (7, End::Accepting, [2, 3, 4, 2].map(Some)),
+            (7, End::Dialing, [4, 3, 2, 4].map(Some)),
+        ] {
+            let spawners = Spawners::new(vec![Spawner::new(drop); shards]);
+            let placed =
+                [0, 0, 1, 2].map(|group| spawners.place_connection(crate::types::WRITES + group, end));
+            assert_eq!(placed, want, "{shards} shards, {end:?}");
+        }
+    }
 
     #[test]
     fn groups_other_than_home_take_the_shards_in_turn() {

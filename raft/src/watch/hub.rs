@@ -28,11 +28,12 @@ use super::history::{Piece, PieceCache};
 use super::interest::Interest;
 use super::merged::{Cohorts, Gateway, Scanner};
 use super::messages::WatchAnswer;
+use super::preload;
 use super::queue::{Stamp, StreamState};
 use super::sources::Sources;
 use crate::admission::Lanes;
 use crate::remote::Remote;
-use crate::replica::{Batch, HubPort, Recent};
+use crate::replica::{Batch, HubPort, LazyBatch, Offload, Recent};
 use crate::state::HistoryPoint;
 use crate::types::{Counters, Error, Result};
 
@@ -63,6 +64,7 @@ pub(crate) struct Hub {
     pub(super) sources: Arc<Sources>,
     pub(super) gateway: Arc<Gateway>,
     port: Arc<HubPort>,
+    offload: Offload,
     inner: Mutex<Inner>,
     /// A stream was added to `Inner::closing`.
     closed: Notify,
@@ -91,12 +93,13 @@ pub(super) struct Inner {
 }
 
 impl Hub {
-    /// Returns the hub, and the task that its shard must run. `remote` and `lanes` are the shard's.
+    /// Returns the hub, and the task that its shard must run. `remote`, `lanes` and `offload` are the shard's.
     pub(crate) fn new(
         sources: Arc<Sources>,
         port: Arc<HubPort>,
         remote: &Arc<Remote>,
         lanes: Arc<Lanes>,
+        offload: Offload,
     ) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
         let (gateway, scanner) = Gateway::new(Arc::clone(&sources), remote, lanes);
         let inner = Inner {
@@ -117,6 +120,7 @@ impl Hub {
             sources,
             gateway: Arc::new(gateway),
             port,
+            offload,
             inner: Mutex::new(inner),
             closed: Notify::new(),
         });
@@ -170,10 +174,24 @@ impl Hub {
             if until.is_some_and(|until| position >= until) {
                 break;
             }
-            let batches = match self.sources.tail.read(position) {
-                Recent::Batches(batches) if batches.is_empty() => break,
-                Recent::Batches(batches) => Batch::joined(batches),
-                Recent::Gone(upto) => {
+            let recent = match self.sources.tail.read(position) {
+                Recent::Batches(batches) => {
+                    let Some(last) = batches.last().map(|batch| batch.outline().last) else { break };
+                    if self.preload(&batches).await {
+                        until.get_or_insert(last);
+                        if self.lock().position != position {
+                            // A first watcher or a division has reset it.
+                            continue;
+                        }
+                    }
+                    let engine = &self.sources.engine;
+                    batches.iter().map(|batch| batch.decompressed(engine).ok_or(last)).collect()
+                }
+                Recent::Gone(upto) => Err(upto),
+            };
+            let batches = match recent {
+                Ok(batches) => Batch::joined(batches),
+                Err(upto) => {
                     let read = history::read(&self.sources, position + 1, resume, READ_BYTES);
                     let mut inner = self.lock();
                     inner.check_division(&self.sources);
@@ -220,6 +238,17 @@ impl Hub {
         inner.check_moves(&self.sources);
         inner.give_progress(&self.sources);
         events
+    }
+
+    /// Has the values of `batches` loaded on the least busy shards. Returns whether it may have yielded.
+    async fn preload(&self, batches: &[Arc<LazyBatch>]) -> bool {
+        let steps = {
+            let inner = self.lock();
+            preload::plan(batches, &inner.live, &inner.streams)
+        };
+        let Some(steps) = steps else { return false };
+        preload::run(&self.sources, &self.offload, batches, steps).await;
+        true
     }
 
     /// The history from revision `from` on, as [`history::read`] gives it; out of memory if it was read just now, unless the

@@ -5,6 +5,7 @@
 //! * `history`: older changes, read from the log itself.
 //! * `large`: a large deletion, which is read piece by piece.
 //! * `hub`: one a shard: which watcher wants which change; one wake-up per applied batch.
+//! * `preload`: has other shards decompress a hub's next events, and load their previous values.
 //! * `interest`: the index of live watchers by what they watch.
 //! * `events`: the changes that an answer tells, encoded once for all that are told the same.
 //! * `queue`: one gRPC stream's watchers, and what waits for its reader.
@@ -34,6 +35,7 @@ mod lagging;
 mod large;
 mod merged;
 mod messages;
+mod preload;
 mod previous;
 mod queue;
 mod quota;

@@ -12,7 +12,7 @@ use crate::types::request::KeyValue;
 
 /// Maximum memory of the cached key-value pairs. Beyond it, the lowest revisions are evicted, so a replay displaces nothing that live
 /// watchers need.
-const BYTES_MAX: usize = 8 << 20;
+pub(super) const BYTES_MAX: usize = 8 << 20;
 /// Memory overhead of a cache entry beyond its key and value, in bytes, assuming half-full B-tree nodes.
 const ENTRY_BYTES: usize = 2 * size_of::<(i64, u32, KeyValue)>();
 

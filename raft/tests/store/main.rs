@@ -30,6 +30,7 @@ mod ordering;
 mod partitions;
 mod parts;
 mod policy;
+mod precompression;
 mod quotas;
 mod ranges;
 mod read;

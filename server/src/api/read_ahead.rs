@@ -9,7 +9,7 @@
 //! * Results are returned in the order of their jobs.
 //! * A response has at most [`JOBS_MAX`] jobs, which count against the memory budget for responses. It has
 //!   more than one job only while that budget is nearly unused.
-//! * Without workers, as on one core and in the simulator, nothing is prepared ahead.
+//! * Without workers, as on one core, nothing is prepared ahead.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -28,6 +28,10 @@ const RELEASE_AFTER: Duration = Duration::from_secs(2);
 /// a second, and a busy thread frees unused memory as it allocates anyway.
 const WORK_MAX: Duration = Duration::from_millis(100);
 
+/// From this many shards on, the home shard serves no clients. Ordering and applying a write is about a sixth
+/// of a leader's work for it, so that alone then makes the home shard the busiest.
+const RESERVED_HOME_SHARDS_MIN: usize = 6;
+
 /// An accepted connection, on its way to a shard.
 pub(super) struct Arrival {
     pub(super) socket: Accepted,
@@ -72,10 +76,12 @@ pub(super) fn door() -> (Door, Arrivals) {
     )
 }
 
-/// Assigns a connection to the shard with the fewest open connections. A tie goes to the home shard, which is first and has the shortest
-/// request path.
+/// Assigns a connection to the shard with the fewest open connections. A tie goes to the home shard, which is
+/// first and has the shortest request path, and then to the last, since raft groups take the first ones.
 pub(super) fn give(doors: &[Door], arrival: Arrival) {
-    let emptiest = doors.iter().min_by_key(|door| door.open.load(Ordering::Relaxed));
+    let home = doors.first().filter(|_| doors.len() < RESERVED_HOME_SHARDS_MIN);
+    let candidates = home.into_iter().chain(doors.iter().skip(1).rev());
+    let emptiest = candidates.min_by_key(|door| door.open.load(Ordering::Relaxed));
     if let Some(door) = emptiest {
         door.open.fetch_add(1, Ordering::Relaxed);
         // If the shard has exited, the connection is dropped and closes.
@@ -175,27 +181,32 @@ mod tests {
     use crate::descriptors::{Budget, Class};
     use crate::runtime::stream::Stream;
 
-    #[tokio::test]
-    async fn the_emptiest_shard_is_given_the_next() {
-        let (doors, queues): (Vec<_>, Vec<_>) = (0..3).map(|_| door()).unzip();
-        let open = || doors.iter().map(|door| door.open.load(Ordering::Relaxed)).collect::<Vec<_>>();
+    /// Opens `count` connections, and returns how many each shard then has.
+    async fn connect(doors: &[Door], count: usize) -> Vec<usize> {
         let budget = Budget::start();
-        let connect = async || {
+        for _ in 0..count {
             let (socket, _) = tokio::net::UnixStream::pair().expect("a pair");
             let socket = budget.admit(Stream::unix(socket), Class::Client, None).await;
             give(
-                &doors,
+                doors,
                 Arrival { socket, remote: Remote::Unix, surface: Surface::Client, security: Security::Clear },
             );
-        };
-        connect().await;
-        assert_eq!(open(), [1, 0, 0], "the home shard on a tie");
-        for _ in 0..3 {
-            connect().await;
         }
-        assert_eq!(open(), [2, 1, 1]);
-        queues[2].open.fetch_sub(1, Ordering::Relaxed);
-        connect().await;
-        assert_eq!(open(), [2, 1, 1], "one ended on the last shard, so it is given the next");
+        doors.iter().map(|door| door.open.load(Ordering::Relaxed)).collect()
+    }
+
+    #[tokio::test]
+    async fn the_emptiest_shard_is_given_the_next() {
+        let (doors, queues): (Vec<_>, Vec<_>) = (0..3).map(|_| door()).unzip();
+        assert_eq!(connect(&doors, 1).await, [1, 0, 0], "the home shard on a tie");
+        assert_eq!(connect(&doors, 3).await, [2, 1, 1]);
+        queues[1].open.fetch_sub(1, Ordering::Relaxed);
+        assert_eq!(connect(&doors, 1).await, [2, 1, 1], "one ended on a shard, so it is given the next");
+    }
+
+    #[tokio::test]
+    async fn among_many_shards_the_home_shard_gets_no_client() {
+        let (doors, _queues): (Vec<_>, Vec<_>) = (0..6).map(|_| door()).unzip();
+        assert_eq!(connect(&doors, 7).await, [0, 1, 1, 1, 2, 2]);
     }
 }

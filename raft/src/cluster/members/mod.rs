@@ -170,6 +170,7 @@ impl Reconciler {
                 home.leader().filter(|id| *id != home.member() && !self.applied.is_removed(*id))
             {
                 self.links.to(leader, Lane::Requests);
+                self.links.for_writes(leader, home.id());
             }
             home.leader_changed_within(Duration::from_secs(60)).await;
         }

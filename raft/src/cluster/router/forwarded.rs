@@ -6,7 +6,7 @@ use engine::log::GroupId;
 
 use super::Router;
 use crate::types::request::{At, LeaseStatus};
-use crate::types::{Command, Error, Response, Result};
+use crate::types::{Command, Error, HOME, Response, Result};
 
 impl Router {
     /// Evaluates a forwarded command in `group`, or in the home group if that is `None`. Returns the result and the applied index.
@@ -17,11 +17,11 @@ impl Router {
         shard: usize,
     ) -> (Result<At<Response>>, u64) {
         let queue_of = |group| self.io.group_queues.get(group).filter(|_| !self.is_cut_off_in(group));
-        let result = match group.map(queue_of) {
-            None => self.evaluate_here(&self.io.home_queue, command.into(), shard).await,
-            Some(Some(queue)) => self.evaluate_here(&queue, command.into(), shard).await,
+        let result = match group.map(|group| (group, queue_of(group))) {
+            None => self.evaluate_here(HOME, &self.io.home_queue, command, shard).await,
+            Some((group, Some(queue))) => self.evaluate_here(group, &queue, command, shard).await,
             // The sender may also know of a group that has not started here yet.
-            Some(None) => Err(Error::NoLeader),
+            Some((_, None)) => Err(Error::NoLeader),
         };
         (result, self.io.applied.index())
     }

@@ -29,15 +29,16 @@ use engine::Engine;
 use engine::log::GroupId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::consensus::{Confirmer, Group, GroupSet};
-use crate::leader::{Queue, ToGroups};
+use crate::leader::{Precompression, Queue, ToGroups};
 use crate::remote::{Remote, forwarded_result};
 use crate::replica::{AppliedState, Availability, HOME_SHARD, Leadership, Lifecycle, Registry};
 use crate::transport::{Lane, Links, Relays, kinds};
 use crate::types::request::At;
-use crate::types::{Command, Error, HOME, Internal, Reply, Request, Response, Result, codec};
+use crate::types::{Command, Error, HOME, Internal, Reply, Response, Result, Settled, codec};
 
 /// Pause before a rejected request is retried, unless the leader changes first.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -57,6 +58,7 @@ pub(crate) struct RouterInputs {
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
     pub(crate) relays: Arc<Relays>,
+    pub(crate) precompression: Arc<Precompression>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) confirmer: Confirmer,
     /// This member's evaluator of the home group.
@@ -153,7 +155,7 @@ impl Router {
             return self.with_timeout(Box::pin(self.submit_to_owner(command, write, shard))).await;
         }
         if self.io.leadership.leads_alone() {
-            let result = self.evaluate_here(&self.io.home_queue, command.clone().into(), shard).await;
+            let result = self.evaluate_here(HOME, &self.io.home_queue, command.clone(), shard).await;
             return if result == Err(Error::NoLeader) && self.io.lifecycle.is_stopping() {
                 Err(Error::Stopped)
             } else {
@@ -177,7 +179,9 @@ impl Router {
     /// # Errors
     /// The reason for its rejection; [`Error::NoLeader`] if this member does not lead; [`Error::Timeout`].
     pub(crate) async fn submit_internal(&self, request: Internal) -> Result<At<Response>> {
-        self.with_timeout(self.evaluate_here(&self.io.home_queue, request.into(), HOME_SHARD)).await
+        let (reply, response) = Reply::channel(HOME_SHARD);
+        self.io.home_queue.send((request.into(), Some(reply))).map_err(|_| Error::NoLeader)?;
+        self.with_timeout(self.settled(response)).await
     }
 
     /// If this member leads `group`, makes it finish its batches in flight and then transfer leadership to `to`.
@@ -210,11 +214,14 @@ impl Router {
     async fn try_home(&self, command: &Command, shard: usize) -> Result<At<Response>> {
         match self.home().leader() {
             Some(leader) if leader == self.home().member() => {
-                self.evaluate_here(&self.io.home_queue, command.clone().into(), shard).await
+                self.evaluate_here(HOME, &self.io.home_queue, command.clone(), shard).await
             }
             // A renewal changes nothing that a read could show, so it need not wait for this member's disk.
             Some(leader) if matches!(command.without_caller(), Command::LeaseRenew(_)) => {
                 self.call_leader(leader, kinds::ASK, command).await?.0
+            }
+            Some(leader) if matches!(command.without_caller(), Command::Write(_) | Command::Across(_)) => {
+                self.forward_write(self.home(), leader, (kinds::ASK, codec::encode(command)), shard).await
             }
             Some(leader) => self.forward(leader, kinds::ASK, command).await,
             None => Err(Error::NoLeader),
@@ -225,10 +232,21 @@ impl Router {
         tokio::time::timeout(self.io.timeout, request).await.unwrap_or(Err(Error::Timeout))
     }
 
-    /// Sends a request to one of this member's evaluators.
-    async fn evaluate_here(&self, queue: &Queue, request: Request, shard: usize) -> Result<At<Response>> {
+    /// Sends a command to this member's evaluator of `group`, and waits for the response.
+    fn evaluate_here(
+        &self,
+        group: GroupId,
+        queue: &Queue,
+        command: Command,
+        shard: usize,
+    ) -> impl Future<Output = Result<At<Response>>> {
         let (reply, response) = Reply::channel(shard);
-        queue.send((request, Some(reply))).map_err(|_| Error::NoLeader)?;
+        self.io.precompression.submit(group, queue, command, reply);
+        self.settled(response)
+    }
+
+    /// Waits for an evaluator's response, and confirms leadership if the response needs that.
+    async fn settled(&self, response: oneshot::Receiver<Settled>) -> Result<At<Response>> {
         // A dropped reply means that the request was never proposed.
         let Ok(settled) = response.await else { return Err(Error::NoLeader) };
         if let Some(term) = settled.confirm

@@ -4,12 +4,14 @@
 //! to the home leader instead if it spans several groups, or names a lease that the group may not use yet
 //! (see `state::groups::openings`). A write that would change nothing is served on this member, as a read.
 
+use bytes::Bytes;
 use engine::log::GroupId;
 
 use super::{RETRY_PAUSE, Router};
+use crate::consensus::Group;
 use crate::eval::{Context, EngineView, Permit, Touched, View, evaluate};
 use crate::remote::forwarded_result;
-use crate::transport::{Lane, Relay, kinds};
+use crate::transport::{Relay, kinds};
 use crate::types::auth::Caller;
 use crate::types::request::{At, Put};
 use crate::types::{Command, Error, HOME, Response, Result, Write, codec};
@@ -96,19 +98,31 @@ impl Router {
                 if self.is_cut_off_in(id) {
                     return Err(Error::NoLeader);
                 }
-                self.evaluate_here(&queue, command.clone().into(), shard).await
+                self.evaluate_here(id, &queue, command.clone(), shard).await
             }
             Some(leader) => {
-                // The link, the state machine and this request may be on three threads.
-                let (link, relay) =
-                    (self.io.links.for_group(leader, Lane::Requests, id), self.io.relays.of(shard));
-                let response = relay.call(link, kinds::ASK_GROUP, vec![codec::encode(&(id, command))]);
-                let (result, index) = forwarded_result(group.unless_deposed(leader, response).await?)?;
-                self.until_index(&relay, index).await;
-                result
+                let request = (kinds::ASK_GROUP, codec::encode(&(id, command)));
+                self.forward_write(&group, leader, request, shard).await
             }
             None => Err(Error::NoLeader),
         }
+    }
+
+    /// Forwards a write, as the kind and body of a peer request, to the leader of `group`. Waits until this
+    /// member has applied the entries that the response depends on.
+    pub(super) async fn forward_write(
+        &self,
+        group: &Group,
+        leader: u64,
+        (kind, body): (u8, Bytes),
+        shard: usize,
+    ) -> Result<At<Response>> {
+        // The link, the state machine and this request may be on three threads.
+        let (link, relay) = (self.io.links.for_writes(leader, group.id()), self.io.relays.of(shard));
+        let response = relay.call(link, kind, vec![body]);
+        let (result, index) = forwarded_result(group.unless_deposed(leader, response).await?)?;
+        self.until_index(&relay, index).await;
+        result
     }
 
     async fn until_index(&self, relay: &Relay, index: u64) {

@@ -74,7 +74,7 @@ impl Publisher {
             self.load.add_writes(&effects.writes);
         }
         effects.add_dictionaries_to(&self.engine);
-        // If a value does not decompress, the engine reports it, and watches get the error when they read the log.
+        // If a dictionary is missing, the engine reports it, and watches get the error when they read the log.
         let events = want_events.then(|| effects.take_events(&self.engine).ok()).flatten();
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
         if effects.dictionaries {

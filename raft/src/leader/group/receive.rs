@@ -9,7 +9,7 @@ use crate::leader::admission::{Demand, Fill};
 use crate::leader::inbox::Queued;
 use crate::state::{Note, SetNote};
 use crate::types::sets::SentRow;
-use crate::types::{Command, Lock, Request, Result, TxnId};
+use crate::types::{Command, Frames, Lock, Request, Result, TxnId};
 
 impl GroupEvaluator {
     /// If `requests` carry moved rows, builds the auth index of writers on another thread. Compression needs that index to decide which
@@ -18,7 +18,7 @@ impl GroupEvaluator {
     /// # Errors
     /// [`crate::Error::Storage`] if that thread has stopped.
     pub(super) async fn prepare_to_receive(&mut self, requests: &[Queued]) -> Result<()> {
-        let has_rows = |(request, _): &Queued| matches!(request, Request::Command(Command::Receive(_, rows)) if !rows.is_empty());
+        let has_rows = |(request, _): &Queued| matches!(request, Request::Command(Command::Receive(_, rows), _) if !rows.is_empty());
         if !requests.iter().any(has_rows) || self.io.applied.auth().read().knows_writers() {
             return Ok(());
         }
@@ -50,17 +50,16 @@ impl GroupEvaluator {
             let modified = rows.iter().map(|row| row.modified).collect();
             encoder.note(&Note::Set(SetNote::Rows { txn, modified }).encode());
             let ops: Vec<Op> = rows.into_iter().map(put).collect();
-            self.io.compression.encode(&mut encoder, &ops, self.io.applied.auth(), None);
+            self.io.compression.encode(&mut encoder, &ops, Frames::default(), self.io.applied.auth(), None);
         }
         Ok(Some(encoder))
     }
 }
 
 fn put(SentRow { key, create, version, lease, value, .. }: SentRow) -> Op {
-    let value_crc = crc32fast::hash(&value);
     Op {
         key,
         old_lease: 0,
-        change: Change::Put { create: Some(create), version, lease, value, value_crc, value_at: 0 },
+        change: Change::Put { create: Some(create), version, lease, value, value_crc: 0, value_at: 0 },
     }
 }

@@ -15,7 +15,7 @@ use super::pending::Dependence;
 use super::writes::Verdict;
 use super::{Backlogged, GroupEvaluator};
 use crate::eval::{Outcome, Touched};
-use crate::leader::inbox::{Queued, expected_bytes, is_abandoned};
+use crate::leader::inbox::{Queued, expected_stored_bytes, is_abandoned};
 use crate::leader::pipeline::BUSY_REQUESTS;
 use crate::leader::terms::BATCH_BYTES;
 use crate::replica::Unnumbered;
@@ -23,7 +23,7 @@ use crate::state::{Latches, Note, Order};
 use crate::types::Error;
 use crate::types::auth::Caller;
 use crate::types::request::At;
-use crate::types::{Command, FormatVersion, Lock, Reply, Request, Response, Result, Settled};
+use crate::types::{Command, FormatVersion, Frames, Lock, Reply, Request, Response, Result, Settled};
 
 /// A batch being built.
 struct GroupBatch {
@@ -47,7 +47,7 @@ impl GroupEvaluator {
         // Keys that are locked, or that an earlier request waits for.
         let mut held = Latches::default();
         self.locks.values().flat_map(|lock| &lock.keys).for_each(|keys| held.take(keys));
-        let encoder = Encoder::new(expected_bytes(requests).min(BATCH_BYTES));
+        let encoder = Encoder::new(expected_stored_bytes(requests).min(BATCH_BYTES));
         let replies = Vec::with_capacity(requests.len());
         let (fill, mut batch) =
             (self.io.admission.fill(), GroupBatch { encoder, replies, originals: Vec::new() });
@@ -58,7 +58,7 @@ impl GroupEvaluator {
             .chain(requests.drain(..).map(|queued| (queued, None)));
         for ((request, reply), barrier) in all.filter(|(queued, _)| !is_abandoned(queued)) {
             // A leadership transfer is handled after the turn, and no other internal request is sent here.
-            let Request::Command(command) = request else { continue };
+            let Request::Command(command, frames) = request else { continue };
             let (caller, write) = match command.split_caller() {
                 (caller, Command::Write(write)) => (caller, write),
                 (_, Command::Lock(lock)) => {
@@ -96,11 +96,14 @@ impl GroupEvaluator {
             let Some(verdict) = verdict else {
                 touched.keys.iter().for_each(|keys| held.take(keys));
                 let barrier = self.lock_queue.block(touched.keys, has_locked_lease, barrier);
-                self.blocked.push(((Command::Write(write).by(caller).into(), Some(reply)), barrier));
+                let request = Request::Command(Command::Write(write).by(caller), frames);
+                self.blocked.push(((request, Some(reply)), barrier));
                 continue;
             };
             match verdict {
-                Ok(Verdict::Propose(outcome)) => self.add(&mut batch, &caller, outcome, reply),
+                Ok(Verdict::Propose(outcome)) => {
+                    self.add(&mut batch, &caller, outcome, frames, reply.returning(write))
+                }
                 Ok(Verdict::Redirect(answer)) => {
                     let result = Ok(At { revision: self.io.engine.revision(), answer });
                     self.responses.push((reply, Settled { result, confirm: None }));
@@ -164,9 +167,16 @@ impl GroupEvaluator {
         Header { fence_term: term, fence_gen: generation, seq, s0_seen, lease_time_ms: 0, wall_time_ms: 0 }
     }
 
-    fn add(&mut self, batch: &mut GroupBatch, caller: &Caller, outcome: Outcome, reply: Reply) {
+    fn add(
+        &mut self,
+        batch: &mut GroupBatch,
+        caller: &Caller,
+        outcome: Outcome,
+        frames: Frames,
+        reply: Reply,
+    ) {
         let Outcome { ops, rows, answer } = outcome;
-        self.io.compression.encode(&mut batch.encoder, &ops, self.io.applied.auth(), Some(caller));
+        self.io.compression.encode(&mut batch.encoder, &ops, frames, self.io.applied.auth(), Some(caller));
         for (op, row) in ops.iter().zip(rows) {
             self.pending.put(self.order.seq + 1, &op.key, row);
         }

@@ -5,11 +5,11 @@ use super::HomeEvaluator;
 use super::batch::{Building, Evaluated};
 use super::machines::LargeDeletion;
 use crate::leader::admission::Fill;
-use crate::leader::inbox::{Queued, expected_bytes, is_abandoned};
+use crate::leader::inbox::{Queued, expected_stored_bytes, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
 use crate::types::auth::Caller;
-use crate::types::{Command, Error, Internal, Reply, Request, Response, Result};
+use crate::types::{Command, Error, Frames, Internal, Reply, Request, Response, Result};
 
 /// Number of key changes after which a batch is full. The byte limit is not enough: a revocation takes a few bytes, but can delete
 /// thousands of keys.
@@ -23,11 +23,13 @@ impl HomeEvaluator {
     pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
         let fill = self.io.admission.fill();
         // No more than is needed: the log keeps the batch in memory for a while.
-        let capacity = expected_bytes(requests).min(BATCH_BYTES);
+        let capacity = expected_stored_bytes(requests).min(BATCH_BYTES);
         let mut batch = self.new_batch(capacity);
         for (request, reply) in requests.drain(..).filter(|queued| !is_abandoned(queued)) {
             match request {
-                Request::Command(command) => self.dispatch(command, reply, fill, &mut batch).await?,
+                Request::Command(command, frames) => {
+                    self.dispatch(command, frames, reply, fill, &mut batch).await?
+                }
                 Request::Internal(request) => self.dispatch_internal(request, reply, &mut batch).await?,
             }
             if batch.encoder.original_len() >= BATCH_BYTES || batch.keys >= BATCH_KEYS_MAX {
@@ -49,7 +51,8 @@ impl HomeEvaluator {
     async fn dispatch(
         &mut self,
         command: Command,
-        reply: Option<Reply>,
+        frames: Frames,
+        mut reply: Option<Reply>,
         fill: Fill,
         batch: &mut Building,
     ) -> Result<()> {
@@ -113,7 +116,10 @@ impl HomeEvaluator {
                     self.blocked.push((Command::Write(write).by(caller).into(), reply));
                     return Ok(());
                 }
-                outcome => outcome.and_then(|outcome| self.add_write(&caller, outcome, batch)),
+                outcome => {
+                    reply = reply.map(|reply| reply.returning(write));
+                    outcome.and_then(|outcome| self.add_write(&caller, outcome, frames, batch))
+                }
             },
             (Ok(()), command) => self.evaluate(&caller, command, batch, &mut notes),
         };
@@ -132,7 +138,9 @@ impl HomeEvaluator {
         let done = |()| Response::Done;
         let response = match command {
             Command::Write(write) => {
-                return self.outcome(&write).and_then(|outcome| self.add_write(caller, outcome, batch));
+                return self
+                    .outcome(&write)
+                    .and_then(|outcome| self.add_write(caller, outcome, Frames::default(), batch));
             }
             Command::LeaseRevoke(id) => return self.revoke_lease(id, batch).map(|()| (Response::Done, true)),
             Command::LeaseGrant(grant) => self.grant_lease(grant, batch, notes),

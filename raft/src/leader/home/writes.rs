@@ -10,7 +10,7 @@ use crate::eval::{Context, EngineView, Layered, Outcome, evaluate};
 use crate::leader::quotas::Previous;
 use crate::types::auth::Caller;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Response, Result, Write};
+use crate::types::{Frames, Response, Result, Write};
 
 impl HomeEvaluator {
     /// Evaluates a write on the newest state, without any effect.
@@ -44,6 +44,7 @@ impl HomeEvaluator {
         &mut self,
         caller: &Caller,
         outcome: Outcome,
+        frames: Frames,
         batch: &mut Building,
     ) -> Result<(Response, bool)> {
         let Outcome { ops, rows, answer: response } = outcome;
@@ -70,7 +71,7 @@ impl HomeEvaluator {
             )?;
         }
         self.revision += 1;
-        self.io.compression.encode(&mut batch.encoder, &ops, self.io.applied.auth(), Some(caller));
+        self.io.compression.encode(&mut batch.encoder, &ops, frames, self.io.applied.auth(), Some(caller));
         for ((op, row), sub) in ops.into_iter().zip(rows).zip(0..) {
             let lease = row.as_ref().map_or(0, |row| row.lease);
             if lease != op.old_lease {

@@ -65,9 +65,11 @@ impl ParkedPolls {
             inner.release(id);
             // The task may be past `after` already.
             match tail.read(after) {
-                Recent::Batches(batches) if !batches.iter().any(|batch| concerns(batch, keys, after)) => {
+                Recent::Batches(batches)
+                    if !batches.iter().any(|batch| concerns(batch.outline(), keys, after)) =>
+                {
                     if inner.polls.is_empty() {
-                        inner.position = batches.last().map_or(after, |batch| batch.last);
+                        inner.position = batches.last().map_or(after, |batch| batch.outline().last);
                         self.first_parked.notify_one();
                     }
                 }
@@ -118,10 +120,10 @@ impl Inner {
             }
             return None;
         };
-        for batch in batches {
+        for batch in batches.iter().map(|batch| batch.outline()) {
             let mut concerned = Vec::new();
             if batch.large.is_some() {
-                let polls = self.polls.iter().filter(|(_, poll)| concerns(&batch, &poll.keys, poll.after));
+                let polls = self.polls.iter().filter(|(_, poll)| concerns(batch, &poll.keys, poll.after));
                 concerned.extend(polls.map(|(id, _)| *id));
             }
             for change in &batch.changes {

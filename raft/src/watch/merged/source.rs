@@ -156,7 +156,15 @@ impl Sources {
     /// revision.
     fn batches_after(&self, after: i64) -> Result<Vec<Arc<Batch>>> {
         if let Recent::Batches(batches) = self.tail.read_first(after, STEP_BATCHES) {
-            return Ok(batches);
+            let mut bytes = 0;
+            let step = batches.iter().take_while(|batch| {
+                let has_room = bytes < STEP_BYTES;
+                bytes += if batch.is_decompressed() { 0 } else { batch.bytes };
+                has_room
+            });
+            if let Some(batches) = step.map(|batch| batch.decompressed(&self.engine)).collect() {
+                return Ok(batches);
+            }
         }
         if after + 1 >= self.applied.compacted()
             && let Some(piece) = self.merged.cache.lock().find(after + 1, after + 1)
