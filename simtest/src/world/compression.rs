@@ -30,6 +30,7 @@ pub(super) struct Progress {
     /// Whether the process has reported yet.
     is_known: bool,
     compressed_bytes: u64,
+    prepared_bytes: u64,
     newest_dictionary: u32,
     dictionaries: u32,
 }
@@ -40,6 +41,7 @@ impl Progress {
         Progress {
             is_known: true,
             compressed_bytes: store.compression_stats().original_bytes,
+            prepared_bytes: store.compression_stats().prepared_bytes,
             newest_dictionary: kept.last().map_or(0, |newest| newest.id()),
             dictionaries: u32::try_from(kept.len()).expect("they are limited"),
         }
@@ -50,6 +52,7 @@ impl Progress {
     pub(super) fn count_since(self, before: Progress, coverage: &mut Coverage) {
         coverage
             .count_many("compressed_bytes", self.compressed_bytes.saturating_sub(before.compressed_bytes));
+        coverage.count_many("precompressed_bytes", self.prepared_bytes.saturating_sub(before.prepared_bytes));
         if !before.is_known {
             coverage.count_if("starts_with_dictionaries", self.dictionaries > 0);
         } else if self.is_known {

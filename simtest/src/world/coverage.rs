@@ -104,8 +104,9 @@ const NOISY_FLOORS: [(&str, u64); 6] = [
 ];
 
 /// Additional minimum counts for worlds with compression. Events are summed over all members.
-const COMPRESSION_FLOORS: [(&str, u64); 4] = [
+const COMPRESSION_FLOORS: [(&str, u64); 5] = [
     ("compressed_bytes", 10_000_000),
+    ("precompressed_bytes", 5_000_000),
     ("dictionaries_added", 1_000),
     ("dictionaries_dropped", 200),
     ("starts_with_dictionaries", 1_000),

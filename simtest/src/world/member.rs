@@ -11,7 +11,7 @@ use std::time::Duration;
 use engine::Engine;
 use engine::disk::Disk;
 use parking_lot::Mutex;
-use raft::{Connection, Dialer, Store};
+use raft::{Connection, Dialer, Spawner, Store};
 use server::flag::{Flag, FlagPole};
 use server::serve::{
     End, Host as Hardware, Keeper, Member, Port as Served, RepairPort, ServeError, Settings, Start as Life,
@@ -28,6 +28,7 @@ use super::noise::Noise;
 use super::plan::Times;
 use super::range_policy;
 use super::sets::Sets;
+use super::shards;
 
 /// How long open connections get to finish at a clean stop, as in the real server.
 const DRAIN: Duration = Duration::from_secs(3);
@@ -114,6 +115,7 @@ pub(super) struct Start {
 struct Tasks {
     wire: Arc<Wire>,
     dice: Mutex<Dice>,
+    spawners: Vec<Spawner>,
 }
 
 impl Hardware for Tasks {
@@ -131,6 +133,10 @@ impl Hardware for Tasks {
             }
         });
         Ok(())
+    }
+
+    fn spawners(&self) -> Vec<Spawner> {
+        self.spawners.clone()
     }
 
     fn step_time(&self) -> Duration {
@@ -155,7 +161,10 @@ pub(super) async fn run(start: Start) {
         sets,
     } = start;
     let policy_dice = || sets_range_policy.then(|| Dice::new(seed).apart(2));
-    let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
+    // The availability phase, which resets the policies, assumes that no task waits for a core.
+    let spawners =
+        shards::spawners(settings.shards_max, (!resets_policies).then(|| Dice::new(seed).apart(4)));
+    let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)), spawners };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
     let accept = |port| {
         let mut accepting = JoinSet::new();

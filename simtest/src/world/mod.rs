@@ -38,6 +38,7 @@ mod remains;
 mod repair;
 mod repairable;
 mod sets;
+mod shards;
 pub mod system;
 mod trace;
 
@@ -350,6 +351,7 @@ impl World {
             settings.dialer = member::dialer(&network, host)
                 .with_replication_factor(settings.dialer.replication_factor())
                 .with_compression(compression::options(plan, host));
+            settings.shards_max = shards::count(plan, host);
             let dice = if host == 1 { dice.apart(3) } else { dice.apart(1_000 + host as u64) };
             let founds = host <= plan.founders();
             Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())
