@@ -57,7 +57,7 @@ Examples:
         #[arg(long)]
         pods: bool,
         #[command(flatten)]
-        look: Look,
+        inspect: InspectArgs,
     },
     /// Reports disruption budgets that can never allow an eviction, and replicated workloads without one
     #[command(after_help = "\
@@ -67,7 +67,7 @@ Also works on manifests that have not been applied, for example in CI:
 Exits with 4 if something blocks drains.")]
     Lint {
         #[command(flatten)]
-        look: Look,
+        inspect: InspectArgs,
     },
     /// Drains a node by evicting its pods, and reports what blocks the drain
     #[command(after_help = "\
@@ -176,7 +176,7 @@ pub(crate) struct FromFlags {
 
 /// Flags that select the cluster to inspect and the output format.
 #[derive(Args)]
-pub(crate) struct Look {
+pub(crate) struct InspectArgs {
     /// Read the cluster state from manifest files or directories (`-` for standard input) instead of the API server
     #[arg(short = 'f', long = "manifests", value_name = "PATH")]
     pub(crate) manifests: Vec<PathBuf>,

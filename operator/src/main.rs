@@ -26,7 +26,7 @@ use operator::{Error, drive};
 use serde::Serialize;
 use tokio::net::TcpListener;
 
-use cli::{Cli, Command, Look, Output};
+use cli::{Cli, Command, InspectArgs, Output};
 
 fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
@@ -83,8 +83,8 @@ impl Outcome {
 
 fn run(command: Command) -> Result<Outcome, Error> {
     match command {
-        Command::Plan { by_hand, policies, max_unavailable, pods, look } => {
-            let mut cluster = read(&look)?;
+        Command::Plan { by_hand, policies, max_unavailable, pods, inspect } => {
+            let mut cluster = read(&inspect)?;
             if !policies.is_empty() {
                 let given = manifests::read(&policies)?;
                 (cluster.policies, cluster.migrations) = (given.policies, given.migrations);
@@ -94,13 +94,14 @@ fn run(command: Command) -> Result<Outcome, Error> {
             {
                 return Err(Error::NoSuchNode(name.clone()));
             }
-            let plan = plan(&cluster, &Question { at: at(&look), by_hand, max_unavailable, may_force: true });
-            print(look.output, &plan, &PlanText { plan: &plan, all_pods: pods });
+            let plan =
+                plan(&cluster, &Question { at: at(&inspect), by_hand, max_unavailable, may_force: true });
+            print(inspect.output, &plan, &PlanText { plan: &plan, all_pods: pods });
             Ok(Outcome::blocked_if(plan.nodes.iter().any(|node| node.turn == Turn::Blocked)))
         }
-        Command::Lint { look } => {
-            let findings = lint(&read(&look)?, at(&look));
-            print(look.output, &findings, &FindingsText(&findings));
+        Command::Lint { inspect } => {
+            let findings = lint(&read(&inspect)?, at(&inspect));
+            print(inspect.output, &findings, &FindingsText(&findings));
             Ok(Outcome::blocked_if(findings.iter().any(|finding| finding.severity == Severity::Blocks)))
         }
         Command::Drain { node, deadline, force, context } => wait_for(async {
@@ -174,16 +175,16 @@ fn documents(objects: &[impl Serialize]) -> String {
     objects.collect::<Vec<_>>().join("---\n")
 }
 
-fn at(look: &Look) -> Timestamp {
-    let now = look.at.unwrap_or_else(Timestamp::now);
+fn at(inspect: &InspectArgs) -> Timestamp {
+    let now = inspect.at.unwrap_or_else(Timestamp::now);
     now.round(Unit::Second).expect("a second is a unit of time")
 }
 
-fn read(look: &Look) -> Result<Cluster, Error> {
-    if !look.manifests.is_empty() {
-        return manifests::read(&look.manifests);
+fn read(inspect: &InspectArgs) -> Result<Cluster, Error> {
+    if !inspect.manifests.is_empty() {
+        return manifests::read(&inspect.manifests);
     }
-    wait_for(async { server::read(&server::connect(look.context.as_deref()).await?).await })
+    wait_for(async { server::read(&server::connect(inspect.context.as_deref()).await?).await })
 }
 
 fn wait_for<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

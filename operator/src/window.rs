@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     /// `open`, or when the window opens.
-    fn look(windows: &str, now: &str) -> String {
+    fn opening_at(windows: &str, now: &str) -> String {
         let windows: Vec<Window> = serde_saphyr::from_str(windows).expect(windows);
         match at(&windows, now.parse().expect(now)) {
             Ok(Opening::Open(limits)) => {
@@ -142,7 +142,7 @@ mod tests {
             let windows = format!("[{{schedule: '0 0 * jun {days}', duration: 1d}}]");
             // 1 June 2026 is a Monday.
             let open: String = ('1'..='7')
-                .filter(|day| look(&windows, &format!("2026-06-0{day}T12:00:00Z")) == "open")
+                .filter(|day| opening_at(&windows, &format!("2026-06-0{day}T12:00:00Z")) == "open")
                 .collect();
             assert_eq!(open, want, "{days}");
         }
@@ -185,7 +185,7 @@ mod tests {
                 "there is no such day",
             ),
         ] {
-            assert_eq!(look(windows, now), want, "{why}: {windows} at {now}");
+            assert_eq!(opening_at(windows, now), want, "{why}: {windows} at {now}");
         }
         for windows in [
             "[{schedule: '0 22 * *', duration: 1h}]",
@@ -194,7 +194,7 @@ mod tests {
             "[{schedule: '0 25 * * *', duration: 1h}]",
             "[{schedule: '0 22 * * *', duration: 1h, timeZone: Europe/Bonn}]",
         ] {
-            assert!(look(windows, "2026-12-17T12:30:00Z").contains("cannot be read"), "{windows}");
+            assert!(opening_at(windows, "2026-12-17T12:30:00Z").contains("cannot be read"), "{windows}");
         }
     }
 }

@@ -290,7 +290,7 @@ async fn arrive(
         && due < end
     {
         clock::sleep_until(begun + due).await;
-        stretches.look(&callers.tally, &callers.seen.delivery, due).await;
+        stretches.end_if_due(&callers.tally, &callers.seen.delivery, due).await;
         if storm_due && due > end / 2 {
             storm_due = false;
             if options.storm == Storm::NotReady {
@@ -322,7 +322,7 @@ async fn arrive(
             callers.tally.in_flight.set(callers.tally.in_flight.get() - 1);
         });
     }
-    stretches.look(&callers.tally, &callers.seen.delivery, end).await;
+    stretches.end_if_due(&callers.tally, &callers.seen.delivery, end).await;
     callers.stop.set(()).expect("a run ends once");
     match storm?.await {
         Ok(Ok(crowd)) => Some(crowd),

@@ -108,7 +108,12 @@ impl Stretches {
 
     /// Ends the current interval if it is due, and prints it to stderr. `now` is relative to the start of the
     /// run, and `events` has the latencies of all events so far.
-    pub(crate) async fn look(&mut self, tally: &Tally, events: &RefCell<Histogram<u64>>, now: Duration) {
+    pub(crate) async fn end_if_due(
+        &mut self,
+        tally: &Tally,
+        events: &RefCell<Histogram<u64>>,
+        now: Duration,
+    ) {
         let Some(length) = self.length.filter(|_| now >= self.due) else { return };
         match self.end(tally, events).await {
             Ok(stretch) => {
@@ -177,7 +182,7 @@ mod tests {
         for (now, writes, reads) in [(second / 2, 3, 1), (second, 2, 0), (2 * second, 4, 2)] {
             (0..writes).for_each(|_| tally.call("put", true, 1000));
             (0..reads).for_each(|_| tally.call("get", false, 1000));
-            stretches.look(&tally, &RefCell::new(latencies()), now).await;
+            stretches.end_if_due(&tally, &RefCell::new(latencies()), now).await;
         }
         let ended = stretches.ended;
         assert_eq!(ended.iter().map(|stretch| stretch.end_seconds).collect::<Vec<_>>(), [1.0, 2.0]);

@@ -37,11 +37,11 @@ impl Controller {
         let failing = failing.filter(|provider| self.drains_failing_at(provider) > 1).collect();
         self.store.mark(|cluster| cluster.failing_providers = failing);
         let steering = self.steer(now);
-        self.metrics.planned(&self.store.look(), &steering.plan, now);
+        self.metrics.planned(&self.store.cached(), &steering.plan, now);
         self.tell_blocked(&steering.plan);
         let mut trouble = None;
         let mut unconfirmed =
-            Some((self.store.look().policies.clone(), self.store.look().migrations.clone()));
+            Some((self.store.cached().policies.clone(), self.store.cached().migrations.clone()));
         let mut changes: Vec<_> = steering
             .changes
             .into_iter()
@@ -73,12 +73,12 @@ impl Controller {
     }
 
     pub(super) fn steer(&self, now: Timestamp) -> Steering {
-        steer_with(&self.store.look(), self.limits, &self.unconfigured(), &self.unsupported_nodes(), now)
+        steer_with(&self.store.cached(), self.limits, &self.unconfigured(), &self.unsupported_nodes(), now)
     }
 
     /// Providers that policies name and the configuration lacks.
     fn unconfigured(&self) -> BTreeSet<String> {
-        let cluster = self.store.look();
+        let cluster = self.store.cached();
         let named = cluster.policies.iter().filter_map(|policy| policy.spec.provider.clone());
         named.filter(|provider| self.lacks_provider(provider)).collect()
     }
@@ -88,7 +88,7 @@ impl Controller {
     }
 
     fn drains_failing_at(&self, provider: &str) -> usize {
-        let (cluster, attempts) = (self.store.look(), self.attempts.borrow());
+        let (cluster, attempts) = (self.store.cached(), self.attempts.borrow());
         let failing = cluster.drains.iter().filter(|drain| {
             drain.status.as_ref().is_some_and(|status| status.provider.as_deref() == Some(provider))
                 && attempts.get(&drain.name_any()).is_some_and(Attempts::has_provider_error)
@@ -98,7 +98,7 @@ impl Controller {
 
     /// Reports the pods that keep drains from starting, once per node and pod.
     fn tell_blocked(&self, plan: &Plan) {
-        let cluster = self.store.look();
+        let cluster = self.store.cached();
         let mut blocking = BTreeSet::new();
         for planned in plan.nodes.iter().filter(|node| node.turn == Turn::Blocked) {
             let node = cluster.nodes.iter().find(|node| node.name == planned.node).expect("it was planned");
@@ -124,7 +124,7 @@ impl Controller {
                 self.note(&drain, *status).await.map(drop)
             }
             Change::Unlock { node, lock } => {
-                let node = self.store.look().nodes.iter().find(|known| known.name == node).cloned();
+                let node = self.store.cached().nodes.iter().find(|known| known.name == node).cloned();
                 match carry_out(&self.client, &node.ok_or(Trouble::Stale)?, &Action::Unlock(lock)).await {
                     Answer::Denied(reason) => Err(Trouble::Denied(reason)),
                     Answer::Failed(reason) => Err(Trouble::Failed(reason)),
@@ -134,7 +134,7 @@ impl Controller {
             }
             Change::Delete { drain } => self.delete(&self.known(&drain)?).await,
             Change::Annotate { node, annotations } => {
-                let node = self.store.look().nodes.iter().find(|known| known.name == node).cloned();
+                let node = self.store.cached().nodes.iter().find(|known| known.name == node).cloned();
                 let node = node.ok_or(Trouble::Stale)?;
                 let annotations: serde_json::Map<String, serde_json::Value> = annotations
                     .into_iter()
@@ -144,7 +144,8 @@ impl Controller {
                 self.answer(patch_node(&self.client, &node, patch)).await
             }
             Change::Policy { name, status } => {
-                let known = self.store.look().policies.iter().find(|known| known.name_any() == name).cloned();
+                let known =
+                    self.store.cached().policies.iter().find(|known| known.name_any() == name).cloned();
                 let mut policy = known.ok_or(Trouble::Stale)?;
                 let new = status.conditions.clone();
                 let old = policy.status.replace(status).unwrap_or_default().conditions;
@@ -155,7 +156,7 @@ impl Controller {
             }
             Change::Migration { name, status } => {
                 let known =
-                    self.store.look().migrations.iter().find(|known| known.name_any() == name).cloned();
+                    self.store.cached().migrations.iter().find(|known| known.name_any() == name).cloned();
                 let mut migration = known.ok_or(Trouble::Stale)?;
                 let new = status.conditions.clone();
                 let old = migration.status.replace(status).unwrap_or_default().conditions;
@@ -168,7 +169,7 @@ impl Controller {
     }
 
     fn known(&self, name: &str) -> Result<NodeDrain, Trouble> {
-        let known = self.store.look().drains.iter().find(|drain| drain.name_any() == name).cloned();
+        let known = self.store.cached().drains.iter().find(|drain| drain.name_any() == name).cloned();
         known.ok_or(Trouble::Stale)
     }
 

@@ -45,7 +45,7 @@ impl Controller {
     pub(super) fn has_deadline(&self, key: &Key) -> bool {
         let Key::Drain(name) = key else { return true };
         self.store
-            .look()
+            .cached()
             .drains
             .iter()
             .any(|drain| drain.name_any() == *name && is_involuntary(&drain.spec.causes))

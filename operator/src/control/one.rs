@@ -28,7 +28,7 @@ const IN_FLIGHT: usize = 16;
 const ENDS_SOON: SignedDuration = SignedDuration::from_secs(120);
 
 /// A drain's current state and its next step.
-struct Look {
+struct Evaluation {
     drain: NodeDrain,
     order: Order,
     step: Step,
@@ -46,19 +46,19 @@ fn is_empty(phase: Phase) -> bool {
 impl Controller {
     pub(super) async fn one(&self, name: &str) -> Work {
         let now = self.now();
-        let Some(mut look) = self.look(name, now) else {
+        let Some(mut evaluation) = self.evaluate(name, now) else {
             return Ok(None);
         };
-        let was = look.drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
-        if look.step.progress.phase != was && is_empty(look.step.progress.phase) {
+        let was = evaluation.drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
+        if evaluation.step.progress.phase != was && is_empty(evaluation.step.progress.phase) {
             // The cache may lag, and any pod still on the node would be killed with its machine.
-            self.read_pods(&look.order.node).await?;
-            match self.look(name, now) {
-                Some(again) => look = again,
+            self.read_pods(&evaluation.order.node).await?;
+            match self.evaluate(name, now) {
+                Some(again) => evaluation = again,
                 None => return Ok(None),
             }
         }
-        let Look { drain, order, step, status, node, not_before } = look;
+        let Evaluation { drain, order, step, status, node, not_before } = evaluation;
         let is_kept = drain.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
         let runs = step.progress.phase.is_running();
         let is_deleted = drain.metadata.deletion_timestamp.is_some();
@@ -110,8 +110,8 @@ impl Controller {
     }
 
     /// Reads a drain's state from the cache, and computes its next step.
-    fn look(&self, name: &str, now: Timestamp) -> Option<Look> {
-        let cluster = self.store.look();
+    fn evaluate(&self, name: &str, now: Timestamp) -> Option<Evaluation> {
+        let cluster = self.store.cached();
         let Some(drain) = cluster.drains.iter().find(|drain| drain.name_any() == name) else {
             self.attempts.borrow_mut().remove(name);
             return None;
@@ -161,7 +161,7 @@ impl Controller {
         let status =
             Stepped { drain, order: &order, step: &step, cluster: &cluster, limits: self.limits, obstacle }
                 .status(now);
-        Some(Look { drain: drain.clone(), order, step, status, node, not_before })
+        Some(Evaluation { drain: drain.clone(), order, step, status, node, not_before })
     }
 
     async fn read_pods(&self, node: &str) -> Result<(), Trouble> {

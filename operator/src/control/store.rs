@@ -45,7 +45,7 @@ pub(super) struct Listed<T> {
 }
 
 impl Store {
-    pub(super) fn look(&self) -> Ref<'_, Cluster> {
+    pub(super) fn cached(&self) -> Ref<'_, Cluster> {
         self.cluster.borrow()
     }
 
@@ -106,7 +106,7 @@ impl Store {
 
     /// All work queue keys: one per drain, and the cluster-wide one.
     pub(super) fn keys(&self) -> Vec<Key> {
-        let cluster = self.look();
+        let cluster = self.cached();
         let drains = cluster.drains.iter().map(|drain| Key::Drain(drain.name_any()));
         drains.chain([Key::All]).collect()
     }
@@ -197,7 +197,7 @@ fn updates_are_ordered_by_version() {
                 _ => store.put(node),
             };
         }
-        assert_eq!(store.look().nodes.first().map(Kept::version), want, "{why}");
+        assert_eq!(store.cached().nodes.first().map(Kept::version), want, "{why}");
     }
 }
 
@@ -213,6 +213,6 @@ fn a_late_event_does_not_revert_an_eviction() {
         store.apply(1, Ok(pod("evicted")));
         store.mark(|cluster| cluster.pods[0].gone_by = Some(jiff::Timestamp::UNIX_EPOCH));
         store.apply(2, Ok(pod(uid)));
-        assert_eq!(store.look().pods[0].gone_by.is_some(), is_terminating, "{uid}");
+        assert_eq!(store.cached().pods[0].gone_by.is_some(), is_terminating, "{uid}");
     }
 }

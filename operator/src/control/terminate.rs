@@ -19,7 +19,7 @@ use crate::provider::{Failure, Request};
 impl Controller {
     /// The nodes that their policy's provider could never terminate, with the reason.
     pub(super) fn unsupported_nodes(&self) -> BTreeMap<String, String> {
-        let cluster = self.store.look();
+        let cluster = self.store.cached();
         let unsupported = cluster.nodes.iter().filter_map(|node| {
             let [policy] = NodePolicy::selecting(&cluster.policies, &node.labels)[..] else { return None };
             let provider = policy.spec.provider.as_ref()?;

@@ -223,7 +223,7 @@ mod tests {
         let follow = follow::<Node>(&client, &store, drop, |_| {});
         // Longer than a list may hang, and shorter than a watch may.
         timeout(Duration::from_secs(25), follow).await.expect_err("it never ends");
-        let names: Vec<String> = store.look().nodes.iter().map(|node| node.name.clone()).collect();
+        let names: Vec<String> = store.cached().nodes.iter().map(|node| node.name.clone()).collect();
         (script.lock().expect("no panic").1.join(" "), names.join(" "))
     }
 

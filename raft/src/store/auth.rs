@@ -79,12 +79,12 @@ impl Store {
         Ok(At { revision, answer })
     }
 
-    async fn users<T>(&self, look: impl FnOnce(&Auth, &Caller) -> Result<T>) -> Result<At<T>> {
+    async fn users<T>(&self, query: impl FnOnce(&Auth, &Caller) -> Result<T>) -> Result<At<T>> {
         if self.caller == Caller::Impostor {
             return Err(Error::InvalidToken);
         }
         self.confirm().await?;
-        let answer = look(&self.parts.applied.auth().read(), &self.caller)?;
+        let answer = query(&self.parts.applied.auth().read(), &self.caller)?;
         Ok(At { revision: self.revision(), answer })
     }
 
@@ -131,7 +131,7 @@ impl Store {
     /// # Errors
     /// [`Error::UserEmpty`], [`Error::InvalidToken`].
     pub fn check_somebody(&self) -> Result<()> {
-        self.look(|permit| permit.auth.check_somebody(permit.caller))
+        self.check_permit(|permit| permit.auth.check_somebody(permit.caller))
     }
 
     /// Checks that the caller has the root role.
@@ -139,7 +139,7 @@ impl Store {
     /// # Errors
     /// [`Error::PermissionDenied`], [`Error::UserNotFound`], and as [`Store::check_somebody`].
     pub fn check_root(&self) -> Result<()> {
-        self.look(|permit| permit.auth.check_root(permit.caller))
+        self.check_permit(|permit| permit.auth.check_root(permit.caller))
     }
 
     /// Whether the caller may read all keys from `key` to `range_end`, as they are in a range request.
@@ -147,16 +147,16 @@ impl Store {
     /// # Errors
     /// [`Error::PermissionDenied`], and as [`Store::check_somebody`].
     pub fn check_read(&self, key: &[u8], range_end: &[u8]) -> Result<()> {
-        self.look(|permit| permit.auth.check_keys(permit.caller, Access::Read, key, range_end))
+        self.check_permit(|permit| permit.auth.check_keys(permit.caller, Access::Read, key, range_end))
     }
 
     pub(super) fn check_txn_read(&self, txn: &Txn) -> Result<()> {
-        self.look(|permit| permit.auth.check_somebody(permit.caller).and_then(|()| permit.txn(txn)))
+        self.check_permit(|permit| permit.auth.check_somebody(permit.caller).and_then(|()| permit.txn(txn)))
     }
 
     /// Checks that the caller may read the lease's attached keys, before they are returned.
     pub(super) fn check_keys_of(&self, lease: &LeaseStatus) -> Result<()> {
-        self.look(|permit| {
+        self.check_permit(|permit| {
             let is_root = permit.auth.check_root(permit.caller).is_ok();
             let mut keys = lease.keys.iter().filter(|_| !is_root);
             keys.try_for_each(|key| permit.auth.check_keys(permit.caller, Access::Read, key, b""))
@@ -165,14 +165,14 @@ impl Store {
 
     /// Checks that the caller may read the keys attached to `leases`.
     pub(super) fn check_leases(&self, leases: &[i64]) -> Result<()> {
-        self.look(|permit| {
+        self.check_permit(|permit| {
             permit.auth.check_somebody(permit.caller)?;
             leases.iter().try_for_each(|lease| permit.lease(Access::Read, *lease))
         })
     }
 
     /// Runs a permission check. Costs two atomic loads while authentication is disabled.
-    fn look(&self, check: impl FnOnce(Permit<'_>) -> Result<()>) -> Result<()> {
+    fn check_permit(&self, check: impl FnOnce(Permit<'_>) -> Result<()>) -> Result<()> {
         if self.caller == Caller::Member {
             return Ok(());
         }

@@ -254,7 +254,7 @@ impl Waiting {
 }
 
 /// The pending requests by ID, each with its send time and response channel.
-type Asked = Mutex<BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>>;
+type PendingRequests = Mutex<BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>>;
 
 /// A connection after the handshake, and the handshake's round-trip time.
 type Greeted = (Box<dyn Connection>, Duration);
@@ -293,13 +293,13 @@ impl Keeper {
                     tracing::info!(peer = %format_args!("{:x}", self.to), "connected to peer");
                     pause = PAUSES.0;
                     counts.logged.lock().clear();
-                    let asked = Asked::default();
+                    let outstanding = PendingRequests::default();
                     connected.send_replace(Some(Instant::now()));
-                    let ended = self.converse(connection, &mut waiting, &asked, &counts).await;
+                    let ended = self.converse(connection, &mut waiting, &outstanding, &counts).await;
                     connected.send_replace(None);
-                    let asked = std::mem::take(&mut *asked.lock());
-                    counts.failures.fetch_add(asked.len() as u64, Ordering::Relaxed);
-                    for (_, (_, answer)) in asked {
+                    let outstanding = std::mem::take(&mut *outstanding.lock());
+                    counts.failures.fetch_add(outstanding.len() as u64, Ordering::Relaxed);
+                    for (_, (_, answer)) in outstanding {
                         let _ = answer.send(Err(CallError::Unanswered));
                     }
                     match ended {
@@ -392,7 +392,7 @@ impl Keeper {
         &self,
         (connection, round_trip): Greeted,
         waiting: &mut Waiting,
-        asked: &Asked,
+        outstanding: &PendingRequests,
         counts: &Counts,
     ) -> io::Result<()> {
         let (reader, mut writer) = tokio::io::split(connection);
@@ -420,7 +420,7 @@ impl Keeper {
                     }
                     () = probes.next() => {
                         let was_used = !std::mem::replace(&mut is_idle, true) && self.lane == Lane::Control;
-                        if was_used || !asked.lock().is_empty() {
+                        if was_used || !outstanding.lock().is_empty() {
                             continue;
                         }
                         // Every release serves this kind, and at no cost.
@@ -431,8 +431,8 @@ impl Keeper {
                 };
                 {
                     let now = Instant::now();
-                    let mut asked = asked.lock();
-                    let was_idle = asked.is_empty();
+                    let mut outstanding = outstanding.lock();
+                    let was_idle = outstanding.is_empty();
                     // Skip requests whose callers have stopped waiting.
                     calls.retain(|call| !call.answer.as_ref().is_some_and(oneshot::Sender::is_closed));
                     counts.requests(self.lane).fetch_add(calls.len() as u64, Ordering::Relaxed);
@@ -442,10 +442,10 @@ impl Keeper {
                             continue;
                         };
                         outgoing.push(next_id, call.kind, &call.body);
-                        asked.insert(next_id, (now, answer));
+                        outstanding.insert(next_id, (now, answer));
                         next_id += 1;
                     }
-                    if was_idle && !asked.is_empty() {
+                    if was_idle && !outstanding.is_empty() {
                         began_to_wait.notify_one();
                     }
                 }
@@ -455,15 +455,15 @@ impl Keeper {
         let reading = async {
             let mut incoming = Incoming::new(reader);
             // Runs while there are requests; an idle connection costs nothing.
-            let mut look = tokio::time::interval(self.silence / 4);
+            let mut ticker = tokio::time::interval(self.silence / 4);
             // After this process was paused, read the data that has arrived before timing out.
-            look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let (mut silent, mut slow) = (0, 0);
             let extra = (2 * round_trip).min(EXTRA_SILENCE_MAX);
-            let silent_max = 4 + extra.as_nanos() / look.period().as_nanos();
+            let silent_max = 4 + extra.as_nanos() / ticker.period().as_nanos();
             let mut control_ended = std::pin::pin!(control_ended);
             loop {
-                let is_waiting = !asked.lock().is_empty();
+                let is_waiting = !outstanding.lock().is_empty();
                 tokio::select! {
                     biased;
                     frame = incoming.more() => {
@@ -474,7 +474,7 @@ impl Keeper {
                         if frame.kind == ALIVE {
                             continue;
                         }
-                        let Some((since, answer)) = asked.lock().remove(&frame.id) else {
+                        let Some((since, answer)) = outstanding.lock().remove(&frame.id) else {
                             return Err(invalid("response to an unknown request"));
                         };
                         if self.lane == Lane::Control {
@@ -486,10 +486,10 @@ impl Keeper {
                         let _ = answer.send(Ok(frame.body));
                     }
                     () = began_to_wait.notified() => {
-                        look.reset();
+                        ticker.reset();
                         silent = 0;
                     }
-                    _ = look.tick(), if is_waiting => {
+                    _ = ticker.tick(), if is_waiting => {
                         silent += 1;
                         if silent >= silent_max {
                             return Err(io::ErrorKind::TimedOut.into());

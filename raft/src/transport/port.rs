@@ -105,8 +105,8 @@ impl Admitted {
             let mut incoming = Incoming::new(reader);
             let (mut under_way, mut under_way_bytes) = (FuturesUnordered::new(), 0);
             // Runs while there are requests; an idle connection costs nothing.
-            let mut look = tokio::time::interval(silence / 4);
-            look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut ticker = tokio::time::interval(silence / 4);
+            ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 // A large request can take long to arrive, and its sender receives nothing else meanwhile.
                 let is_busy = !under_way.is_empty() || !incoming.is_drained();
@@ -123,7 +123,7 @@ impl Admitted {
                     {
                         let frame = frame?;
                         if !is_busy {
-                            look.reset();
+                            ticker.reset();
                         }
                         let Some(frame) = frame else { continue };
                         counts.received.fetch_add(frame.bytes(), Ordering::Relaxed);
@@ -133,7 +133,7 @@ impl Admitted {
                         // An async block would hold the large future twice.
                         under_way.push(answer(from, kind, body).map(move |response| (id, len, response)));
                     }
-                    _ = look.tick(), if is_busy => {
+                    _ = ticker.tick(), if is_busy => {
                         // If responses are queued, they serve as the keepalive.
                         let _ = answers.try_send((0, ALIVE, Vec::new()));
                     }

@@ -70,7 +70,7 @@ impl EventPieces {
     /// # Errors
     /// [`Error::Compacted`] if the log no longer has them, [`Error::SetUnavailable`], [`Error::Storage`].
     pub async fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
-        let events = self.look(bytes_max).await?;
+        let events = self.read_events(bytes_max).await?;
         let count = events.as_ref().map_or(0, Vec::len);
         // Changes in memory were counted when they were queued.
         if !matches!(self.change, Large::Previous { .. }) {
@@ -79,7 +79,7 @@ impl EventPieces {
         Ok(events)
     }
 
-    async fn look(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
+    async fn read_events(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
         loop {
             let events = self.step(bytes_max).await?;
             tokio::task::yield_now().await;
@@ -95,7 +95,7 @@ impl EventPieces {
     /// As [`EventPieces::next`].
     pub async fn measure(&self, size: impl Fn(Event) -> usize) -> Result<u64> {
         let (mut ahead, mut sum) = (self.clone(), 0);
-        while let Some(events) = ahead.look(READ_BYTES).await? {
+        while let Some(events) = ahead.read_events(READ_BYTES).await? {
             sum += events.into_iter().map(|event| size(event) as u64).sum::<u64>();
         }
         Ok(sum)

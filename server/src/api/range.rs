@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use super::call::Call;
 use super::read_ahead::ReadAhead;
 use super::rows::{self, Begun, Failure, Form, Piece, Rest};
-use super::unary::{Answered, Asked, Received, Reply, Until, Whole};
+use super::unary::{AdmittedRequest, Answered, Received, Reply, Until, Whole};
 use super::{Context, framing, translate};
 use crate::metrics::grpc::Method;
 use crate::protocol::error::{Refusal, status};
@@ -38,7 +38,7 @@ pub(super) async fn answer<B: Received>(
     client: Client,
 ) -> Answered {
     Ok(match receive(&context, Method::KvRange, request, largest).await {
-        Ok(Asked { request, extensions, mut reply }) => {
+        Ok(AdmittedRequest { request, extensions, mut reply }) => {
             let mut store = context.store_for(&extensions, client);
             reply.call.account(&mut store, &request);
             let range = translate::range(request);
@@ -67,7 +67,7 @@ pub(super) async fn answer_stream<B: Received>(
     client: Client,
 ) -> Answered {
     Ok(match receive(&context, Method::KvRangeStream, request, largest).await {
-        Ok(Asked { request, extensions, mut reply }) => {
+        Ok(AdmittedRequest { request, extensions, mut reply }) => {
             let mut store = context.store_for(&extensions, client);
             reply.call.account(&mut store, &request);
             let read = store.range_stream(translate::range(request)).await;
@@ -78,21 +78,21 @@ pub(super) async fn answer_stream<B: Received>(
     })
 }
 
-/// Receives a range request with [`Asked::receive`], and rejects it if it is linearizable and this member is a learner.
+/// Receives a range request with [`AdmittedRequest::receive`], and rejects it if it is linearizable and this member is a learner.
 async fn receive<B: Received>(
     context: &Context,
     method: Method,
     request: Request<B>,
     largest: usize,
-) -> Result<Asked<RangeRequest>, Status> {
-    let asked: Asked<RangeRequest> =
-        Asked::receive(context, method, request, largest, Until::Message).await?;
-    if !asked.request.serializable && context.store.is_learner() {
+) -> Result<AdmittedRequest<RangeRequest>, Status> {
+    let admitted: AdmittedRequest<RangeRequest> =
+        AdmittedRequest::receive(context, method, request, largest, Until::Message).await?;
+    if !admitted.request.serializable && context.store.is_learner() {
         let refusal = Refusal::NotForLearner;
-        asked.reply.call.end(refusal.code());
+        admitted.reply.call.end(refusal.code());
         return Err(refusal.into());
     }
-    Ok(asked)
+    Ok(admitted)
 }
 
 /// Responds with the result of `read`. The first message has up to `chunk_rows` rows.

@@ -59,8 +59,8 @@ pub(super) async fn answer<M: Unary, B: Received>(
     largest: usize,
     client: Client,
 ) -> Answered {
-    Ok(match Asked::<M>::receive(&context, M::METHOD, request, largest, Until::End).await {
-        Ok(Asked { request, extensions, mut reply }) => {
+    Ok(match AdmittedRequest::<M>::receive(&context, M::METHOD, request, largest, Until::End).await {
+        Ok(AdmittedRequest { request, extensions, mut reply }) => {
             let mut store = context.store_for(&extensions, client);
             reply.call.account(&mut store, &request);
             reply.with(request.answer(&context, &store).await)
@@ -79,13 +79,13 @@ pub(super) enum Until {
 }
 
 /// A request that was admitted.
-pub(super) struct Asked<M> {
+pub(super) struct AdmittedRequest<M> {
     pub(super) request: M,
     pub(super) extensions: Extensions,
     pub(super) reply: Reply,
 }
 
-impl<M: Message + Default + 'static> Asked<M> {
+impl<M: Message + Default + 'static> AdmittedRequest<M> {
     /// Receives a request for `method`, of up to `largest` bytes.
     ///
     /// # Errors
@@ -101,7 +101,7 @@ impl<M: Message + Default + 'static> Asked<M> {
         let compression = call::compression(&head.headers)?;
         let request = message(body, compression, largest, until).await?;
         let call = context.begin(method, &MetadataMap::from_headers(head.headers))?;
-        Ok(Asked { request, extensions: head.extensions, reply: Reply { call, compression } })
+        Ok(AdmittedRequest { request, extensions: head.extensions, reply: Reply { call, compression } })
     }
 }
 

@@ -89,7 +89,7 @@ pub(super) fn for_clients(
             ),
         });
     }
-    let asked = Asked {
+    let port_flags = PortFlags {
         audience: Audience::Clients,
         certificate: ("cert-file", &security.cert_file),
         key: ("key-file", &security.key_file),
@@ -106,7 +106,7 @@ pub(super) fn for_clients(
         hosts: hosts(clients.iter().copied().chain(metrics).chain(status)),
         years: years(flags, given)?,
     };
-    asked.settings(protocol(flags, given)?, own, given, notices).map(Some)
+    port_flags.settings(protocol(flags, given)?, own, given, notices).map(Some)
 }
 
 /// Validates `--listen-status-urls`. The status page shows key names, so it must not bypass the client port's certificates.
@@ -192,7 +192,7 @@ fn peer_settings(
     notices: &mut Vec<Notice>,
 ) -> Result<TlsSettings, ConfigError> {
     let security = &flags.security;
-    let asked = Asked {
+    let port_flags = PortFlags {
         audience: Audience::Peers,
         certificate: ("peer-cert-file", &security.peer_cert_file),
         key: ("peer-key-file", &security.peer_key_file),
@@ -209,7 +209,7 @@ fn peer_settings(
         hosts: hosts(listeners.iter()),
         years: years(flags, given)?,
     };
-    let mut settings = asked.settings(protocol(flags, given)?, own, given, notices)?;
+    let mut settings = port_flags.settings(protocol(flags, given)?, own, given, notices)?;
     let warning = match (&settings.certificate, &settings.trusted_ca, flags.own.peer_insecure_accept_any.0) {
         (Certificate::Own { .. }, Some(_), _) => {
             return Err(ConfigError::Unsupported {
@@ -272,7 +272,7 @@ fn warn_of_unenforced<'a>(
 }
 
 /// The TLS flags of one port, each with its flag name for error messages.
-struct Asked<'a> {
+struct PortFlags<'a> {
     audience: Audience,
     certificate: (&'static str, &'a str),
     key: (&'static str, &'a str),
@@ -286,7 +286,7 @@ struct Asked<'a> {
     checks_origin: bool,
 }
 
-impl Asked<'_> {
+impl PortFlags<'_> {
     /// Builds the port's TLS settings. Uses `own` as the certificate if the flags name no certificate and key files.
     fn settings(
         &self,

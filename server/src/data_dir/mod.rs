@@ -1,7 +1,7 @@
 //! Checks, locks and creates the data directory before the store opens it.
 //!
 //! INVARIANTS
-//! * [`look`] is read-only, so a start that it rejects leaves no trace.
+//! * [`validate`] is read-only, so a start that it rejects leaves no trace.
 //! * [`take_existing`] creates nothing: a directory that was never used has no lock file, so no process can
 //!   hold it.
 //! * Only [`make`] creates anything. It is called last, after all other checks have passed.
@@ -86,7 +86,7 @@ fn is_ours(name: &str) -> bool {
 ///
 /// # Errors
 /// [`ServeError::Config`] naming the directory and its contents; [`ServeError::DataDir`] if it cannot be read.
-pub(crate) fn look(path: &Path) -> Result<(), ServeError> {
+pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -214,7 +214,7 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
         clear(path).map_err(|error| failed(path, &error))?;
         drop(held);
     }
-    look(path)?;
+    validate(path)?;
     let is_something = |entry: std::io::Result<std::fs::DirEntry>| {
         entry.is_ok_and(|entry| entry.file_name() != LOCK && is_ours(&entry.file_name().to_string_lossy()))
     };
@@ -346,21 +346,21 @@ mod tests {
         std::fs::create_dir(dir.path().join("lost+found")).expect("made");
         drop(make_new(dir.path()).expect("the root of a file system is empty"));
         std::fs::write(dir.path().join(MANIFEST_POINTER), "").expect("written");
-        let error = look(dir.path()).expect_err("it looks like a first start").to_string();
+        let error = validate(dir.path()).expect_err("it looks like a first start").to_string();
         assert!(error.contains("interrupted"), "{error}");
         std::fs::write(dir.path().join("config"), "").expect("written");
         let again = make_new(dir.path()).expect("it begins anew");
         assert!(dir.path().join("config").exists(), "a launcher's file stays");
         assert!(!dir.path().join(MANIFEST_POINTER).exists());
         finish_new(&again).expect("ended");
-        look(dir.path()).expect("nothing is left");
+        validate(dir.path()).expect("nothing is left");
     }
 
     #[test]
     fn only_making_makes_anything() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("a").join("b");
-        look(&path).expect("nothing is nobody's");
+        validate(&path).expect("nothing is nobody's");
         assert!(take_existing(&path).expect("nothing to take").is_none());
         assert!(!dir.path().join("a").exists(), "looking makes nothing");
         let held = make(&path).expect("made");
@@ -370,6 +370,6 @@ mod tests {
         assert!(take_existing(&path).expect("free again").is_some());
         let file = dir.path().join("file");
         std::fs::write(&file, "text").expect("written");
-        assert!(matches!(look(&file), Err(ServeError::DataDir { .. })), "a file is no directory");
+        assert!(matches!(validate(&file), Err(ServeError::DataDir { .. })), "a file is no directory");
     }
 }

@@ -230,8 +230,8 @@ async fn one_check(
     match all.iter().find(|check| check.name() == name) {
         // A request for a single check cannot exclude it.
         Some(check) => {
-            let asked = Asked { kind, path: &format!("/{kind}/{name}"), query: &Query::new(query) };
-            run(view, &asked, &[*check], method).await
+            let probe = HealthRequest { kind, path: &format!("/{kind}/{name}"), query: &Query::new(query) };
+            run(view, &probe, &[*check], method).await
         }
         None => not_found_page(),
     }
@@ -247,18 +247,18 @@ async fn checks(view: &View, kind: &str, all: &[Check], query: Option<String>, m
     if !missing.is_empty() {
         tracing::warn!("missing-health-checks" = missing.join(","), "some health checks cannot be excluded");
     }
-    run(view, &Asked { kind, path: &format!("/{kind}"), query: &query }, &wanted, method).await
+    run(view, &HealthRequest { kind, path: &format!("/{kind}"), query: &query }, &wanted, method).await
 }
 
 /// A health request: the kind of checks, the path as etcd logs it, and the query.
-struct Asked<'a> {
+struct HealthRequest<'a> {
     kind: &'a str,
     path: &'a str,
     query: &'a Query,
 }
 
-async fn run(view: &View, asked: &Asked<'_>, wanted: &[Check], method: &Method) -> Response {
-    let Asked { kind, path, query } = *asked;
+async fn run(view: &View, probe: &HealthRequest<'_>, wanted: &[Check], method: &Method) -> Response {
+    let HealthRequest { kind, path, query } = *probe;
     if let Some(refused) = refuse_method(method) {
         tracing::warn!(path, "status-code" = METHOD_NOT_ALLOWED, "Health request error");
         return refused;

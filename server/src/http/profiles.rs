@@ -41,13 +41,13 @@ pub(super) fn router() -> Router {
 }
 
 #[derive(Debug, Deserialize)]
-struct Asked {
+struct ProfileParams {
     seconds: Option<u64>,
 }
 
 /// Profiles the whole process for the requested time. Only one profile can run at a time.
-async fn profile(Query(asked): Query<Asked>) -> Response {
-    let seconds = asked.seconds.filter(|seconds| *seconds > 0).unwrap_or(SECONDS_DEFAULT);
+async fn profile(Query(params): Query<ProfileParams>) -> Response {
+    let seconds = params.seconds.filter(|seconds| *seconds > 0).unwrap_or(SECONDS_DEFAULT);
     if seconds > SECONDS_MAX {
         return error(StatusCode::BAD_REQUEST, &format!("profile duration exceeds {SECONDS_MAX} s"));
     }

@@ -34,12 +34,12 @@ pub(crate) struct Placement {
     began: Instant,
     /// When the load is next sampled, in milliseconds since `began`.
     due_ms: AtomicU64,
-    last: Mutex<Look>,
+    last: Mutex<Sample>,
 }
 
 /// A sample of all threads' cumulative work. `at` is the time since the placement was created.
 #[derive(Debug)]
-struct Look {
+struct Sample {
     at: Duration,
     threads: Vec<Worked>,
 }
@@ -56,7 +56,7 @@ struct Worked {
 impl Placement {
     /// Creates the placement for the shards with these runtimes. They start packed.
     pub(crate) fn new(runtimes: Vec<Handle>) -> Self {
-        let last = Mutex::new(Look::new(Duration::ZERO, &runtimes));
+        let last = Mutex::new(Sample::new(Duration::ZERO, &runtimes));
         let (is_spread, due_ms) = (AtomicBool::new(false), AtomicU64::new(0));
         Placement { runtimes, is_spread, began: Instant::now(), due_ms, last }
     }
@@ -74,9 +74,9 @@ impl Placement {
             // Another thread may be sampling.
             && let Some(mut last) = self.last.try_lock()
         {
-            let look = Look::new(at, &self.runtimes);
-            if let Some(is_spread) = decide(self.is_spread.load(Ordering::Relaxed), &last, &look) {
-                *last = look;
+            let sample = Sample::new(at, &self.runtimes);
+            if let Some(is_spread) = decide(self.is_spread.load(Ordering::Relaxed), &last, &sample) {
+                *last = sample;
                 self.set(is_spread, at);
             }
         }
@@ -95,13 +95,13 @@ impl Placement {
     }
 }
 
-impl Look {
-    fn new(at: Duration, runtimes: &[Handle]) -> Look {
+impl Sample {
+    fn new(at: Duration, runtimes: &[Handle]) -> Sample {
         let threads = runtimes.iter().map(Handle::metrics).map(|metrics| Worked {
             busy: metrics.worker_total_busy_duration(0),
             turns: metrics.worker_park_unpark_count(0),
         });
-        Look { at, threads: threads.collect() }
+        Sample { at, threads: threads.collect() }
     }
 }
 
@@ -110,7 +110,7 @@ fn rule(is_spread: bool) -> (f64, Duration) {
 }
 
 /// Whether shards should be spread; `None` if the two samples are too close in time to decide.
-fn decide(is_spread: bool, before: &Look, now: &Look) -> Option<bool> {
+fn decide(is_spread: bool, before: &Sample, now: &Sample) -> Option<bool> {
     let ((share, time), passed) = (rule(is_spread), now.at.saturating_sub(before.at));
     let busy = before.threads.iter().zip(&now.threads).map(|(before, now)| {
         let never_slept = now.turns == before.turns && now.turns.is_multiple_of(2);
@@ -125,21 +125,21 @@ mod tests {
 
     #[test]
     fn shards_are_spread_soon_and_packed_late() {
-        let look = |at_ms, busy_ms, turns| {
+        let sample = |at_ms, busy_ms, turns| {
             let asleep = Worked { busy: Duration::ZERO, turns: 1 };
             let threads = vec![Worked { busy: Duration::from_millis(busy_ms), turns }, asleep];
-            Look { at: Duration::from_millis(at_ms), threads }
+            Sample { at: Duration::from_millis(at_ms), threads }
         };
         for (is_spread, now, want, why) in [
-            (false, look(5, 5, 2), None, "one long request says nothing"),
-            (false, look(30, 29, 2), Some(true), "no time to spare"),
-            (false, look(1000, 700, 2), Some(false), "between the two bounds all stays"),
-            (true, look(1000, 700, 2), Some(true), "either way"),
-            (true, look(100, 0, 2), None, "a pause says nothing"),
-            (true, look(300, 100, 2), Some(false), "one thread can do it"),
-            (true, look(300, 0, 0), Some(true), "it is too busy to tell how busy it is"),
+            (false, sample(5, 5, 2), None, "one long request says nothing"),
+            (false, sample(30, 29, 2), Some(true), "no time to spare"),
+            (false, sample(1000, 700, 2), Some(false), "between the two bounds all stays"),
+            (true, sample(1000, 700, 2), Some(true), "either way"),
+            (true, sample(100, 0, 2), None, "a pause says nothing"),
+            (true, sample(300, 100, 2), Some(false), "one thread can do it"),
+            (true, sample(300, 0, 0), Some(true), "it is too busy to tell how busy it is"),
         ] {
-            assert_eq!(decide(is_spread, &look(0, 0, 0), &now), want, "{why}");
+            assert_eq!(decide(is_spread, &sample(0, 0, 0), &now), want, "{why}");
         }
     }
 }

@@ -21,7 +21,7 @@ use super::member::threads::Threads;
 use super::member::{self, Member};
 use super::request::front::Surface;
 use super::request::unread;
-use super::shard::{self, Arrival, Door};
+use super::shard::{self, Arrival, ShardSender};
 use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
 use super::startup::once::{Force, OneTime};
 use super::startup::switch::{self, Switch};
@@ -135,7 +135,7 @@ async fn serve(
             () = stopped.raised() => return Ok(End::Over),
         };
     }
-    look(&settings)?;
+    preflight(&settings)?;
     if !data_dir::has_member(&settings.data_dir)
         && auto_join.is_none()
         && let Ok(origin) = settings.bootstrap.clone()
@@ -329,14 +329,14 @@ async fn serve_all(
         tls.keep()?;
     }
     budget.store_opened();
-    let (home_door, arrivals) = shard::door();
-    let mut doors = vec![home_door];
+    let (home_sender, arrivals) = shard::connection_queue();
+    let mut senders = vec![home_sender];
     let mut shards = Vec::new();
     for (executor, runtime) in threads.for_clients() {
-        let (door, arrivals) = arrivals.next_door();
+        let (sender, arrivals) = arrivals.next_queue();
         let member = member.new_shard(&settings.listen, executor.clone());
         let served = shard::serve(&member, arrivals, settings.release_memory);
-        doors.push(door);
+        senders.push(sender);
         shards.push(runtime.spawn(async move {
             served.await;
             executor.end();
@@ -348,15 +348,15 @@ async fn serve_all(
     let (for_peers, for_clients): (Vec<_>, Vec<_>) =
         listeners.into_iter().partition(|listener| listener.surface == Surface::Peer);
     // Others must reach this member before it can serve. The home shard takes their connections, and passes on those of other groups.
-    let ((late_door, late_arrivals), drained) = (shard::door(), FlagPole::new());
+    let ((late_sender, late_arrivals), drained) = (shard::connection_queue(), FlagPole::new());
     let mut peer_tasks = JoinSet::new();
     peer_tasks.spawn(shard::serve_until(&member, late_arrivals, drained.flag()));
     for listener in for_peers {
         announce(&listener);
         let usual =
-            accept(Arc::clone(&listener), giving(&doors[..1]), Arc::clone(&budget), member.stopping());
+            accept(Arc::clone(&listener), giving(&senders[..1]), Arc::clone(&budget), member.stopping());
         let late =
-            accept(listener, giving(std::slice::from_ref(&late_door)), Arc::clone(&budget), drained.flag());
+            accept(listener, giving(std::slice::from_ref(&late_sender)), Arc::clone(&budget), drained.flag());
         peer_tasks.spawn(async move {
             usual.await;
             late.await;
@@ -366,7 +366,7 @@ async fn serve_all(
     has_member.set(true);
     for listener in for_clients {
         announce(&listener);
-        tokio::spawn(accept(listener, giving(&doors), Arc::clone(&budget), member.stopping()));
+        tokio::spawn(accept(listener, giving(&senders), Arc::clone(&budget), member.stopping()));
     }
     let (cluster_id, member_id) = member.ids();
     tracing::info!(
@@ -427,8 +427,8 @@ fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
 }
 
 /// Runs the startup checks that change nothing on disk.
-fn look(settings: &Settings) -> Result<(), ServeError> {
-    data_dir::look(&settings.data_dir)?;
+fn preflight(settings: &Settings) -> Result<(), ServeError> {
+    data_dir::validate(&settings.data_dir)?;
     match &settings.bootstrap {
         Err(reason) if !data_dir::has_member(&settings.data_dir) => Err(not_new(settings, reason.clone())),
         _ => Ok(()),
@@ -514,8 +514,8 @@ async fn accept(listener: Arc<Listener>, give: impl Fn(Arrival), budget: Arc<Bud
     }
 }
 
-/// Returns a function that distributes connections among the shards behind `doors`.
-fn giving(doors: &[Door]) -> impl Fn(Arrival) + use<> {
-    let doors = doors.to_vec();
-    move |arrival| shard::give(&doors, arrival)
+/// Returns a function that distributes connections among the shards behind `senders`.
+fn giving(senders: &[ShardSender]) -> impl Fn(Arrival) + use<> {
+    let senders = senders.to_vec();
+    move |arrival| shard::give(&senders, arrival)
 }

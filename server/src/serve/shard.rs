@@ -42,13 +42,13 @@ pub(super) struct Arrival {
 
 /// The sending side of a shard's connection queue. The queue is bounded by the process's file descriptor limit.
 #[derive(Debug, Clone)]
-pub(super) struct Door {
+pub(super) struct ShardSender {
     arrivals: mpsc::UnboundedSender<Arrival>,
     /// Connections that were assigned to the shard and have not closed.
     open: Arc<AtomicUsize>,
 }
 
-/// The receiving side of a shard's connection queue; see [`Door`].
+/// The receiving side of a shard's connection queue; see [`ShardSender`].
 pub(super) struct Arrivals {
     queue: mpsc::UnboundedReceiver<Arrival>,
     open: Arc<AtomicUsize>,
@@ -60,32 +60,32 @@ pub(super) struct Arrivals {
 
 impl Arrivals {
     /// Creates the connection queue of another shard. `self` must belong to the home shard.
-    pub(super) fn next_door(&self) -> (Door, Arrivals) {
-        let (door, arrivals) = door();
-        (door, Arrivals { home: Some(Arc::clone(&self.departed)), ..arrivals })
+    pub(super) fn next_queue(&self) -> (ShardSender, Arrivals) {
+        let (sender, arrivals) = connection_queue();
+        (sender, Arrivals { home: Some(Arc::clone(&self.departed)), ..arrivals })
     }
 }
 
 /// Creates the connection queue of a home shard.
-pub(super) fn door() -> (Door, Arrivals) {
+pub(super) fn connection_queue() -> (ShardSender, Arrivals) {
     let (arrivals, queue) = mpsc::unbounded_channel();
     let open = Arc::new(AtomicUsize::new(0));
     (
-        Door { arrivals, open: Arc::clone(&open) },
+        ShardSender { arrivals, open: Arc::clone(&open) },
         Arrivals { queue, open, departed: Arc::default(), home: None },
     )
 }
 
 /// Assigns a connection to the shard with the fewest open connections. A tie goes to the home shard, which is
 /// first and has the shortest request path, and then to the last, since raft groups take the first ones.
-pub(super) fn give(doors: &[Door], arrival: Arrival) {
-    let home = doors.first().filter(|_| doors.len() < RESERVED_HOME_SHARDS_MIN);
-    let candidates = home.into_iter().chain(doors.iter().skip(1).rev());
-    let emptiest = candidates.min_by_key(|door| door.open.load(Ordering::Relaxed));
-    if let Some(door) = emptiest {
-        door.open.fetch_add(1, Ordering::Relaxed);
+pub(super) fn give(senders: &[ShardSender], arrival: Arrival) {
+    let home = senders.first().filter(|_| senders.len() < RESERVED_HOME_SHARDS_MIN);
+    let candidates = home.into_iter().chain(senders.iter().skip(1).rev());
+    let emptiest = candidates.min_by_key(|sender| sender.open.load(Ordering::Relaxed));
+    if let Some(sender) = emptiest {
+        sender.open.fetch_add(1, Ordering::Relaxed);
         // If the shard has exited, the connection is dropped and closes.
-        let _ = door.arrivals.send(arrival);
+        let _ = sender.arrivals.send(arrival);
     }
 }
 
@@ -182,31 +182,31 @@ mod tests {
     use crate::runtime::stream::Stream;
 
     /// Opens `count` connections, and returns how many each shard then has.
-    async fn connect(doors: &[Door], count: usize) -> Vec<usize> {
+    async fn connect(senders: &[ShardSender], count: usize) -> Vec<usize> {
         let budget = Budget::start();
         for _ in 0..count {
             let (socket, _) = tokio::net::UnixStream::pair().expect("a pair");
             let socket = budget.admit(Stream::unix(socket), Class::Client, None).await;
             give(
-                doors,
+                senders,
                 Arrival { socket, remote: Remote::Unix, surface: Surface::Client, security: Security::Clear },
             );
         }
-        doors.iter().map(|door| door.open.load(Ordering::Relaxed)).collect()
+        senders.iter().map(|sender| sender.open.load(Ordering::Relaxed)).collect()
     }
 
     #[tokio::test]
     async fn the_emptiest_shard_is_given_the_next() {
-        let (doors, queues): (Vec<_>, Vec<_>) = (0..3).map(|_| door()).unzip();
-        assert_eq!(connect(&doors, 1).await, [1, 0, 0], "the home shard on a tie");
-        assert_eq!(connect(&doors, 3).await, [2, 1, 1]);
+        let (senders, queues): (Vec<_>, Vec<_>) = (0..3).map(|_| connection_queue()).unzip();
+        assert_eq!(connect(&senders, 1).await, [1, 0, 0], "the home shard on a tie");
+        assert_eq!(connect(&senders, 3).await, [2, 1, 1]);
         queues[1].open.fetch_sub(1, Ordering::Relaxed);
-        assert_eq!(connect(&doors, 1).await, [2, 1, 1], "one ended on a shard, so it is given the next");
+        assert_eq!(connect(&senders, 1).await, [2, 1, 1], "one ended on a shard, so it is given the next");
     }
 
     #[tokio::test]
     async fn among_many_shards_the_home_shard_gets_no_client() {
-        let (doors, _queues): (Vec<_>, Vec<_>) = (0..6).map(|_| door()).unzip();
-        assert_eq!(connect(&doors, 7).await, [0, 1, 1, 1, 2, 2]);
+        let (senders, _queues): (Vec<_>, Vec<_>) = (0..6).map(|_| connection_queue()).unzip();
+        assert_eq!(connect(&senders, 7).await, [0, 1, 1, 1, 2, 2]);
     }
 }

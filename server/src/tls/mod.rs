@@ -64,16 +64,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read from a peer's socket at once.
 const PEER_BUFFER_BYTES: usize = 64 * 1024;
 /// Minimum time between two checks for changed TLS files. Only handshakes trigger a check.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS state of one port. Its files are reloaded as connections arrive, at most once a second. Existing connections are not affected.
 pub struct Tls {
     settings: TlsSettings,
-    looked: Mutex<Looked>,
+    reload_state: Mutex<ReloadState>,
 }
 
 /// The TLS files as of the last check for changes, and the certificates and keys in use.
-struct Looked {
+struct ReloadState {
     at: Instant,
     /// The result of the last read of each file, valid or not; empty before the first reload.
     found: Vec<Result<Part, FileError>>,
@@ -104,7 +104,7 @@ impl Tls {
         let files = Files::read(&settings)?;
         let material = Material::new(&settings, &files)?;
         Ok(Tls {
-            looked: Mutex::new(Looked {
+            reload_state: Mutex::new(ReloadState {
                 at: clock::now(),
                 found: Vec::new(),
                 valid: files,
@@ -121,7 +121,7 @@ impl Tls {
     /// [`FileError`] if it cannot be written.
     pub fn keep(&self) -> Result<(), FileError> {
         match &self.settings.certificate {
-            Certificate::Own { dir, .. } => own::keep(dir, &self.looked.lock().valid.own),
+            Certificate::Own { dir, .. } => own::keep(dir, &self.reload_state.lock().valid.own),
             _ => Ok(()),
         }
     }
@@ -239,35 +239,35 @@ impl Tls {
     /// The current certificates and keys, after a reload if one is due.
     fn material(&self) -> Arc<Material> {
         // Waits for a reload in progress: after an idle period, the loaded files can be arbitrarily old.
-        let mut looked = self.looked.lock();
+        let mut reload_state = self.reload_state.lock();
         let now = clock::now();
-        if now.duration_since(looked.at) >= LOOK_PAUSE {
-            self.look(&mut looked);
-            looked.at = clock::now();
+        if now.duration_since(reload_state.at) >= RELOAD_INTERVAL {
+            self.reload_changed(&mut reload_state);
+            reload_state.at = clock::now();
         }
-        Arc::clone(&looked.in_use)
+        Arc::clone(&reload_state.in_use)
     }
 
     /// Reloads the files that have changed and are valid. They are a few KiB, so reading them takes microseconds.
-    fn look(&self, looked: &mut Looked) {
+    fn reload_changed(&self, reload_state: &mut ReloadState) {
         let port = self.settings.audience.name();
         let parts = Part::read_all(&self.settings);
         let mut reloaded = None;
-        for part in parts.iter().filter(|part| !looked.found.contains(part)) {
-            let files = part.as_ref().map(|part| looked.valid.with(part)).map_err(Clone::clone);
-            if files.as_ref() == Ok(&looked.valid) {
+        for part in parts.iter().filter(|part| !reload_state.found.contains(part)) {
+            let files = part.as_ref().map(|part| reload_state.valid.with(part)).map_err(Clone::clone);
+            if files.as_ref() == Ok(&reload_state.valid) {
                 continue;
             }
             match files.and_then(|files| Ok((Material::new(&self.settings, &files)?, files))) {
-                Ok((material, files)) => (reloaded, looked.valid) = (Some(material), files),
+                Ok((material, files)) => (reloaded, reload_state.valid) = (Some(material), files),
                 Err(error) => {
                     tracing::warn!(port, %error, "failed to reload TLS files; keeping the previous ones")
                 }
             }
         }
-        looked.found = parts;
+        reload_state.found = parts;
         if let Some(material) = reloaded {
-            looked.in_use = Arc::new(material);
+            reload_state.in_use = Arc::new(material);
             tracing::info!(port, "reloaded TLS files; new connections use them");
         }
     }

@@ -27,15 +27,15 @@ use crate::common::{Connection, served, soon};
 
 /// A client for the lock, election and lease services of one server.
 #[derive(Clone)]
-struct Asked {
+struct RecipeClient {
     connection: Connection,
 }
 
 type Locked = Result<Bytes, Status>;
 
-impl Asked {
-    async fn new(address: SocketAddr) -> Asked {
-        Asked { connection: Connection::new(address).await }
+impl RecipeClient {
+    async fn new(address: SocketAddr) -> RecipeClient {
+        RecipeClient { connection: Connection::new(address).await }
     }
 
     fn elections(&self) -> ElectionClient<Connection> {
@@ -65,8 +65,8 @@ impl Asked {
 
     /// Spawns a lock request, and waits until the lock has `count` keys, including the new one.
     async fn wait_for(&self, name: &'static str, lease: i64, count: i64) -> JoinHandle<Locked> {
-        let asked = self.clone();
-        let waiting = tokio::spawn(async move { asked.lock(name, lease).await });
+        let recipes = self.clone();
+        let waiting = tokio::spawn(async move { recipes.lock(name, lease).await });
         self.until_count(name, count).await;
         waiting
     }
@@ -142,65 +142,65 @@ fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
 
 /// Requests that are incomplete, or name something that does not exist.
 async fn refusals(address: SocketAddr) {
-    let asked = Asked::new(address).await;
-    asked.lease(5, 60).await;
-    let gone = asked.campaign("gone", 5, "").await.expect("elected");
-    asked.resign(Some(gone.clone())).await.expect("resigned");
-    asked.resign(Some(gone.clone())).await.expect("who does not lead any more may resign again");
+    let recipes = RecipeClient::new(address).await;
+    recipes.lease(5, 60).await;
+    let gone = recipes.campaign("gone", 5, "").await.expect("elected");
+    recipes.resign(Some(gone.clone())).await.expect("resigned");
+    recipes.resign(Some(gone.clone())).await.expect("who does not lead any more may resign again");
     for (answer, want, why) in [
-        (asked.lock("a", 404).await.map(drop), "etcdserver: requested lease not found", "no such lease"),
-        (asked.unlock(Bytes::new()).await, "etcdserver: key is not provided", "no key"),
+        (recipes.lock("a", 404).await.map(drop), "etcdserver: requested lease not found", "no such lease"),
+        (recipes.unlock(Bytes::new()).await, "etcdserver: key is not provided", "no key"),
         (
-            asked.campaign("a", 404, "").await.map(drop),
+            recipes.campaign("a", 404, "").await.map(drop),
             "etcdserver: requested lease not found",
             "no such lease",
         ),
-        (asked.leader("a").await.map(drop), "election: no leader", "nobody stands"),
-        (asked.proclaim(None, "").await, "\"leader\" field must be provided", "who?"),
-        (asked.resign(None).await, "\"leader\" field must be provided", "who?"),
-        (asked.proclaim(Some(gone), "").await, "election: not leader", "it has resigned"),
+        (recipes.leader("a").await.map(drop), "election: no leader", "nobody stands"),
+        (recipes.proclaim(None, "").await, "\"leader\" field must be provided", "who?"),
+        (recipes.resign(None).await, "\"leader\" field must be provided", "who?"),
+        (recipes.proclaim(Some(gone), "").await, "election: not leader", "it has resigned"),
     ] {
         assert_eq!(refused(answer), (Code::Unknown, want.to_owned()), "{why}");
     }
-    asked.unlock("nothing".into()).await.expect("a lock that nobody holds may be released");
+    recipes.unlock("nothing".into()).await.expect("a lock that nobody holds may be released");
 }
 
 /// The names and leases of the keys that locks create.
 async fn keys(address: SocketAddr) {
-    let asked = Asked::new(address).await;
+    let recipes = RecipeClient::new(address).await;
     for (lease, want) in [(0x7b, "a/7b"), (-0x7b, "b/-7b")] {
-        asked.lease(lease, 60).await;
+        recipes.lease(lease, 60).await;
         let name = if lease < 0 { "b" } else { "a" };
-        assert_eq!(asked.lock(name, lease).await.expect("locked"), want);
-        assert_eq!(asked.lock(name, lease).await.expect("it has it already"), want);
+        assert_eq!(recipes.lock(name, lease).await.expect("locked"), want);
+        assert_eq!(recipes.lock(name, lease).await.expect("it has it already"), want);
     }
-    let key = asked.lock("c", 0).await.expect("locked");
+    let key = recipes.lock("c", 0).await.expect("locked");
     let lease = std::str::from_utf8(&key).expect("text").strip_prefix("c/").expect("its name");
     let id = i64::from_str_radix(lease, 16).expect("a lease");
     let request = LeaseTimeToLiveRequest { id, keys: true };
-    let lease = soon(LeaseClient::new(asked.connection.clone()).lease_time_to_live(request)).await;
+    let lease = soon(LeaseClient::new(recipes.connection.clone()).lease_time_to_live(request)).await;
     let lease = lease.expect("told").into_inner();
     assert_eq!((lease.granted_ttl, &lease.keys[..]), (60, &[key][..]), "who has no lease gets one");
 }
 
 /// Fifty waiters get the lock in their order of arrival.
 async fn order(address: SocketAddr) {
-    let asked = Asked::new(address).await;
+    let recipes = RecipeClient::new(address).await;
     const WAITERS: i64 = 50;
     for lease in 1..=WAITERS + 1 {
-        asked.lease(1000 + lease, 60).await;
+        recipes.lease(1000 + lease, 60).await;
     }
-    let mut held = asked.lock("many", 1001).await.expect("free");
+    let mut held = recipes.lock("many", 1001).await.expect("free");
     let mut waiting = Vec::new();
     // The order of arrival differs from that of the lease ids and keys.
     for n in 0..WAITERS {
         let lease = 1002 + (n * 7) % WAITERS;
-        waiting.push((lease, asked.wait_for("many", lease, n + 2).await));
+        waiting.push((lease, recipes.wait_for("many", lease, n + 2).await));
     }
     for (lease, next) in waiting {
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(!next.is_finished(), "{lease:x} before its turn: {:?}", next.await);
-        asked.unlock(held).await.expect("released");
+        recipes.unlock(held).await.expect("released");
         held = soon(next).await.expect("no panic").expect("it is its turn");
         assert_eq!(held, format!("many/{lease:x}"));
     }
@@ -208,24 +208,24 @@ async fn order(address: SocketAddr) {
 
 /// Holders and waiters whose lease expires or is revoked, or who cancel their request.
 async fn departures(address: SocketAddr) {
-    let asked = Asked::new(address).await;
+    let recipes = RecipeClient::new(address).await;
     for lease in 2..=5 {
-        asked.lease(lease, 60).await;
+        recipes.lease(lease, 60).await;
     }
     // The first lease must last until the other callers have queued up.
-    asked.lease(1, 5).await;
-    asked.lock("l", 1).await.expect("free");
-    let second = asked.wait_for("l", 2, 2).await;
-    let third = asked.wait_for("l", 3, 3).await;
-    let fourth = asked.wait_for("l", 4, 4).await;
+    recipes.lease(1, 5).await;
+    recipes.lock("l", 1).await.expect("free");
+    let second = recipes.wait_for("l", 2, 2).await;
+    let third = recipes.wait_for("l", 3, 3).await;
+    let fourth = recipes.wait_for("l", 4, 4).await;
     // Nobody keeps the first lease alive.
     let held = soon(second).await.expect("no panic").expect("the holder died");
     assert_eq!(held, "l/2");
-    asked.revoke(3).await;
+    recipes.revoke(3).await;
     fourth.abort();
-    asked.until_count("l", 1).await;
-    let fifth = asked.wait_for("l", 5, 2).await;
-    asked.unlock(held).await.expect("released");
+    recipes.until_count("l", 1).await;
+    let fifth = recipes.wait_for("l", 5, 2).await;
+    recipes.unlock(held).await.expect("released");
     assert_eq!(
         refused(soon(third).await.expect("no panic")),
         (Code::Unknown, "mutex: session is expired".to_owned())
@@ -234,36 +234,36 @@ async fn departures(address: SocketAddr) {
 }
 
 async fn elections(address: SocketAddr) {
-    let asked = Asked::new(address).await;
+    let recipes = RecipeClient::new(address).await;
     for lease in 1..=3 {
-        asked.lease(lease, 60).await;
+        recipes.lease(lease, 60).await;
     }
-    let mut before = asked.observe("e");
-    let leader = asked.campaign("e", 1, "one").await.expect("elected");
+    let mut before = recipes.observe("e");
+    let leader = recipes.campaign("e", 1, "one").await.expect("elected");
     assert_eq!((&leader.name[..], &leader.key[..], leader.lease), (&b"e"[..], &b"e/1"[..], 1));
     assert_eq!(told(&mut before).await, ("e/1".into(), "one".into()), "who waits hears of the first");
-    let mut after = asked.observe("e");
+    let mut after = recipes.observe("e");
     assert_eq!(told(&mut after).await, ("e/1".into(), "one".into()), "who comes later too");
 
-    let again = asked.campaign("e", 1, "uno").await.expect("it leads already");
+    let again = recipes.campaign("e", 1, "uno").await.expect("it leads already");
     assert_eq!(again, leader, "the same leader, with another value");
-    asked.proclaim(Some(leader.clone()), "eins").await.expect("it leads");
-    let candidate = asked.clone();
+    recipes.proclaim(Some(leader.clone()), "eins").await.expect("it leads");
+    let candidate = recipes.clone();
     let second = tokio::spawn(async move { candidate.campaign("e", 2, "two").await });
-    asked.until_count("e", 2).await;
-    assert_eq!(asked.leader("e").await.expect("there is one"), "eins");
-    asked.resign(Some(leader.clone())).await.expect("resigned");
+    recipes.until_count("e", 2).await;
+    assert_eq!(recipes.leader("e").await.expect("there is one"), "eins");
+    recipes.resign(Some(leader.clone())).await.expect("resigned");
     let next = soon(second).await.expect("no panic").expect("elected");
     assert_eq!(next.key, "e/2");
-    assert_eq!(refused(asked.proclaim(Some(leader), "zero").await).1, "election: not leader");
+    assert_eq!(refused(recipes.proclaim(Some(leader), "zero").await).1, "election: not leader");
     for leaders in [&mut before, &mut after] {
         for want in [("e/1", "uno"), ("e/1", "eins"), ("e/2", "two")] {
             assert_eq!(told(leaders).await, (want.0.into(), want.1.into()));
         }
     }
     // The leader loses its lease.
-    asked.revoke(2).await;
-    asked.campaign("e", 3, "three").await.expect("elected");
+    recipes.revoke(2).await;
+    recipes.campaign("e", 3, "three").await.expect("elected");
     assert_eq!(told(&mut before).await, ("e/3".into(), "three".into()));
 }
 
@@ -294,20 +294,20 @@ asked_of_both!(refusals, keys, order, departures, elections);
 #[test]
 fn nobody_loses_a_place_to_a_compaction() {
     served(async |running| {
-        let asked = Asked::new(running.client).await;
+        let recipes = RecipeClient::new(running.client).await;
         for lease in 1..=3 {
-            asked.lease(lease, 60).await;
+            recipes.lease(lease, 60).await;
         }
-        let held = asked.lock("l", 1).await.expect("free");
-        let second = asked.wait_for("l", 2, 2).await;
-        let third = asked.wait_for("l", 3, 3).await;
-        let mut kv = KvClient::new(asked.connection.clone());
+        let held = recipes.lock("l", 1).await.expect("free");
+        let second = recipes.wait_for("l", 2, 2).await;
+        let third = recipes.wait_for("l", 3, 3).await;
+        let mut kv = KvClient::new(recipes.connection.clone());
         let put = PutRequest { key: "x".into(), ..Default::default() };
         let revision =
             soon(kv.put(put)).await.expect("written").into_inner().header.expect("a header").revision;
         soon(kv.compact(CompactionRequest { revision, physical: true })).await.expect("compacted");
-        asked.unlock(held).await.expect("released");
-        asked.unlock(soon(second).await.expect("no panic").expect("its turn")).await.expect("released");
+        recipes.unlock(held).await.expect("released");
+        recipes.unlock(soon(second).await.expect("no panic").expect("its turn")).await.expect("released");
         assert_eq!(soon(third).await.expect("no panic").expect("its turn"), "l/3");
     });
 }
@@ -315,16 +315,16 @@ fn nobody_loses_a_place_to_a_compaction() {
 #[test]
 fn nobody_leads_without_a_key() {
     served(async |running| {
-        let asked = Asked::new(running.client).await;
+        let recipes = RecipeClient::new(running.client).await;
         for lease in 1..=2 {
-            asked.lease(lease, 60).await;
+            recipes.lease(lease, 60).await;
         }
-        let leader = asked.campaign("e", 1, "one").await.expect("elected");
-        let candidate = asked.clone();
+        let leader = recipes.campaign("e", 1, "one").await.expect("elected");
+        let candidate = recipes.clone();
         let second = tokio::spawn(async move { candidate.campaign("e", 2, "two").await });
-        asked.until_count("e", 2).await;
-        asked.revoke(2).await;
-        asked.resign(Some(leader)).await.expect("resigned");
+        recipes.until_count("e", 2).await;
+        recipes.revoke(2).await;
+        recipes.resign(Some(leader)).await.expect("resigned");
         // etcd would report this candidate as elected.
         let answer = soon(second).await.expect("no panic");
         assert_eq!(refused(answer), (Code::Unknown, "election: not leader".to_owned()));

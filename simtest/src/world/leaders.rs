@@ -27,7 +27,7 @@ pub(super) struct Leaders {
 
 impl Leaders {
     /// Takes a sample, and adds the changes since the previous one to `coverage`.
-    pub(super) fn look(&mut self, members: &[Computer], coverage: &mut Coverage) {
+    pub(super) fn sample(&mut self, members: &[Computer], coverage: &mut Coverage) {
         self.cuts.resize(members.len(), 0);
         self.mended.resize(members.len(), 0);
         for (member, mended) in members.iter().zip(&mut self.mended) {

@@ -485,7 +485,7 @@ impl World {
             member.tick(self.now_ms, &mut self.coverage)?;
         }
         if self.now_ms.is_multiple_of(member::TELL_MS) {
-            self.leaders.look(&self.members, &mut self.coverage);
+            self.leaders.sample(&self.members, &mut self.coverage);
         }
         self.clients.tick(self.now_ms);
         if let Some(mover) = &self.mover {

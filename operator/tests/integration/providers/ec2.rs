@@ -5,7 +5,7 @@ use operator::provider::Providers;
 use reqsign::hash::{hex_hmac_sha256, hex_sha256, hmac_sha256};
 use serde_json::{Value, json};
 
-use super::{Asked, ask, check, providers_with_nodes, request, stub, texts};
+use super::{RequestLog, ask, check, providers_with_nodes, request, stub, texts};
 
 const ID: &str = "aws:///eu-west-1a/i-7";
 const DESCRIBE: &str = "Action=DescribeAutoScalingInstances";
@@ -53,7 +53,7 @@ fn in_group(state: &str) -> (u16, String) {
 }
 
 /// A stub for an instance that is in no group.
-async fn ungrouped(respond: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> (String, Asked) {
+async fn ungrouped(respond: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> (String, RequestLog) {
     stub(move |text| if text.contains(DESCRIBE) { in_group("") } else { respond(text) }).await
 }
 
@@ -106,12 +106,12 @@ async fn an_instance_is_terminated_with_a_signed_request() {
         ((502, "InvalidInstanceID.NotFound".to_owned()), Err("502 Bad Gateway")),
         ((200, "<html/>".to_owned()), Err("unexpected response")),
     ] {
-        let (url, asked) = ungrouped(move |_| response.clone()).await;
+        let (url, received) = ungrouped(move |_| response.clone()).await;
         check(ask(&ec2(&url, &KEYS, vec![]).expect("complete"), &request(ID, true)).await, want, "terminate");
-        let (text, headers) = asked.lock().expect("no panic")[1].clone();
+        let (text, headers) = received.lock().expect("no panic")[1].clone();
         assert_eq!(verify(&text, &headers), "AKID ec2");
         assert_eq!(
-            texts(&asked)[1..],
+            texts(&received)[1..],
             ["POST / Action=TerminateInstances&Version=2016-11-15&InstanceId.1=i-7"]
         );
     }
@@ -159,7 +159,7 @@ async fn an_invisible_instance_is_gone_only_in_the_right_account() {
 
 #[tokio::test]
 async fn an_instance_of_another_region_is_rejected_without_a_request() {
-    let (url, asked) = ungrouped(|_| terminating("terminated")).await;
+    let (url, received) = ungrouped(|_| terminating("terminated")).await;
     let providers = ec2(&url, &KEYS, vec![]).expect("complete");
     for (id, want) in [
         ("aws:///us-east-1a/i-7", Err("the provider's region is eu-west-1")),
@@ -170,7 +170,7 @@ async fn an_instance_of_another_region_is_rejected_without_a_request() {
         ("aws:////i-7", Ok(true)),
     ] {
         check(ask(&providers, &request(id, true)).await, want, id);
-        assert_eq!(texts(&asked).len(), 2 * usize::from(want.is_ok()), "{id}");
+        assert_eq!(texts(&received).len(), 2 * usize::from(want.is_ok()), "{id}");
     }
 }
 
@@ -196,7 +196,7 @@ async fn a_group_replaces_or_removes_its_instance_once() {
 async fn terminate_through_group(replace: bool) {
     let state = Arc::new(Mutex::new("InService"));
     let group = Arc::clone(&state);
-    let (url, asked) = stub(move |text| {
+    let (url, received) = stub(move |text| {
         let mut state = group.lock().expect("no panic");
         if text.contains(DESCRIBE) {
             return in_group(&state);
@@ -218,13 +218,13 @@ async fn terminate_through_group(replace: bool) {
     }
     *state.lock().expect("no panic") = "";
     check(ask(&providers, &request).await, Ok(true), "it has left the group");
-    let (text, headers) = asked.lock().expect("no panic")[1].clone();
+    let (text, headers) = received.lock().expect("no panic")[1].clone();
     assert_eq!(verify(&text, &headers), "AKID autoscaling");
     let once = format!(
         "POST / {TERMINATE_IN_GROUP}&Version=2011-01-01&InstanceId=i-7&ShouldDecrementDesiredCapacity={}",
         !replace
     );
-    assert_eq!(texts(&asked).iter().filter(|text| **text == once).count(), 1);
+    assert_eq!(texts(&received).iter().filter(|text| **text == once).count(), 1);
     *state.lock().expect("no panic") = "Pending";
     check(ask(&providers, &request).await, Err("ValidationError: at min size"), "rejected");
 }
@@ -260,7 +260,7 @@ fn credential_sources(text: &str) -> (u16, String) {
 
 #[tokio::test]
 async fn credentials_come_from_the_configured_source_only_and_are_cached() {
-    let (url, asked) = ungrouped(credential_sources).await;
+    let (url, received) = ungrouped(credential_sources).await;
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, "pod+token\n").expect("written");
     let file = file.path().to_str().expect("UTF-8");
@@ -277,18 +277,18 @@ async fn credentials_come_from_the_configured_source_only_and_are_cached() {
         for _ in 0..2 {
             check(ask(&providers, &request(ID, true)).await, Ok(true), signer);
         }
-        let asked = std::mem::take(&mut *asked.lock().expect("no panic"));
+        let received = std::mem::take(&mut *received.lock().expect("no panic"));
         // Auto Scaling and EC2 each load the credentials once, and share the session token of the metadata
         // service.
-        assert_eq!(asked.len(), loads + 4, "{asked:?}");
-        let (text, headers) = &asked[loads + 1];
+        assert_eq!(received.len(), loads + 4, "{received:?}");
+        let (text, headers) = &received[loads + 1];
         assert_eq!(verify(text, headers), signer);
         assert_eq!(headers["x-amz-security-token"], "t");
     }
 
     let result = ask(&ec2(&url, &role("broken"), vec![]).expect("complete"), &request(ID, true)).await;
     check(result, Err("no credentials from the web identity: AccessDenied"), "a broken role");
-    assert_eq!(texts(&asked).len(), 1, "the node's role is not used instead");
+    assert_eq!(texts(&received).len(), 1, "the node's role is not used instead");
     for (variable, want) in [
         (KEYS[0], "must be set together"),
         (role("drain")[0], "must be set together"),

@@ -3,7 +3,7 @@ use std::sync::{Arc, Mutex};
 use operator::provider::Providers;
 use serde_json::{Value, json};
 
-use super::{Asked, ask, check, providers, request, stub, texts};
+use super::{RequestLog, ask, check, providers, request, stub, texts};
 
 const ID: &str = "gce://shop/eu-b/node-a";
 const INSTANCE: &str = "projects/shop/zones/eu-b/instances/node-a";
@@ -24,7 +24,7 @@ struct State {
 /// A stub of Compute Engine, its metadata server and its token endpoint.
 struct Compute {
     url: String,
-    asked: Asked,
+    received: RequestLog,
     state: Arc<Mutex<State>>,
 }
 
@@ -43,7 +43,7 @@ impl Compute {
             json!({ "name": "op-1", "status": "PENDING", "insertTime": "2026-12-17T04:10:00.000-08:00" });
         let state = Arc::new(Mutex::new(State { instance: (200, instance), operation: (200, operation) }));
         let shared = Arc::clone(&state);
-        let (url, asked) = stub(move |text| {
+        let (url, received) = stub(move |text| {
             let state = shared.lock().expect("no panic");
             let token = |token| (200, json!({ "access_token": token, "expires_in": 3599 }));
             let (code, body) = match text {
@@ -55,7 +55,7 @@ impl Compute {
             (code, body.to_string())
         })
         .await;
-        Self { url, asked, state }
+        Self { url, received, state }
     }
 
     fn providers(&self, environment: &[(&str, &str)]) -> Result<Providers, String> {
@@ -68,7 +68,7 @@ impl Compute {
 
     /// The requests since the last call, apart from those for a token or the instance.
     fn requests(&self) -> Vec<String> {
-        let mut requests = texts(&self.asked);
+        let mut requests = texts(&self.received);
         requests.retain(|text| text.contains(" /compute/v1/") && !text.ends_with(INSTANCE));
         requests.iter().map(|text| text.replace("/compute/v1/", "")).collect()
     }
@@ -171,7 +171,7 @@ async fn errors_are_never_taken_for_progress() {
     ] {
         check(ask(&providers, &request(id, true)).await, Err("is no instance"), id);
     }
-    assert!(texts(&compute.asked).is_empty());
+    assert!(texts(&compute.received).is_empty());
 }
 
 #[tokio::test]
@@ -196,8 +196,8 @@ async fn the_token_comes_from_a_key_file_or_the_metadata_server() {
             Ok(false),
             token,
         );
-        let asked = std::mem::take(&mut *compute.asked.lock().expect("no panic"));
-        assert_eq!(asked[0].1.get("metadata-flavor").and_then(|value| value.to_str().ok()), flavor);
-        assert_eq!(asked[1].1["authorization"], token);
+        let received = std::mem::take(&mut *compute.received.lock().expect("no panic"));
+        assert_eq!(received[0].1.get("metadata-flavor").and_then(|value| value.to_str().ok()), flavor);
+        assert_eq!(received[1].1["authorization"], token);
     }
 }

@@ -25,14 +25,14 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 /// The requests that a stub received, each as `METHOD /path?query body` and its headers.
-type Asked = Arc<Mutex<Vec<(String, http::HeaderMap)>>>;
+type RequestLog = Arc<Mutex<Vec<(String, http::HeaderMap)>>>;
 
 /// Starts an HTTP server that responds with `answer`. Returns its URL and its request log.
-async fn stub(answer: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> (String, Asked) {
+async fn stub(answer: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> (String, RequestLog) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));
-    let asked = Asked::default();
-    let (answer, log) = (Arc::new(answer), Arc::clone(&asked));
+    let received = RequestLog::default();
+    let (answer, log) = (Arc::new(answer), Arc::clone(&received));
     let app = Router::new().fallback(move |call: Call| {
         let (answer, log) = (Arc::clone(&answer), Arc::clone(&log));
         async move {
@@ -46,11 +46,11 @@ async fn stub(answer: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) ->
         }
     });
     tokio::spawn(async move { axum::serve(listener, app).await });
-    (url, asked)
+    (url, received)
 }
 
-fn texts(asked: &Asked) -> Vec<String> {
-    asked.lock().expect("no test panics inside").drain(..).map(|(text, _)| text).collect()
+fn texts(received: &RequestLog) -> Vec<String> {
+    received.lock().expect("no test panics inside").drain(..).map(|(text, _)| text).collect()
 }
 
 /// The provider `cloud`, in a cluster without nodes.

@@ -10,14 +10,14 @@ use super::{ask, check, providers, request, stub};
 
 #[tokio::test]
 async fn a_webhook_gets_a_signed_request() {
-    let (url, asked) = stub(|_| (202, String::new())).await;
+    let (url, received) = stub(|_| (202, String::new())).await;
     let folder = tempfile::tempdir().expect("a folder");
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "Jefe\n").expect("it is written");
     let configured = json!({ "webhook": { "url": format!("{url}/machines?x=y"), "secretFile": secret } });
     let providers = providers(configured, &[]).expect("it is complete");
     assert_eq!(ask(&providers, &request("test://a", true)).await, Ok(false));
-    let (text, headers) = asked.lock().expect("no test panics inside")[0].clone();
+    let (text, headers) = received.lock().expect("no test panics inside")[0].clone();
     let body = text.strip_prefix("POST /machines?x=y ").expect("its own path");
     let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"Jefe");
     let signature: String =

@@ -10,14 +10,14 @@ use raft::Store;
 use crate::util::flag::FlagPole;
 
 /// Number of consecutive checks without a leader after which streams that require a leader are ended.
-const LOOKS_MAX: u32 = 3;
+const CHECKS_MAX: u32 = 3;
 
 /// Raises `leaderless` while streams that need a leader must end. Never returns.
 pub(super) async fn watch(store: Store, election_ms: u64, leaderless: FlagPole) {
     let mut count = Count::default();
     loop {
         tokio::time::sleep(Duration::from_millis(election_ms)).await;
-        leaderless.set(count.look(store.leader().is_some()));
+        leaderless.set(count.record(store.leader().is_some()));
     }
 }
 
@@ -27,9 +27,9 @@ struct Count(u32);
 
 impl Count {
     /// Records one check for a leader. Returns whether the streams that require a leader must end.
-    fn look(&mut self, has_leader: bool) -> bool {
+    fn record(&mut self, has_leader: bool) -> bool {
         self.0 = if has_leader { 0 } else { self.0.saturating_add(1) };
-        self.0 >= LOOKS_MAX
+        self.0 >= CHECKS_MAX
     }
 }
 
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_looks_in_a_row() {
+    fn three_checks_in_a_row() {
         let mut count = Count::default();
         for (has_leader, want, why) in [
             (false, false, "one"),
@@ -50,7 +50,7 @@ mod tests {
             (false, true, "as long as it lasts"),
             (true, false, "over"),
         ] {
-            assert_eq!(count.look(has_leader), want, "{why}");
+            assert_eq!(count.record(has_leader), want, "{why}");
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::protocol::pb::etcdserverpb::{
 
 /// A decoded request.
 #[derive(Debug)]
-pub(super) enum Asked {
+pub(super) enum DecodedRequest {
     Range(RangeRequest),
     Put(PutRequest),
     DeleteRange(DeleteRangeRequest),
@@ -68,34 +68,38 @@ pub(super) fn is_applied(path: &str) -> bool {
     )
 }
 
-impl Asked {
+impl DecodedRequest {
     /// Decodes the request of the method at `path`; `None` for other methods, or if it is malformed.
-    pub(super) fn read(path: &str, message: Bytes) -> Option<Asked> {
+    pub(super) fn read(path: &str, message: Bytes) -> Option<DecodedRequest> {
         Some(match path {
-            "/etcdserverpb.KV/Range" => Asked::Range(RangeRequest::decode(message).ok()?),
-            "/etcdserverpb.KV/Put" => Asked::Put(PutRequest::decode(message).ok()?),
-            "/etcdserverpb.KV/DeleteRange" => Asked::DeleteRange(DeleteRangeRequest::decode(message).ok()?),
-            "/etcdserverpb.KV/Txn" => Asked::Txn(NestedTxn::decode(message).ok()?.request),
-            "/etcdserverpb.KV/Compact" => Asked::Compact(CompactionRequest::decode(message).ok()?),
-            "/etcdserverpb.Lease/LeaseGrant" => Asked::LeaseGrant(LeaseGrantRequest::decode(message).ok()?),
-            "/etcdserverpb.Lease/LeaseRevoke" => {
-                Asked::LeaseRevoke(LeaseRevokeRequest::decode(message).ok()?)
+            "/etcdserverpb.KV/Range" => DecodedRequest::Range(RangeRequest::decode(message).ok()?),
+            "/etcdserverpb.KV/Put" => DecodedRequest::Put(PutRequest::decode(message).ok()?),
+            "/etcdserverpb.KV/DeleteRange" => {
+                DecodedRequest::DeleteRange(DeleteRangeRequest::decode(message).ok()?)
             }
-            "/etcdserverpb.Maintenance/Alarm" => Asked::Alarm(AlarmRequest::decode(message).ok()?),
+            "/etcdserverpb.KV/Txn" => DecodedRequest::Txn(NestedTxn::decode(message).ok()?.request),
+            "/etcdserverpb.KV/Compact" => DecodedRequest::Compact(CompactionRequest::decode(message).ok()?),
+            "/etcdserverpb.Lease/LeaseGrant" => {
+                DecodedRequest::LeaseGrant(LeaseGrantRequest::decode(message).ok()?)
+            }
+            "/etcdserverpb.Lease/LeaseRevoke" => {
+                DecodedRequest::LeaseRevoke(LeaseRevokeRequest::decode(message).ok()?)
+            }
+            "/etcdserverpb.Maintenance/Alarm" => DecodedRequest::Alarm(AlarmRequest::decode(message).ok()?),
             _ => return None,
         })
     }
 
     /// Whether the request is a transaction that writes nothing.
     pub(super) fn is_read_only(&self) -> bool {
-        matches!(self, Asked::Txn(request) if is_read_only(request))
+        matches!(self, DecodedRequest::Txn(request) if is_read_only(request))
     }
 
     /// The `prefix` field of etcd's log line.
     pub(super) fn prefix(&self) -> &'static str {
         match self {
-            Asked::Range(_) => "read-only range ",
-            Asked::Txn(request) if is_read_only(request) => "read-only txn ",
+            DecodedRequest::Range(_) => "read-only range ",
+            DecodedRequest::Txn(request) if is_read_only(request) => "read-only txn ",
             _ => "",
         }
     }
@@ -103,21 +107,21 @@ impl Asked {
     /// The request as it appears in `apply request took too long`.
     pub(super) fn text(&self) -> String {
         match self {
-            Asked::Range(request) => range(request),
-            Asked::Txn(request) if is_read_only(request) => txn(request),
-            Asked::Put(request) => format!("put:<{}>", put(request)),
-            Asked::DeleteRange(request) => format!("delete_range:<{}>", delete_range(request)),
-            Asked::Txn(request) => format!("txn:<{}>", txn(request)),
-            Asked::Compact(request) => {
+            DecodedRequest::Range(request) => range(request),
+            DecodedRequest::Txn(request) if is_read_only(request) => txn(request),
+            DecodedRequest::Put(request) => format!("put:<{}>", put(request)),
+            DecodedRequest::DeleteRange(request) => format!("delete_range:<{}>", delete_range(request)),
+            DecodedRequest::Txn(request) => format!("txn:<{}>", txn(request)),
+            DecodedRequest::Compact(request) => {
                 let mut fields = Fields::default();
                 fields.number("revision", request.revision).switch("physical", request.physical);
                 format!("compaction:<{}>", fields.0)
             }
-            Asked::LeaseGrant(request) => {
+            DecodedRequest::LeaseGrant(request) => {
                 format!("lease_grant:<ttl:{}-second id:{:016x}>", request.ttl, request.id)
             }
-            Asked::LeaseRevoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
-            Asked::Alarm(request) => {
+            DecodedRequest::LeaseRevoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
+            DecodedRequest::Alarm(request) => {
                 let mut fields = Fields::default();
                 fields.number("action", request.action.into()).number("alarm", request.alarm.into());
                 format!("alarm:<{}>", fields.0)
@@ -128,13 +132,14 @@ impl Asked {
     /// The request as it appears in `request stats`.
     pub(super) fn content(&self) -> String {
         match self {
-            Asked::Range(request) => range(request),
-            Asked::Put(request) => put(request),
-            Asked::DeleteRange(request) => delete_range(request),
-            Asked::Txn(request) => txn(request),
-            Asked::Compact(_) | Asked::LeaseGrant(_) | Asked::LeaseRevoke(_) | Asked::Alarm(_) => {
-                String::new()
-            }
+            DecodedRequest::Range(request) => range(request),
+            DecodedRequest::Put(request) => put(request),
+            DecodedRequest::DeleteRange(request) => delete_range(request),
+            DecodedRequest::Txn(request) => txn(request),
+            DecodedRequest::Compact(_)
+            | DecodedRequest::LeaseGrant(_)
+            | DecodedRequest::LeaseRevoke(_)
+            | DecodedRequest::Alarm(_) => String::new(),
         }
     }
 
@@ -142,20 +147,24 @@ impl Asked {
     pub(super) fn answer(&self, answered: &Answered) -> String {
         let Some(bytes) = answered.bytes else { return String::new() };
         let of_ranges = match self {
-            Asked::Range(_) => answered.rows.map(|(rows, _)| format!("range_response_count:{rows} ")),
-            Asked::Txn(request) if is_read_only(request) => answered.read().map(|answer: TxnResponse| {
-                let counts: Vec<String> = answer
-                    .responses
-                    .iter()
-                    .filter_map(|op| match &op.response {
-                        Some(response_op::Response::ResponseRange(read)) => {
-                            Some(format!("range_response_count:{}", read.kvs.len()))
-                        }
-                        _ => None,
-                    })
-                    .collect();
-                format!("responses:<{}> ", counts.join(" "))
-            }),
+            DecodedRequest::Range(_) => {
+                answered.rows.map(|(rows, _)| format!("range_response_count:{rows} "))
+            }
+            DecodedRequest::Txn(request) if is_read_only(request) => {
+                answered.read().map(|answer: TxnResponse| {
+                    let counts: Vec<String> = answer
+                        .responses
+                        .iter()
+                        .filter_map(|op| match &op.response {
+                            Some(response_op::Response::ResponseRange(read)) => {
+                                Some(format!("range_response_count:{}", read.kvs.len()))
+                            }
+                            _ => None,
+                        })
+                        .collect();
+                    format!("responses:<{}> ", counts.join(" "))
+                })
+            }
             _ => None,
         };
         format!("{}size:{bytes}", of_ranges.unwrap_or_default())
@@ -171,22 +180,25 @@ impl Asked {
             response_bytes: answered.bytes.map_or(0, len),
         };
         match self {
-            Asked::Range(_) => {
+            DecodedRequest::Range(_) => {
                 stats.response_count =
                     answered.rows.map_or(0, |(_, count)| i64::try_from(count).unwrap_or(i64::MAX));
             }
-            Asked::Put(_) => stats.request_count = 1,
-            Asked::DeleteRange(_) => {
+            DecodedRequest::Put(_) => stats.request_count = 1,
+            DecodedRequest::DeleteRange(_) => {
                 stats.response_count =
                     answered.read().map_or(0, |answer: DeleteRangeResponse| answer.deleted);
             }
-            Asked::Txn(request) => {
+            DecodedRequest::Txn(request) => {
                 let succeeded = answered.read().is_some_and(|answer: TxnResponse| answer.succeeded);
                 let taken = if succeeded { &request.success } else { &request.failure };
                 stats.request_count = len(taken.len());
                 stats.request_bytes = len(taken.iter().map(prost::Message::encoded_len).sum());
             }
-            Asked::Compact(_) | Asked::LeaseGrant(_) | Asked::LeaseRevoke(_) | Asked::Alarm(_) => {
+            DecodedRequest::Compact(_)
+            | DecodedRequest::LeaseGrant(_)
+            | DecodedRequest::LeaseRevoke(_)
+            | DecodedRequest::Alarm(_) => {
                 return Stats::NONE;
             }
         }
@@ -451,15 +463,18 @@ mod tests {
                 "lease_grant:<ttl:10-second id:00000000000000ff>",
             ),
         ] {
-            let asked = Asked::read(path, Bytes::from(message)).expect("a request");
+            let decoded = DecodedRequest::read(path, Bytes::from(message)).expect("a request");
             assert!(is_applied(path), "{path}");
-            assert_eq!((asked.prefix(), asked.text().as_str()), (prefix, text), "{path}");
+            assert_eq!((decoded.prefix(), decoded.text().as_str()), (prefix, text), "{path}");
         }
         assert!(
-            Asked::read("/etcdserverpb.Cluster/MemberList", Bytes::new()).is_none(),
+            DecodedRequest::read("/etcdserverpb.Cluster/MemberList", Bytes::new()).is_none(),
             "nothing is shown of it"
         );
-        assert!(Asked::read("/etcdserverpb.KV/Put", Bytes::from_static(&[0xff])).is_none(), "no request");
+        assert!(
+            DecodedRequest::read("/etcdserverpb.KV/Put", Bytes::from_static(&[0xff])).is_none(),
+            "no request"
+        );
     }
 
     #[test]
@@ -469,7 +484,7 @@ mod tests {
             count: 9,
             ..Default::default()
         };
-        let range = Asked::Range(range_of(b"a"));
+        let range = DecodedRequest::Range(range_of(b"a"));
         let answered = Answered { bytes: Some(40), rows: Some((2, 9)), ..Answered::default() };
         assert_eq!(range.answer(&answered), "range_response_count:2 size:40");
         let want = Stats { request_count: 0, request_bytes: 3, response_count: 9, response_bytes: 40 };
@@ -489,13 +504,13 @@ mod tests {
         };
         let message = Some(Bytes::from(answer.encode_to_vec()));
         let answered = Answered { message, bytes: Some(8), rows: None };
-        let asked = Asked::Txn(txn);
-        assert_eq!(asked.answer(&answered), "responses:<range_response_count:3> size:8");
+        let decoded = DecodedRequest::Txn(txn);
+        assert_eq!(decoded.answer(&answered), "responses:<range_response_count:3> size:8");
         let unknown = Answered { bytes: Some(100_000), ..Answered::default() };
-        assert_eq!(asked.answer(&unknown), "size:100000", "too long to be kept");
-        let stats = asked.stats(99, &answered);
+        assert_eq!(decoded.answer(&unknown), "size:100000", "too long to be kept");
+        let stats = decoded.stats(99, &answered);
         assert_eq!((stats.request_count, stats.request_bytes), (1, 5), "of the branch that was taken");
-        let grant = Asked::LeaseGrant(LeaseGrantRequest::default());
+        let grant = DecodedRequest::LeaseGrant(LeaseGrantRequest::default());
         assert_eq!(grant.stats(1, &answered), Stats::NONE);
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::describe::{Answered, Asked, Stats, is_applied};
+use super::describe::{Answered, DecodedRequest, Stats, is_applied};
 use super::rows::Rows;
 use super::tap::{Kept, Watched, Watcher};
 use crate::config::GoDuration;
@@ -160,18 +160,18 @@ impl Drop for Report {
             return;
         }
         let request = self.call.request.lock();
-        let asked = request.message().and_then(|message| Asked::read(self.call.path, message));
+        let decoded = request.message().and_then(|message| DecodedRequest::read(self.call.path, message));
         if is_slow_apply {
-            self.tell_of_apply(asked.as_ref(), &answered);
+            self.tell_of_apply(decoded.as_ref(), &answered);
         }
         if !is_slow_call && !is_curious {
             return;
         }
-        let stats = match &asked {
-            Some(asked) => asked.stats(request.len().unwrap_or(0), &answered),
+        let stats = match &decoded {
+            Some(decoded) => decoded.stats(request.len().unwrap_or(0), &answered),
             None => Stats::NONE,
         };
-        let content = lazy(|| asked.as_ref().map(Asked::content).unwrap_or_default());
+        let content = lazy(|| decoded.as_ref().map(DecodedRequest::content).unwrap_or_default());
         // As in etcd, at debug level a slow call is logged like any other.
         if is_curious {
             self.tell_of_any(stats, &content);
@@ -182,18 +182,20 @@ impl Drop for Report {
 }
 
 impl Report {
-    fn tell_of_apply(&self, asked: Option<&Asked>, answered: &Answered) {
-        let request =
-            lazy(|| asked.map_or_else(|| format!("{} (too large to be shown)", self.call.path), Asked::text));
-        let response = lazy(|| match (asked, answered.bytes) {
-            (Some(asked), _) => asked.answer(answered),
+    fn tell_of_apply(&self, decoded: Option<&DecodedRequest>, answered: &Answered) {
+        let request = lazy(|| {
+            decoded
+                .map_or_else(|| format!("{} (too large to be shown)", self.call.path), DecodedRequest::text)
+        });
+        let response = lazy(|| match (decoded, answered.bytes) {
+            (Some(decoded), _) => decoded.answer(answered),
             (None, Some(bytes)) => format!("size:{bytes}"),
             (None, None) => String::new(),
         });
         tracing::warn!(
             took = %GoDuration::from(self.took),
             "expected-duration" = %GoDuration::from(self.call.slow.limits.apply),
-            prefix = asked.map_or("", Asked::prefix),
+            prefix = decoded.map_or("", DecodedRequest::prefix),
             %request,
             %response,
             error = self.error,

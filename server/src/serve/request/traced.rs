@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::describe::Asked;
+use super::describe::DecodedRequest;
 use super::tap::{Kept, Watched, Watcher};
 use crate::logging::traces::Traces;
 use crate::protocol::pb::etcdserverpb::RequestOp;
@@ -58,9 +58,9 @@ impl Traced {
     fn tell_of_operation(&self) {
         let Some(request) = &self.request else { return };
         let request = request.lock();
-        let asked = request.message().and_then(|message| Asked::read(self.path, message));
-        let (Some(whole), Some(asked)) = (request.whole(), asked) else { return };
-        let Some((name, attributes)) = operation(&asked) else { return };
+        let decoded = request.message().and_then(|message| DecodedRequest::read(self.path, message));
+        let (Some(whole), Some(decoded)) = (request.whole(), decoded) else { return };
+        let Some((name, attributes)) = operation(&decoded) else { return };
         let began = clock::since_epoch().saturating_sub(whole.elapsed());
         self.traces.step(&self.call, name, attributes, SystemTime::UNIX_EPOCH + began).end();
     }
@@ -124,12 +124,12 @@ fn name(code: Code) -> &'static str {
 }
 
 /// etcd's span name and attributes for an operation; `None` if etcd has no span for it.
-fn operation(asked: &Asked) -> Option<(&'static str, Vec<KeyValue>)> {
+fn operation(decoded: &DecodedRequest) -> Option<(&'static str, Vec<KeyValue>)> {
     let text =
         |name: &'static str, bytes: &[u8]| KeyValue::new(name, String::from_utf8_lossy(bytes).into_owned());
     let len = |name: &'static str, len: usize| KeyValue::new(name, i64::try_from(len).unwrap_or(i64::MAX));
-    Some(match asked {
-        Asked::Range(range) => (
+    Some(match decoded {
+        DecodedRequest::Range(range) => (
             "range",
             vec![
                 text("range_begin", &range.key),
@@ -140,11 +140,11 @@ fn operation(asked: &Asked) -> Option<(&'static str, Vec<KeyValue>)> {
                 KeyValue::new("keys_only", range.keys_only),
             ],
         ),
-        Asked::Put(put) => ("put", vec![text("key", &put.key)]),
-        Asked::DeleteRange(range) => {
+        DecodedRequest::Put(put) => ("put", vec![text("key", &put.key)]),
+        DecodedRequest::DeleteRange(range) => {
             ("delete_range", vec![text("range_begin", &range.key), text("range_end", &range.range_end)])
         }
-        Asked::Txn(txn) => {
+        DecodedRequest::Txn(txn) => {
             let compared = txn.compare.iter().find(|compare| !compare.key.is_empty());
             let (kind, key, lease) =
                 (first_kind(&txn.success), first_key(&txn.success), first_lease(&txn.success));
@@ -158,19 +158,19 @@ fn operation(asked: &Asked) -> Option<(&'static str, Vec<KeyValue>)> {
                     len("compare_len", txn.compare.len()),
                     len("success_len", txn.success.len()),
                     len("failure_len", txn.failure.len()),
-                    KeyValue::new("read_only", asked.is_read_only()),
+                    KeyValue::new("read_only", decoded.is_read_only()),
                 ],
             )
         }
-        Asked::Compact(compact) => (
+        DecodedRequest::Compact(compact) => (
             "compact",
             vec![KeyValue::new("is_physical", compact.physical), KeyValue::new("rev", compact.revision)],
         ),
-        Asked::LeaseGrant(grant) => {
+        DecodedRequest::LeaseGrant(grant) => {
             ("lease_grant", vec![KeyValue::new("id", grant.id), KeyValue::new("ttl", grant.ttl)])
         }
-        Asked::LeaseRevoke(revoke) => ("lease_revoke", vec![KeyValue::new("id", revoke.id)]),
-        Asked::Alarm(_) => return None,
+        DecodedRequest::LeaseRevoke(revoke) => ("lease_revoke", vec![KeyValue::new("id", revoke.id)]),
+        DecodedRequest::Alarm(_) => return None,
     })
 }
 

@@ -42,9 +42,9 @@ pub(crate) async fn respond(
 }
 
 /// A request body that is shared between the handler and the code that drains it.
-pub(super) struct Shared(Arc<Mutex<Asked>>);
+pub(super) struct Shared(Arc<Mutex<BodyState>>);
 
-struct Asked {
+struct BodyState {
     body: Lingering,
     /// False while a client that sent `Expect` still waits for `100 Continue`.
     is_asked: bool,
@@ -63,7 +63,7 @@ impl Unread {
         let may_be_left = !request.body().is_end_stream();
         let is_asked = !request.headers().contains_key(header::EXPECT);
         let request =
-            Lingering::wrap(request).map(|body| Shared(Arc::new(Mutex::new(Asked { body, is_asked }))));
+            Lingering::wrap(request).map(|body| Shared(Arc::new(Mutex::new(BodyState { body, is_asked }))));
         let unread = may_be_left.then(|| Shared(Arc::clone(&request.body().0)));
         (request, Unread { body: unread, is_http2 })
     }
@@ -110,9 +110,9 @@ impl http_body::Body for Shared {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let mut asked = self.0.lock();
-        asked.is_asked = true;
-        Pin::new(&mut asked.body).poll_frame(context)
+        let mut state = self.0.lock();
+        state.is_asked = true;
+        Pin::new(&mut state.body).poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -36,7 +36,7 @@ pub(super) async fn run(sets: Sets, store: Store, host: Host) {
         }
         let status = store.sets_without_figures().answer;
         if leads(&store) {
-            last = look(&sets, &store, &status, last);
+            last = record_status(&sets, &store, &status, last);
         }
         if sets.is_ending()
             && let Some(index) =
@@ -63,7 +63,7 @@ fn owners(store: &Store, status: &SetsStatus) -> Option<Owners> {
     Some(Owners(starts))
 }
 
-fn look(sets: &Sets, store: &Store, status: &SetsStatus, last: Option<Sight>) -> Option<Sight> {
+fn record_status(sets: &Sets, store: &Store, status: &SetsStatus, last: Option<Sight>) -> Option<Sight> {
     let (revision, compacted, slices) = (store.revision(), store.engine().compacted(), status.slices_moved);
     let mut board = sets.board();
     if last.is_none_or(|last| last.slices != slices) {

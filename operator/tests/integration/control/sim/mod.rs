@@ -255,8 +255,8 @@ impl Cluster {
         Response::new(StreamBody::new(events).boxed_unsync())
     }
 
-    fn with_silently<T>(&self, look: impl FnOnce(&World) -> T) -> T {
-        look(&self.world.lock().expect("no test panics inside"))
+    fn with_silently<T>(&self, inspect: impl FnOnce(&World) -> T) -> T {
+        inspect(&self.world.lock().expect("no test panics inside"))
     }
 }
 
