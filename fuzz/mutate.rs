@@ -1,4 +1,5 @@
-//! Runs the body of a fuzz target on seeded mutations of valid inputs, as a plain test. The crates' tests include this file.
+//! Runs the body of a fuzz target on seeded mutations of valid inputs, as a plain test. The crates' tests
+//! include this file.
 //!
 //! `PROPTEST_CASES` and `PROPTEST_RNG_SEED` replace the number of cases and the fixed seed.
 
@@ -12,8 +13,8 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 const BOUNDARIES: [u64; 10] =
     [0x7f, 0x80, 0xffff, 1 << 24, 1 << 31, 0xffff_ffff, (1 << 63) - 1, 1 << 63, u64::MAX - 1, u64::MAX];
 
-/// Checks that `check` accepts every seed and survives `cases` mutations of them. `check` returns whether the parser accepted
-/// the input, and panics if a property does not hold.
+/// Checks that `check` accepts every seed and survives `cases` mutations of them. `check` returns whether the
+/// parser accepted the input, and panics if a property does not hold.
 pub(crate) fn run(cases: u32, seeds: &[Vec<u8>], check: impl Fn(&[u8]) -> bool) {
     for (number, seed) in seeds.iter().enumerate() {
         assert!(check(seed), "seed {number} is rejected");
@@ -110,7 +111,8 @@ fn varint(mut number: u64) -> Vec<u8> {
     bytes
 }
 
-/// The offsets that are worth an edit: all but the inside of long runs of one byte, which are padding or filler.
+/// The offsets that are worth an edit: all but the inside of long runs of one byte, which are padding or
+/// filler.
 fn offsets(seed: &[u8]) -> Vec<usize> {
     let is_filler = |at: usize| at >= 16 && seed[at - 16..at].iter().all(|byte| *byte == seed[at]);
     (0..seed.len()).filter(|at| !is_filler(*at)).collect()

@@ -1,6 +1,7 @@
 //! Generates Rust from `proto/`: messages, clients, servers, and the descriptors that the JSON gateway uses.
 //!
-//! protox parses the files, so no `protoc` is needed. `bytes` fields become `Bytes`: decoding copies no keys or values.
+//! protox parses the files, so no `protoc` is needed. `bytes` fields become `Bytes`: decoding copies no keys
+//! or values.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -57,7 +58,8 @@ fn services(directory: &Path) -> std::io::Result<Builder> {
     Ok(builder)
 }
 
-/// The source of `servers!`. tonic hard-codes the codec in a server, and Keelson's is defined in a crate above this one.
+/// The source of `servers!`. tonic hard-codes the codec in a server, and Keelson's is defined in a crate
+/// above this one.
 fn servers_macro(directory: &Path, descriptors: FileDescriptorSet) -> Result<String, Box<dyn Error>> {
     let servers = services(directory)?.build_client(false).codec_path("super::ServerCodec");
     servers.compile_fds(without_handwritten_methods(descriptors))?;

@@ -9,7 +9,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// `KEELSON_BUILD_COMMIT` if set. Otherwise only release builds ask git: following it rebuilds the crate after every commit.
+/// `KEELSON_BUILD_COMMIT` if set. Otherwise only release builds ask git: following it rebuilds the crate
+/// after every commit.
 fn commit() -> String {
     println!("cargo::rerun-if-env-changed=KEELSON_BUILD_COMMIT");
     if let Some(commit) = std::env::var("KEELSON_BUILD_COMMIT").ok().filter(|commit| !commit.is_empty()) {

@@ -1,4 +1,5 @@
-//! The index: writes into the memtable; point reads, scans and counts in a memtable and in tables, on a memory disk.
+//! The index: writes into the memtable; point reads, scans and counts in a memtable and in tables, on a
+//! memory disk.
 
 use std::cell::LazyCell;
 use std::hint::black_box;

@@ -1,5 +1,6 @@
-//! The Helm charts keep the values of the releases. Helm rejects a value that the chart's schema lacks, and ignores one that no
-//! template reads, so both are checked. What the templates render is checked by the golden files in `charts/golden`.
+//! The Helm charts keep the values of the releases. Helm rejects a value that the chart's schema lacks, and
+//! ignores one that no template reads, so both are checked. What the templates render is checked by the
+//! golden files in `charts/golden`.
 
 #![allow(clippy::disallowed_methods, reason = "reads files of the repository")]
 
@@ -44,7 +45,8 @@ fn directory(chart: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts").join(chart)
 }
 
-/// Adds a line for each type or constant that a value at or below `path` accepts. `*` stands for any key or index.
+/// Adds a line for each type or constant that a value at or below `path` accepts. `*` stands for any key or
+/// index.
 fn collect(root: &Value, schema: &Value, path: &str, lines: &mut BTreeSet<String>) {
     let schema = schema["$ref"].as_str().map_or(schema, |to| root.pointer(&to[1..]).expect("a definition"));
     let list = |keyword: &str| schema[keyword].as_array().into_iter().flatten();

@@ -1,10 +1,12 @@
 //! A user of every public item of every crate in each release. The test is that it compiles.
 //!
-//! An error here means that a change breaks code written against that release; the comment at the end of the line names the item.
-//! `scripts/upgrade/api.py` generates the included files. Their functions are private and unused, so no code is generated for them.
+//! An error here means that a change breaks code written against that release; the comment at the end of the
+//! line names the item. `scripts/upgrade/api.py` generates the included files. Their functions are private
+//! and unused, so no code is generated for them.
 //!
-//! `file_format` checks the file format pages of the manual against what a release wrote, and `charts` the values of the Helm
-//! charts. `embedded` opens a store of the released library. [`surface`] serves the tests of the crates that have a binary.
+//! `file_format` checks the file format pages of the manual against what a release wrote, and `charts` the
+//! values of the Helm charts. `embedded` opens a store of the released library. [`surface`] serves the tests
+//! of the crates that have a binary.
 
 #![allow(
     unused,

@@ -50,7 +50,8 @@ pub fn assert_commands_exist(binary: &str, help: impl Fn(&[&str]) -> String) {
     assert!(checked > 0, "no release lists a flag of {binary}");
 }
 
-/// The flags that have an entry in a help text. Descriptions, which may mention a removed flag, are indented further.
+/// The flags that have an entry in a help text. Descriptions, which may mention a removed flag, are indented
+/// further.
 fn declared_flags(help: &str) -> Vec<&str> {
     let entries = help.lines().filter(|line| (2..=6).contains(&(line.len() - line.trim_start().len())));
     let names =

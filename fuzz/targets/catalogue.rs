@@ -38,7 +38,8 @@ mod backup {
         }
     }
 
-    /// The variants of the server's error that the catalogue returns; the others would pull in the whole server.
+    /// The variants of the server's error that the catalogue returns; the others would pull in the whole
+    /// server.
     #[derive(Debug)]
     pub enum BackupError {
         Folder(String),

@@ -1,7 +1,7 @@
 //! What all targets share.
 
-/// Declares the fuzz target for a module with `seeds` and `check`. At its start it writes the seeds to the directory that
-/// `KEELSON_FUZZ_CORPUS` names, if that is set.
+/// Declares the fuzz target for a module with `seeds` and `check`. At its start it writes the seeds to the
+/// directory that `KEELSON_FUZZ_CORPUS` names, if that is set.
 macro_rules! target {
     ($body:path) => {
         use $body as target_body;

@@ -25,11 +25,13 @@ use crate::{Client, ConnectError};
 ///
 /// # Failover
 ///
-/// The client uses the first endpoint until it fails, and then the next. A failed read is repeated there, at the same revision. A commit
-/// is repeated only if it is known to have had no effect; otherwise it fails with [`Error::Unknown`](crate::Error::Unknown).
+/// The client uses the first endpoint until it fails, and then the next. A failed read is repeated there, at
+/// the same revision. A commit is repeated only if it is known to have had no effect; otherwise it fails with
+/// [`Error::Unknown`](crate::Error::Unknown).
 ///
-/// Cancelling a request, as `tokio::time::timeout` does, counts as a failure once the endpoint has been silent for 250 ms. A connection
-/// that has been silent for the [request timeout](ClientBuilder::request_timeout) is replaced.
+/// Cancelling a request, as `tokio::time::timeout` does, counts as a failure once the endpoint has been
+/// silent for 250 ms. A connection that has been silent for the
+/// [request timeout](ClientBuilder::request_timeout) is replaced.
 #[derive(Debug, Clone)]
 #[must_use = "call `connect` to get a client"]
 pub struct ClientBuilder {
@@ -47,14 +49,15 @@ impl ClientBuilder {
 
     /// Uses TLS, and trusts the CA certificates in `pem` instead of the system's.
     ///
-    /// Certificates are verified as by etcdctl and Keelson's subcommands. To trust a self-signed one, such as that of `--auto-tls`, pass
-    /// the certificate itself.
+    /// Certificates are verified as by etcdctl and Keelson's subcommands. To trust a self-signed one, such as
+    /// that of `--auto-tls`, pass the certificate itself.
     pub fn ca_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.tls.ca = Some(pem.into());
         self
     }
 
-    /// Uses TLS, and accepts any server certificate. Anybody on the network path can then read the password and change the data.
+    /// Uses TLS, and accepts any server certificate. Anybody on the network path can then read the password
+    /// and change the data.
     pub fn insecure_skip_tls_verify(mut self) -> Self {
         self.tls.is_insecure = true;
         self
@@ -66,21 +69,25 @@ impl ClientBuilder {
         self
     }
 
-    /// Logs in as `user`, and again whenever the token is rejected. While the cluster has authentication disabled, no token is sent.
+    /// Logs in as `user`, and again whenever the token is rejected. While the cluster has authentication
+    /// disabled, no token is sent.
     pub fn login(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.login = Some(Secret(AuthenticateRequest { name: user.into(), password: password.into() }));
         self
     }
 
-    /// Sets how long to wait for one endpoint's response. Connecting may take half of it. The default is 10 s.
+    /// Sets how long to wait for one endpoint's response. Connecting may take half of it. The default is 10
+    /// s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.request = timeout;
         self
     }
 
-    /// Sets for how long a request is retried while all endpoints fail, as during an election. The default is 30 s.
+    /// Sets for how long a request is retried while all endpoints fail, as during an election. The default is
+    /// 30 s.
     ///
-    /// The retry timeout is checked after each round over the endpoints, so with zero each endpoint is tried once.
+    /// The retry timeout is checked after each round over the endpoints, so with zero each endpoint is tried
+    /// once.
     pub fn retry_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.retry = timeout;
         self
@@ -89,8 +96,8 @@ impl ClientBuilder {
     /// Connects to the first available endpoint, and logs in.
     ///
     /// # Errors
-    /// [`ConnectError::Config`] for an invalid option. [`ConnectError::Request`] if the login is rejected, if no endpoint accepts a
-    /// connection, or if none has a leader within the retry timeout.
+    /// [`ConnectError::Config`] for an invalid option. [`ConnectError::Request`] if the login is rejected, if
+    /// no endpoint accepts a connection, or if none has a leader within the retry timeout.
     pub async fn connect(self) -> Result<Client, ConnectError> {
         let members = self.members().map_err(ConnectError::Config)?;
         let client = Client::of(Cluster::new(members, self.login, Some(self.timeouts)));

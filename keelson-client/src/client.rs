@@ -40,19 +40,21 @@ pub struct Client {
 impl Client {
     /// Configures a client that fails over between `endpoints`, which must belong to one cluster.
     ///
-    /// Each is `https://HOST:PORT`, `http://HOST:PORT` or `HOST:PORT`. The last form uses TLS if a certificate is set or another
-    /// endpoint uses TLS.
+    /// Each is `https://HOST:PORT`, `http://HOST:PORT` or `HOST:PORT`. The last form uses TLS if a
+    /// certificate is set or another endpoint uses TLS.
     pub fn builder(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> ClientBuilder {
         ClientBuilder::new(endpoints.into_iter().map(|text| text.as_ref().to_owned()).collect())
     }
 
-    /// Creates a client on your own channel. Unlike [`Client::builder`], it adds no timeouts and repeats no failed request.
+    /// Creates a client on your own channel. Unlike [`Client::builder`], it adds no timeouts and repeats no
+    /// failed request.
     #[must_use]
     pub fn new(channel: Channel) -> Client {
         Client::of(Cluster::new(vec![Member::on_channel(channel)], None, None))
     }
 
-    /// Sends `token`, from etcd's `Authenticate`, with every request. It replaces [`ClientBuilder::login`], and is not renewed.
+    /// Sends `token`, from etcd's `Authenticate`, with every request. It replaces [`ClientBuilder::login`],
+    /// and is not renewed.
     #[must_use]
     pub fn with_token(self, mut token: MetadataValue<Ascii>) -> Client {
         token.set_sensitive(true);
@@ -61,12 +63,14 @@ impl Client {
 
     /// Returns the cluster's current revision, which includes every commit acknowledged before the call.
     ///
-    /// It needs no permission on any key. The request goes through the leader like a write, but takes no revision.
+    /// It needs no permission on any key. The request goes through the leader like a write, but takes no
+    /// revision.
     ///
     /// # Errors
     /// [`Error::Refused`] if the request fails.
     pub async fn revision(&self) -> Result<i64, Error> {
-        // A member serves an empty transaction from its own state, which may be stale. A nested one is linearizable.
+        // A member serves an empty transaction from its own state, which may be stale. A nested one is
+        // linearizable.
         let nested = RequestOp { request: Some(Request::RequestTxn(TxnRequest::default())) };
         let response =
             self.send(Kind::Read, TxnRequest { success: vec![nested], ..TxnRequest::default() }).await?;
@@ -78,9 +82,11 @@ impl Client {
         Transaction::new(self.clone(), isolation, 0)
     }
 
-    /// Begins a transaction that reads at `revision`. If it writes, all changes after that revision count as concurrent.
+    /// Begins a transaction that reads at `revision`. If it writes, all changes after that revision count as
+    /// concurrent.
     ///
-    /// Its reads fail with [`Error::Expired`] if the revision was compacted, and with [`Error::Refused`] if it does not exist yet.
+    /// Its reads fail with [`Error::Expired`] if the revision was compacted, and with [`Error::Refused`] if
+    /// it does not exist yet.
     ///
     /// # Errors
     /// [`Error::Refused`] if `revision` is less than 1.
@@ -96,14 +102,17 @@ impl Client {
 
     /// Runs `run` in a transaction and commits it. The [crate's documentation](crate) has an example.
     ///
-    /// After [`Error::Conflict`] or [`Error::Expired`] it waits for up to 256 ms and starts again, without limit, so `run` must be safe to
-    /// repeat. If the future is dropped during the commit, the outcome is unknown; for a deadline, use [`Client::transaction`]. Under
-    /// `tokio::spawn`, use [`Client::transact_send`].
+    /// After [`Error::Conflict`] or [`Error::Expired`] it waits for up to 256 ms and starts again, without
+    /// limit, so `run` must be safe to repeat. If the future is dropped during the commit, the outcome is
+    /// unknown; for a deadline, use [`Client::transaction`]. Under `tokio::spawn`, use
+    /// [`Client::transact_send`].
     ///
-    /// If `?` follows the call, the compiler cannot infer `E`. Name it in the closure, as in `Ok::<_, Box<dyn std::error::Error>>(())`.
+    /// If `?` follows the call, the compiler cannot infer `E`. Name it in the closure, as in
+    /// `Ok::<_, Box<dyn std::error::Error>>(())`.
     ///
     /// # Errors
-    /// The error of `run`, in which case nothing was written; [`Error::Unknown`] or [`Error::Refused`] from the commit.
+    /// The error of `run`, in which case nothing was written; [`Error::Unknown`] or [`Error::Refused`] from
+    /// the commit.
     pub async fn transact<T, E: From<Error>>(
         &self,
         isolation: Isolation,
@@ -112,7 +121,8 @@ impl Client {
         Ok(self.transaction(isolation).run(run).await?.value)
     }
 
-    /// As [`Client::transact`], but the future is `Send` even if `run` borrows local variables, so it works under `tokio::spawn`.
+    /// As [`Client::transact`], but the future is `Send` even if `run` borrows local variables, so it works
+    /// under `tokio::spawn`.
     ///
     /// The borrows must be shared: return results from the closure instead of assigning them.
     ///
@@ -132,7 +142,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::transact`]; [`Error::Refused`] if `run` keeps the [`TransactionGuard`] after it has finished.
+    /// As [`Client::transact`]; [`Error::Refused`] if `run` keeps the [`TransactionGuard`] after it has
+    /// finished.
     pub async fn transact_send<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         isolation: Isolation,
@@ -141,8 +152,8 @@ impl Client {
         Ok(self.transaction(isolation).run_send(run).await?.value)
     }
 
-    /// Returns a builder that runs a transaction like [`Client::transact`], with an optional deadline, and also returns the commit's
-    /// revision.
+    /// Returns a builder that runs a transaction like [`Client::transact`], with an optional deadline, and
+    /// also returns the commit's revision.
     pub fn transaction(&self, isolation: Isolation) -> TransactionBuilder {
         TransactionBuilder::new(self.clone(), isolation)
     }

@@ -21,12 +21,13 @@ use crate::delivery::{Delivery, Gated};
 use crate::error::{Error, had_no_effect, is_from_transport, is_transient, needs_login, root_cause};
 use crate::member::{Link, Member, Token};
 
-/// Longest pause before the first retry. The limit doubles with each further retry, up to `DOUBLINGS_MAX` times.
+/// Longest pause before the first retry. The limit doubles with each further retry, up to `DOUBLINGS_MAX`
+/// times.
 const PAUSE: Duration = Duration::from_millis(4);
 const DOUBLINGS_MAX: u32 = 6;
 
-/// A cancelled request causes a failover if the member has been silent for this long. Otherwise a caller whose own
-/// timeout is shorter than the request timeout would never fail over.
+/// A cancelled request causes a failover if the member has been silent for this long. Otherwise a caller
+/// whose own timeout is shorter than the request timeout would never fail over.
 const CANCELLED_SILENCE_MAX: Duration = Duration::from_millis(250);
 
 /// The kind of a request, which determines the failures after which it is retried.
@@ -34,7 +35,8 @@ const CANCELLED_SILENCE_MAX: Duration = Duration::from_millis(250);
 pub(crate) enum Kind {
     Read,
     Write,
-    /// A read that gives up as soon as no endpoint can be reached, so that a wrong address or certificate is reported at once.
+    /// A read that gives up as soon as no endpoint can be reached, so that a wrong address or certificate is
+    /// reported at once.
     Probe,
 }
 
@@ -68,7 +70,8 @@ impl Call for TxnRequest {
 pub(crate) struct Timeouts {
     /// The timeout of one attempt.
     pub(crate) request: Duration,
-    /// Time limit for retries, measured from the first attempt. No new round over the members starts after it.
+    /// Time limit for retries, measured from the first attempt. No new round over the members starts after
+    /// it.
     pub(crate) retry: Duration,
 }
 
@@ -118,8 +121,9 @@ impl Cluster {
         })
     }
 
-    /// Sends the request to each member in turn, until it succeeds or fails with an error that is not retried. Gives up after a round over
-    /// the members if the retry timeout has passed, or if the request is a probe and all its failures were transport errors.
+    /// Sends the request to each member in turn, until it succeeds or fails with an error that is not
+    /// retried. Gives up after a round over the members if the retry timeout has passed, or if the request is
+    /// a probe and all its failures were transport errors.
     async fn fail_over<C: Call>(
         &self,
         outgoing: &mut Outgoing<C>,
@@ -177,7 +181,8 @@ impl Cluster {
             let token = self.timed(link, self.token(member, link, login, rejected)).await?;
             match self.attempt(link, outgoing, &token).await {
                 Err(Error::Refused(status)) if needs_login(&status) => rejected = Some(token),
-                // Authentication was enabled since the login, and the member took the client certificate for the user.
+                // Authentication was enabled since the login, and the member took the client certificate for
+                // the user.
                 Err(Error::Refused(status)) if token.is_none() && status.code() == Code::PermissionDenied => {
                     rejected = Some(token)
                 }
@@ -249,7 +254,8 @@ impl Cluster {
         }
     }
 
-    /// Fails over from the member at `index` to the next member, unless a concurrent request has already done so.
+    /// Fails over from the member at `index` to the next member, unless a concurrent request has already done
+    /// so.
     fn leave(&self, index: usize) {
         let next = (index + 1) % self.members.len();
         let _ = self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -258,7 +264,8 @@ impl Cluster {
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if self.timeouts.is_some() {
-            // A member without a leader then rejects the request at once, instead of timing out with an unknown outcome.
+            // A member without a leader then rejects the request at once, instead of timing out with an
+            // unknown outcome.
             request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
         }
         request
@@ -282,7 +289,8 @@ struct Outgoing<C> {
     delivery: Option<Delivery>,
 }
 
-/// A drop guard for an attempt. If the attempt is cancelled, it records the member's silence, and may fail over.
+/// A drop guard for an attempt. If the attempt is cancelled, it records the member's silence, and may fail
+/// over.
 struct Pending<'a> {
     cluster: &'a Cluster,
     index: usize,
@@ -314,7 +322,8 @@ pub(crate) async fn within<T>(
     tokio::time::timeout_at(deadline, future).await.map_err(|_| exceeded())
 }
 
-/// Sleeps for a random time whose limit doubles with `retries`, and increments `retries` up to `DOUBLINGS_MAX`.
+/// Sleeps for a random time whose limit doubles with `retries`, and increments `retries` up to
+/// `DOUBLINGS_MAX`.
 #[expect(clippy::disallowed_methods, reason = "competing clients must wait for different times")]
 pub(crate) async fn back_off(retries: &mut u32) {
     let pause = rand::rng().random_range(Duration::ZERO..=PAUSE * 2u32.pow(*retries));

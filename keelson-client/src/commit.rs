@@ -15,13 +15,16 @@ use crate::key_range::{KeyRange, RangeSet};
 /// The default of `--max-txn-ops`: the most comparisons, or operations, in one request.
 pub(crate) const OPS_MAX: usize = 128;
 
-/// Keelson's comparison target for the last put or deletion in a range. On other servers, `LESS` with it is always false.
+/// Keelson's comparison target for the last put or deletion in a range. On other servers, `LESS` with it is
+/// always false.
 const TARGET_LAST_CHANGE: i32 = 1000;
 
-/// Which changes after a transaction's revision make its commit fail with [`Error::Conflict`](crate::Error::Conflict).
+/// Which changes after a transaction's revision make its commit fail with
+/// [`Error::Conflict`](crate::Error::Conflict).
 ///
-/// Puts and deletions both count, but a key that is created and deleted again in the meantime may count as unchanged. A transaction
-/// that writes nothing never conflicts, nor does one without a [revision](crate::Transaction::revision).
+/// Puts and deletions both count, but a key that is created and deleted again in the meantime may count as
+/// unchanged. A transaction that writes nothing never conflicts, nor does one without a
+/// [revision](crate::Transaction::revision).
 ///
 /// ```no_run
 /// # use keelson_client::{Client, Error, Isolation};
@@ -37,13 +40,15 @@ const TARGET_LAST_CHANGE: i32 = 1000;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// The transaction conflicts with changes to keys that it writes. No update is lost, but two transactions that each read what the other
-    /// writes can both commit (write skew).
+    /// The transaction conflicts with changes to keys that it writes. No update is lost, but two transactions
+    /// that each read what the other writes can both commit (write skew).
     Snapshot,
-    /// The transaction conflicts with changes to keys and ranges that it reads or writes. Transactions behave as if they ran one at a time.
+    /// The transaction conflicts with changes to keys and ranges that it reads or writes. Transactions behave
+    /// as if they ran one at a time.
     ///
-    /// Each range, and each key outside the ranges, takes one comparison. The server limits these (`--max-txn-ops`, 128 by default).
-    /// On etcd, and on Keelson up to 0.1.2, so does each key that a range returned.
+    /// Each range, and each key outside the ranges, takes one comparison. The server limits these
+    /// (`--max-txn-ops`, 128 by default). On etcd, and on Keelson up to 0.1.2, so does each key that a range
+    /// returned.
     Serializable,
 }
 
@@ -67,7 +72,8 @@ impl Writes {
         self.keys.is_empty() && self.deleted.ranges().is_empty()
     }
 
-    /// The buffered value of `key`: `Some(None)` if the transaction deletes the key, and `None` if it does not write it.
+    /// The buffered value of `key`: `Some(None)` if the transaction deletes the key, and `None` if it does
+    /// not write it.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
         let written = self.keys.get(key).map(|put| put.as_ref().map(|put| &put.value));
         written.or_else(|| self.deleted.contains(key).then_some(None))
@@ -80,7 +86,8 @@ impl Writes {
         self.deleted.insert(range);
     }
 
-    /// Builds the commit's operations. A request may not put a key that it also deletes, so deleted ranges are split around the puts.
+    /// Builds the commit's operations. A request may not put a key that it also deletes, so deleted ranges
+    /// are split around the puts.
     fn operations(&self) -> Vec<RequestOp> {
         let delete = |(key, range_end)| {
             Request::RequestDeleteRange(DeleteRangeRequest {
@@ -130,8 +137,8 @@ impl Reads {
 /// How a commit checks that a range is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
-    /// Checks that the range has no key newer than the transaction's revision, and each key that was read in it is
-    /// unchanged. Works on any server.
+    /// Checks that the range has no key newer than the transaction's revision, and each key that was read in
+    /// it is unchanged. Works on any server.
     EachKey,
     /// Checks the range with one comparison, which is false on a server that does not support it.
     WholeRange,
@@ -148,7 +155,8 @@ pub(crate) struct Commit<'a> {
 }
 
 impl<'a> Commit<'a> {
-    /// Prepares a commit. Unless `revision` is 0, `reads` must cover every key that is written outside the deleted ranges.
+    /// Prepares a commit. Unless `revision` is 0, `reads` must cover every key that is written outside the
+    /// deleted ranges.
     pub(crate) fn new(isolation: Isolation, revision: i64, reads: &'a Reads, writes: &'a Writes) -> Self {
         let mut ranges = if revision > 0 { writes.deleted.clone() } else { RangeSet::default() };
         if isolation == Isolation::Serializable {
@@ -161,7 +169,8 @@ impl<'a> Commit<'a> {
         !self.ranges.ranges().is_empty()
     }
 
-    /// Whether [`Check::EachKey`] would exceed `OPS_MAX` comparisons, and [`Check::WholeRange`] would need fewer.
+    /// Whether [`Check::EachKey`] would exceed `OPS_MAX` comparisons, and [`Check::WholeRange`] would need
+    /// fewer.
     pub(crate) fn needs_whole_range(&self) -> bool {
         self.keys().nth(OPS_MAX.saturating_sub(self.ranges.ranges().len())).is_some()
             && self.keys().any(|(key, _)| self.ranges.contains(key))
@@ -186,14 +195,15 @@ impl<'a> Commit<'a> {
         }
     }
 
-    /// Builds a request that succeeds only if the server supports [`Check::WholeRange`]. It needs no more permissions than the commit.
+    /// Builds a request that succeeds only if the server supports [`Check::WholeRange`]. It needs no more
+    /// permissions than the commit.
     pub(crate) fn probe(&self) -> TxnRequest {
         let range = self.ranges.ranges().first().expect("a commit without ranges checks each key");
         TxnRequest { compare: vec![older(range, TARGET_LAST_CHANGE, i64::MAX)], ..TxnRequest::default() }
     }
 
-    /// The keys that must be unchanged, with their modification revisions. Omits missing keys inside `ranges`, which the range checks
-    /// cover.
+    /// The keys that must be unchanged, with their modification revisions. Omits missing keys inside
+    /// `ranges`, which the range checks cover.
     fn keys(&self) -> impl Iterator<Item = (&Bytes, i64)> {
         let is_checked =
             |key: &Bytes| self.isolation == Isolation::Serializable || self.writes.get(key).is_some();

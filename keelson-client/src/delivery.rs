@@ -1,10 +1,12 @@
 //! Proves that a write never left the client, so that it is safe to repeat.
 //!
-//! A failed request's error rarely says whether it was sent, and a request that has timed out may still be queued. So its message
-//! passes a gate. The first of two events decides for good: the connection takes the message, or the caller withdraws it.
+//! A failed request's error rarely says whether it was sent, and a request that has timed out may still be
+//! queued. So its message passes a gate. The first of two events decides for good: the connection takes the
+//! message, or the caller withdraws it.
 //!
-//! The gate also holds the message until the member has sent its first bytes on the connection. The kernel accepts connections
-//! for a process that is frozen or exiting, and a message sent there would have an unknown outcome.
+//! The gate also holds the message until the member has sent its first bytes on the connection. The kernel
+//! accepts connections for a process that is frozen or exiting, and a message sent there would have an
+//! unknown outcome.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +30,8 @@ impl Delivery {
         !*self.0.get_or_init(|| false)
     }
 
-    /// Marks the message as handed to the connection. Returns `false` if it was already withdrawn, and so must not be sent.
+    /// Marks the message as handed to the connection. Returns `false` if it was already withdrawn, and so
+    /// must not be sent.
     fn take(&self) -> bool {
         *self.0.get_or_init(|| true)
     }
@@ -39,7 +42,8 @@ pub(crate) struct Gated {
     pub(crate) channel: Channel,
     /// Decides whether a write's message may still be sent. `None` for a read, which is sent unconditionally.
     pub(crate) delivery: Option<Delivery>,
-    /// Whether the connection is established. `None` for the user's own channel, whose connection cannot be observed.
+    /// Whether the connection is established. `None` for the user's own channel, whose connection cannot be
+    /// observed.
     pub(crate) is_established: Option<watch::Receiver<bool>>,
 }
 

@@ -1,7 +1,8 @@
 //! Defines the crate's errors, and classifies gRPC statuses: whether a failure is transient, and whether the
 //! request may have had an effect.
 //!
-//! A status code alone never proves that a request had no effect: tonic and proxies also derive codes from stream resets and HTTP statuses.
+//! A status code alone never proves that a request had no effect: tonic and proxies also derive codes from
+//! stream resets and HTTP statuses.
 
 use std::error::Error as StdError;
 
@@ -107,7 +108,8 @@ fn is_not_admitted(status: &Status) -> bool {
     )
 }
 
-/// Whether the member has declared that it did not process the stream, as it does while it shuts down (RFC 9113, section 8.7).
+/// Whether the member has declared that it did not process the stream, as it does while it shuts down (RFC
+/// 9113, section 8.7).
 fn is_unprocessed(cause: &(dyn StdError + 'static)) -> bool {
     let Some(error) = cause.downcast_ref::<h2::Error>().filter(|error| error.is_remote()) else {
         return false;

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-/// A key or a value: any type that is `Into<Bytes>`, which is moved, or a reference to a string or to bytes, which is copied.
+/// A key or a value: any type that is `Into<Bytes>`, which is moved, or a reference to a string or to bytes,
+/// which is copied.
 ///
 /// `&str` and `&[u8]` are `Into<Bytes>` only if they are `'static`. Pass others as `&key`.
 ///
@@ -38,7 +39,8 @@ impl<T: Into<Bytes>> IntoBytes<Moved> for T {
     }
 }
 
-// No type may have both implementations, or `How` is ambiguous. That rules out `&str`, `&[u8]` and any `&T` with `T: AsRef<[u8]>`.
+// No type may have both implementations, or `How` is ambiguous. That rules out `&str`, `&[u8]` and any `&T`
+// with `T: AsRef<[u8]>`.
 macro_rules! copied {
     ($($type:ty),*) => {$(
         impl IntoBytes<Copied> for &$type {

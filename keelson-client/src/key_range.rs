@@ -65,7 +65,8 @@ impl KeyRange {
         !self.end.is_after(&self.start)
     }
 
-    /// Splits the range into the part that a scan has read, up to and including `key`, and the part that it has yet to read.
+    /// Splits the range into the part that a scan has read, up to and including `key`, and the part that it
+    /// has yet to read.
     pub(crate) fn split_at(&self, key: &Bytes, is_reverse: bool) -> (KeyRange, KeyRange) {
         if is_reverse {
             (KeyRange { start: key.clone(), end: self.end.clone() }, self.clone().before(key))
@@ -163,7 +164,8 @@ impl RangeSet {
         &self.0
     }
 
-    /// Splits `range` into non-empty parts in ascending order. Each part comes with a flag that is `true` if this set contains it.
+    /// Splits `range` into non-empty parts in ascending order. Each part comes with a flag that is `true` if
+    /// this set contains it.
     pub(crate) fn divide(&self, range: &KeyRange) -> Vec<(KeyRange, bool)> {
         let (mut parts, mut rest) = (Vec::new(), Some(range.clone()));
         for own in &self.0 {

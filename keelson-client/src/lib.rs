@@ -1,7 +1,7 @@
 //! Interactive transactions for Keelson and etcd.
 //!
-//! etcd's `Txn` is a single request, so its comparisons and writes must be known in advance. With this crate a program reads from one
-//! revision, decides what to write, and commits all its writes atomically.
+//! etcd's `Txn` is a single request, so its comparisons and writes must be known in advance. With this crate
+//! a program reads from one revision, decides what to write, and commits all its writes atomically.
 //!
 //! ```no_run
 //! use keelson_client::{Client, Error, Isolation};
@@ -21,8 +21,8 @@
 //! # }
 //! ```
 //!
-//! Concurrency control is optimistic. Writes are buffered until the commit, a `Txn` that applies them unless a concurrent change
-//! conflicts. Nothing is locked, so a program that crashes leaves nothing to clean up.
+//! Concurrency control is optimistic. Writes are buffered until the commit, a `Txn` that applies them unless
+//! a concurrent change conflicts. Nothing is locked, so a program that crashes leaves nothing to clean up.
 //!
 //! | To | See |
 //! | --- | --- |
@@ -37,8 +37,8 @@
 //!
 //! # Watches, leases and the rest
 //!
-//! For the rest of etcd's API, connect a second client, such as [`etcd-client`](https://docs.rs/etcd-client), to the same endpoints.
-//! Revisions and lease IDs mean the same in both.
+//! For the rest of etcd's API, connect a second client, such as [`etcd-client`](https://docs.rs/etcd-client),
+//! to the same endpoints. Revisions and lease IDs mean the same in both.
 //!
 //! ```ignore
 //! let mut etcd = etcd_client::Client::connect(["127.0.0.1:2379"], None).await?;
@@ -58,7 +58,8 @@
 //! let mut changes = etcd.watch("app/workers/", Some(options)).await?;
 //! ```
 
-// Reading order: client, retry, transaction, range_read, commit; key_range, into_bytes; error, cluster, member, delivery; builder, transport.
+// Reading order: client, retry, transaction, range_read, commit; key_range, into_bytes; error, cluster,
+// member, delivery; builder, transport.
 mod builder;
 mod client;
 mod cluster;

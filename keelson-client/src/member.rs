@@ -20,8 +20,8 @@ pub(crate) struct Member {
     /// Opens new channels to the member. `None` for the user's own channel.
     dialer: Option<Arc<Dialer>>,
     link: Mutex<Arc<Link>>,
-    /// The token from the last login to this member; other members may reject it. Locked during a login, so that concurrent requests share
-    /// one login.
+    /// The token from the last login to this member; other members may reject it. Locked during a login, so
+    /// that concurrent requests share one login.
     pub(crate) token: tokio::sync::Mutex<Option<Token>>,
 }
 
@@ -41,7 +41,8 @@ impl Member {
         self.dialer.as_ref().map_or("", |dialer| &dialer.address.authority)
     }
 
-    /// The link for the next request. Replaces a link that has been silent for `silence_max`; requests in flight keep the old link.
+    /// The link for the next request. Replaces a link that has been silent for `silence_max`; requests in
+    /// flight keep the old link.
     pub(crate) fn link(&self, silence_max: Duration) -> Arc<Link> {
         let mut link = self.link.lock();
         if let Some(dialer) = &self.dialer
@@ -53,12 +54,14 @@ impl Member {
     }
 }
 
-/// A channel to a member. It reconnects by itself when its connection is closed, but not when it is only silent.
+/// A channel to a member. It reconnects by itself when its connection is closed, but not when it is only
+/// silent.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) channel: Channel,
     is_established: Option<watch::Receiver<bool>>,
-    /// The start time of the oldest request that timed out or was cancelled since the last response; `None` if there is no such request.
+    /// The start time of the oldest request that timed out or was cancelled since the last response; `None`
+    /// if there is no such request.
     silent_since: Mutex<Option<Instant>>,
 }
 

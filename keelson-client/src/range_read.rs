@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::{Error, KeyRange, Transaction};
 
-/// A read of a range, from [`Transaction::range`]. Await it for keys and values, or call [`keys`](RangeRead::keys).
+/// A read of a range, from [`Transaction::range`]. Await it for keys and values, or call
+/// [`keys`](RangeRead::keys).
 ///
 /// ```no_run
 /// # use keelson_client::{Error, KeyRange, Transaction};
@@ -43,7 +44,8 @@ impl<'a> RangeRead<'a> {
         }
     }
 
-    /// Returns at most `limit` keys; with 0, none. If the limit is reached, changes beyond the last key do not conflict.
+    /// Returns at most `limit` keys; with 0, none. If the limit is reached, changes beyond the last key do
+    /// not conflict.
     ///
     /// [`KeyRange::after`] and [`KeyRange::before`] give the range of the next page.
     pub fn limit(mut self, limit: usize) -> Self {
@@ -51,7 +53,8 @@ impl<'a> RangeRead<'a> {
         self
     }
 
-    /// Reads in descending order, from the end of the range. etcd loads the whole range for each such request; Keelson does not.
+    /// Reads in descending order, from the end of the range. etcd loads the whole range for each such
+    /// request; Keelson does not.
     pub fn reverse(mut self) -> Self {
         self.options.is_reverse = true;
         self

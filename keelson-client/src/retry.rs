@@ -11,8 +11,8 @@ use tonic::Status;
 use crate::cluster::{back_off, within};
 use crate::{Client, Error, Isolation, Transaction};
 
-/// Runs a transaction like [`Client::transact`], but accepts a deadline and also returns the commit's revision. Created by
-/// [`Client::transaction`].
+/// Runs a transaction like [`Client::transact`], but accepts a deadline and also returns the commit's
+/// revision. Created by [`Client::transaction`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -54,10 +54,12 @@ impl TransactionBuilder {
         TransactionBuilder { client, isolation }
     }
 
-    /// Gives up at `deadline`, which covers the closure, the commit and all retries. By default there is none.
+    /// Gives up at `deadline`, which covers the closure, the commit and all retries. By default there is
+    /// none.
     ///
-    /// The error has the code `DeadlineExceeded`. It is [`Error::Unknown`] if a commit was in flight, and otherwise [`Error::Refused`]:
-    /// `tokio::time::timeout` could not tell you which. The closure is cancelled where it awaits.
+    /// The error has the code `DeadlineExceeded`. It is [`Error::Unknown`] if a commit was in flight, and
+    /// otherwise [`Error::Refused`]: `tokio::time::timeout` could not tell you which. The closure is
+    /// cancelled where it awaits.
     pub fn deadline(mut self, deadline: impl Into<Instant>) -> Self {
         self.client.deadline = Some(deadline.into());
         self
@@ -88,7 +90,8 @@ impl TransactionBuilder {
         }
     }
 
-    /// Runs and commits the transaction like [`TransactionBuilder::run`], but works under `tokio::spawn`: see [`Client::transact_send`].
+    /// Runs and commits the transaction like [`TransactionBuilder::run`], but works under `tokio::spawn`: see
+    /// [`Client::transact_send`].
     ///
     /// # Errors
     /// As [`Client::transact_send`], and at the [deadline](TransactionBuilder::deadline).

@@ -21,7 +21,8 @@ const PAGE_KEYS: usize = 1000;
 /// The start of the message with which a server rejects a request for its size.
 const TOO_LARGE: &str = "etcdserver: request is too large";
 
-/// A transaction: it reads at one revision, and buffers writes until [`commit`](Transaction::commit). Dropping it discards the writes.
+/// A transaction: it reads at one revision, and buffers writes until [`commit`](Transaction::commit).
+/// Dropping it discards the writes.
 ///
 /// ```no_run
 /// # use keelson_client::{Client, Error, Isolation, KeyRange};
@@ -53,7 +54,8 @@ impl Transaction {
         Transaction { client, isolation, revision, reads, writes, is_expired: false }
     }
 
-    /// Returns the revision at which the transaction reads. After [`Client::begin`], this is `None` until the first read from the cluster.
+    /// Returns the revision at which the transaction reads. After [`Client::begin`], this is `None` until the
+    /// first read from the cluster.
     #[must_use]
     pub fn revision(&self) -> Option<i64> {
         (self.revision > 0).then_some(self.revision)
@@ -76,7 +78,8 @@ impl Transaction {
         Ok(self.record_key(key, response))
     }
 
-    /// Returns the values of `keys` in their order, each as [`Transaction::get`] would. Takes one request per 128 keys.
+    /// Returns the values of `keys` in their order, each as [`Transaction::get`] would. Takes one request per
+    /// 128 keys.
     ///
     /// # Errors
     /// As [`Transaction::get`].
@@ -97,14 +100,16 @@ impl Transaction {
         }
     }
 
-    /// Reads the keys in `range` with their values, in ascending order. Sees this transaction's writes. Takes one request per 1,000 keys.
+    /// Reads the keys in `range` with their values, in ascending order. Sees this transaction's writes. Takes
+    /// one request per 1,000 keys.
     ///
     /// [`RangeRead`] has the options. It fails as [`Transaction::get`] does.
     pub fn range(&mut self, range: impl Into<KeyRange>) -> RangeRead<'_> {
         RangeRead::new(self, range.into())
     }
 
-    /// Returns all keys that begin with `prefix`, with their values. For a limit and other options, use [`Transaction::range`].
+    /// Returns all keys that begin with `prefix`, with their values. For a limit and other options, use
+    /// [`Transaction::range`].
     ///
     /// # Errors
     /// As [`Transaction::get`].
@@ -119,7 +124,8 @@ impl Transaction {
         self.put_with_lease(key, value, 0);
     }
 
-    /// As [`Transaction::put`], but the key is deleted when the lease with the ID `lease` ends. 0 is no lease.
+    /// As [`Transaction::put`], but the key is deleted when the lease with the ID `lease` ends. 0 is no
+    /// lease.
     ///
     /// If the lease does not exist, the commit fails with [`Error::Refused`]. Grant and renew it with
     /// [another client](crate#watches-leases-and-the-rest).
@@ -135,21 +141,22 @@ impl Transaction {
 
     /// Deletes all keys in `range` at the commit, except those that are put after this call.
     ///
-    /// It counts as one write, plus one for each such put. A concurrent put in the range is a conflict, and so is the deletion of a key
-    /// that this transaction has read.
+    /// It counts as one write, plus one for each such put. A concurrent put in the range is a conflict, and
+    /// so is the deletion of a key that this transaction has read.
     pub fn delete_range(&mut self, range: impl Into<KeyRange>) {
         self.writes.delete_range(range.into());
     }
 
-    /// Applies all writes atomically, and returns the revision of the commit. Without writes it returns the transaction's revision, or 0
-    /// if it has none.
+    /// Applies all writes atomically, and returns the revision of the commit. Without writes it returns the
+    /// transaction's revision, or 0 if it has none.
     ///
-    /// If the transaction has a revision and writes keys that it has not read, the commit first looks them up in one more request.
+    /// If the transaction has a revision and writes keys that it has not read, the commit first looks them up
+    /// in one more request.
     ///
     /// # Errors
-    /// After [`Error::Unknown`] the writes may have been applied. After the others they were not: [`Error::Conflict`];
-    /// [`Error::Expired`] if the revision was compacted; [`Error::Refused`], for example for more writes or comparisons than the server allows
-    /// (`--max-txn-ops`, 128 by default).
+    /// After [`Error::Unknown`] the writes may have been applied. After the others they were not:
+    /// [`Error::Conflict`]; [`Error::Expired`] if the revision was compacted; [`Error::Refused`], for example
+    /// for more writes or comparisons than the server allows (`--max-txn-ops`, 128 by default).
     pub async fn commit(mut self) -> Result<i64, Error> {
         if self.writes.is_empty() {
             return Ok(self.revision);
@@ -164,7 +171,8 @@ impl Transaction {
             return Ok(revision);
         }
         let response = match self.client.send(Kind::Write, commit.request(Check::EachKey)).await {
-            // Such a comparison reads every key of its range, and Keelson limits the keys that a write may read.
+            // Such a comparison reads every key of its range, and Keelson limits the keys that a write may
+            // read.
             Err(Error::Refused(status)) if commit.has_ranges() && status.message().starts_with(TOO_LARGE) => {
                 return self.commit_whole_range(&commit).await?.ok_or(Error::Refused(status));
             }
@@ -173,12 +181,14 @@ impl Transaction {
         if response.succeeded { Ok(revision_of(response.header)) } else { Err(Error::Conflict) }
     }
 
-    /// Commits with [`Check::WholeRange`]. Returns `None`, having written nothing, if the server does not support that.
+    /// Commits with [`Check::WholeRange`]. Returns `None`, having written nothing, if the server does not
+    /// support that.
     ///
     /// Support is never cached, since it changes with failovers and upgrades.
     async fn commit_whole_range(&self, commit: &Commit<'_>) -> Result<Option<i64>, Error> {
         let mut request = commit.request(Check::WholeRange);
-        // Nested, the probe is evaluated by the same member as the commit. But it counts against the request's limit.
+        // Nested, the probe is evaluated by the same member as the commit. But it counts against the
+        // request's limit.
         if request.compare.len().max(request.success.len()) < OPS_MAX {
             request.failure.push(RequestOp { request: Some(Request::RequestTxn(commit.probe())) });
         }
@@ -193,7 +203,8 @@ impl Transaction {
         if probe.succeeded { Err(Error::Conflict) } else { Ok(None) }
     }
 
-    /// Reads `range` page by page, merges in this transaction's writes, and adds the part that the result depends on to the read set.
+    /// Reads `range` page by page, merges in this transaction's writes, and adds the part that the result
+    /// depends on to the read set.
     pub(crate) async fn scan(
         &mut self,
         range: KeyRange,
@@ -244,8 +255,8 @@ impl Transaction {
         Ok(rows)
     }
 
-    /// Reads one page of `range`, of at most `PAGE_KEYS` keys. Raises the limit by the number of keys that this transaction deletes in
-    /// `range`, since the caller filters those out.
+    /// Reads one page of `range`, of at most `PAGE_KEYS` keys. Raises the limit by the number of keys that
+    /// this transaction deletes in `range`, since the caller filters those out.
     async fn read_page(&mut self, range: &KeyRange, options: Options) -> Result<RangeResponse, Error> {
         let deleted =
             self.writes.keys.range::<Bytes, _>(range.bounds()).filter(|(_, put)| put.is_none()).count();
@@ -261,8 +272,8 @@ impl Transaction {
         self.read_range(request).await
     }
 
-    /// Adds the keys that were written but not read to the read set. Without their modification revisions, no comparison could distinguish
-    /// a concurrently deleted key from a key that never existed.
+    /// Adds the keys that were written but not read to the read set. Without their modification revisions, no
+    /// comparison could distinguish a concurrently deleted key from a key that never existed.
     async fn read_written_keys(&mut self) -> Result<(), Error> {
         let is_unread =
             |key: &&Bytes| self.reads.revision_of(key).is_none() && !self.writes.deleted.contains(key);

@@ -21,7 +21,8 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::cluster::Secret;
 
-/// Interval of the HTTP/2 pings that detect dead connections. Servers disconnect clients that ping more often than every 5 s.
+/// Interval of the HTTP/2 pings that detect dead connections. Servers disconnect clients that ping more often
+/// than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Certificates and key, in PEM.
@@ -128,13 +129,14 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// Returns a channel that connects on first use and reconnects after a failure. The receiver reports whether the member has sent any
-    /// bytes on the latest connection.
+    /// Returns a channel that connects on first use and reconnects after a failure. The receiver reports
+    /// whether the member has sent any bytes on the latest connection.
     pub(crate) fn channel(self: &Arc<Self>) -> (Channel, watch::Receiver<bool>) {
         let uri = |scheme| {
             format!("{scheme}://{}", self.address.authority).parse::<Uri>().expect("validated by parse")
         };
-        // With https here, tonic would demand its own TLS configuration if another crate enables that feature.
+        // With https here, tonic would demand its own TLS configuration if another crate enables that
+        // feature.
         let endpoint = Endpoint::from(uri("http"))
             .origin(uri(if self.tls.is_some() { "https" } else { "http" }))
             .http2_keep_alive_interval(PING_INTERVAL);

@@ -1,4 +1,5 @@
-//! A bank: transfers by many tellers at once, an audit of every moment that ever was, and statements out of the history.
+//! A bank: transfers by many tellers at once, an audit of every moment that ever was, and statements out of
+//! the history.
 //!
 //! `cargo run -p keelson-engine --example bank`
 

@@ -1,4 +1,5 @@
-//! A queue of jobs that survives a crash: each is done by one worker, in order, and one that a dead worker had is done again.
+//! A queue of jobs that survives a crash: each is done by one worker, in order, and one that a dead worker
+//! had is done again.
 //!
 //! `cargo run -p keelson-engine --example jobs`
 
@@ -10,7 +11,8 @@ use keelson_engine::{Db, DbOptions, Error, KeyRange, Result};
 const WORKERS: usize = 3;
 const JOBS: usize = 30;
 
-/// A job's key under `waiting/` sorts by its number; under `running/` it is somebody's, under `done/` nobody's any more.
+/// A job's key under `waiting/` sorts by its number; under `running/` it is somebody's, under `done/`
+/// nobody's any more.
 fn add(db: &Db, job: &str) -> Result<()> {
     db.transact(|transaction| {
         let last = transaction.get("last")?.map_or(0, |text| number(&text));
@@ -24,7 +26,8 @@ fn number(text: &[u8]) -> u64 {
     text.iter().fold(0, |number, digit| 10 * number + u64::from(digit - b'0'))
 }
 
-/// Takes the first job that waits. Two workers that want the same one get in each other's way, and the second looks again.
+/// Takes the first job that waits. Two workers that want the same one get in each other's way, and the second
+/// looks again.
 fn take(db: &Db) -> Result<Option<(String, String)>> {
     db.transact(|transaction| {
         let first = transaction.range(KeyRange::prefix("waiting/")).next().transpose()?;

@@ -1,4 +1,5 @@
-//! Settings that services follow while they run, with a way back to any earlier state, and a backup in no time.
+//! Settings that services follow while they run, with a way back to any earlier state, and a backup in no
+//! time.
 //!
 //! `cargo run -p keelson-engine --example settings`
 

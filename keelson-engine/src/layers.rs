@@ -28,7 +28,8 @@ const LAYERS: [&str; 22] = [
     "db",
 ];
 
-/// Whether a source line refers to a module that is neither `layer` nor below it. Its file is `depth` modules below the crate's root.
+/// Whether a source line refers to a module that is neither `layer` nor below it. Its file is `depth` modules
+/// below the crate's root.
 fn is_violation(layer: &str, depth: usize, line: &str) -> bool {
     let level = |name: &str| LAYERS.iter().position(|layer| *layer == name);
     // The root re-exports items of every layer, so each path must name its layer.

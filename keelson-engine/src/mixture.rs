@@ -44,8 +44,8 @@ pub(crate) fn check(
     Err(Error::Corrupt { file, offset: 0, reason })
 }
 
-/// Checks whether a file in `names` that `manifest` does not list contradicts the log or the manifest. Changes nothing. Reads the log only
-/// if it finds another manifest, or a table from a later flush.
+/// Checks whether a file in `names` that `manifest` does not list contradicts the log or the manifest.
+/// Changes nothing. Reads the log only if it finds another manifest, or a table from a later flush.
 ///
 /// # Errors
 /// [`Error::Corrupt`] for corruption in the log; [`Error::Io`].

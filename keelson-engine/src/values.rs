@@ -13,7 +13,8 @@ use crate::log::{Location, Log, SegmentPin};
 use crate::run::{RunHold, Runs};
 use crate::types::{Pointer, Value};
 
-/// A guard that keeps all value files and dictionaries readable, including those created later, and prevents their reuse.
+/// A guard that keeps all value files and dictionaries readable, including those created later, and prevents
+/// their reuse.
 #[derive(Debug)]
 pub struct Pin {
     segments: SegmentPin,
@@ -23,8 +24,8 @@ pub struct Pin {
 
 /// The release epochs in which a [`Pin`] was taken.
 ///
-/// Pointers found under one pin may be read under another with the same time, even if no pin was held in between, because no file was
-/// released. So a waiting reader need not block the removal of files.
+/// Pointers found under one pin may be read under another with the same time, even if no pin was held in
+/// between, because no file was released. So a waiting reader need not block the removal of files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PinTime {
     segments: u64,
@@ -92,7 +93,8 @@ impl Values {
         }
     }
 
-    /// Reads and decompresses many values, and returns them in input order. Adjacent values share a disk read.
+    /// Reads and decompresses many values, and returns them in input order. Adjacent values share a disk
+    /// read.
     pub(crate) fn all<'v>(&self, values: impl Iterator<Item = &'v Value> + Clone) -> Result<Vec<Bytes>> {
         let pointer = |value: &Value| match value {
             Value::Inline(_) => None,
@@ -115,7 +117,8 @@ impl Values {
         Ok(values.map(bytes).collect())
     }
 
-    /// Appends the stored bytes of many values to `out`, in the order of `pointers`; neighbours are read together.
+    /// Appends the stored bytes of many values to `out`, in the order of `pointers`; neighbours are read
+    /// together.
     pub(crate) fn many(&self, pointers: &[Pointer], out: &mut Vec<Bytes>) -> Result<()> {
         if pointers.iter().all(|pointer| pointer.file.as_run().is_none()) {
             return self.log.values(pointers, out);

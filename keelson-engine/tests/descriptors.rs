@@ -1,4 +1,5 @@
-//! More files than the process may open. The limit applies to the whole process, so this is one test in a binary of its own.
+//! More files than the process may open. The limit applies to the whole process, so this is one test in a
+//! binary of its own.
 
 #![cfg(test)]
 
@@ -47,7 +48,8 @@ fn many_tiny_stores_fit(path: &Path) {
     }
 }
 
-/// Ascending keys make tables change their level while snapshots hold them. A merge then retires all of them at once.
+/// Ascending keys make tables change their level while snapshots hold them. A merge then retires all of them
+/// at once.
 fn removed_tables_take_no_descriptors(path: &Path) {
     let mut options = DbOptions { threads: false, ..DbOptions::default() };
     (options.engine.memtable_bytes_max, options.engine.table_bytes) = (1, 64);

@@ -1,6 +1,6 @@
-//! Loads the private keys that sign TLS handshakes. The `ring` crate handles the common key types. RustCrypto handles the others
-//! that Go supports: P-521, RSA of other sizes than 2048, 3072 and 4096 bits or with a small exponent, and EC keys stored
-//! without their public half.
+//! Loads the private keys that sign TLS handshakes. The `ring` crate handles the common key types. RustCrypto
+//! handles the others that Go supports: P-521, RSA of other sizes than 2048, 3072 and 4096 bits or with a
+//! small exponent, and EC keys stored without their public half.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use tokio_rustls::rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
 use crate::x509::{PublicKey, SCHEMES};
 
-/// Loads a key in PKCS #8, PKCS #1 or SEC 1. As in Go, the label of its PEM block does not matter. `None` if it is not supported.
+/// Loads a key in PKCS #8, PKCS #1 or SEC 1. As in Go, the label of its PEM block does not matter. `None` if
+/// it is not supported.
 pub fn load(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     let formats =
         [PrivateKeyDer::Pkcs8(der.into()), PrivateKeyDer::Pkcs1(der.into()), PrivateKeyDer::Sec1(der.into())];

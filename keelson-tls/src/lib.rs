@@ -1,7 +1,8 @@
-//! Verifies certificates and loads private keys for rustls, by the rules of Go's `crypto/tls`, which etcd uses.
+//! Verifies certificates and loads private keys for rustls, by the rules of Go's `crypto/tls`, which etcd
+//! uses.
 //!
-//! Keelson's server, its subcommands and `keelson-client` share this crate, so they accept the same certificates. Files, sockets,
-//! revocation and allowed names are left to them.
+//! Keelson's server, its subcommands and `keelson-client` share this crate, so they accept the same
+//! certificates. Files, sockets, revocation and allowed names are left to them.
 //!
 //! READING ORDER
 //! 1. [`x509`] parses certificates and verifies chains.

@@ -1,4 +1,5 @@
-//! Parses the contents of PEM files: key pairs and CA bundles. Errors do not name the file, and never quote a key.
+//! Parses the contents of PEM files: key pairs and CA bundles. Errors do not name the file, and never quote a
+//! key.
 
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -65,7 +66,8 @@ pub fn roots(bundle: &[u8]) -> Result<(Roots, Vec<Skipped>), String> {
     Ok((roots, skipped))
 }
 
-/// Loads the usable CAs from the system's trust store. As in Go, `SSL_CERT_FILE` and `SSL_CERT_DIR` override its location.
+/// Loads the usable CAs from the system's trust store. As in Go, `SSL_CERT_FILE` and `SSL_CERT_DIR` override
+/// its location.
 #[must_use]
 pub fn system_roots() -> Roots {
     let found = rustls_native_certs::load_native_certs();

@@ -8,7 +8,8 @@ use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, Other
 
 use crate::x509::{Parsed, Rejection, Roots, SCHEMES, Usage};
 
-/// Verifies server certificates, and can be shared by many connections. Its errors give the full reason for a rejection.
+/// Verifies server certificates, and can be shared by many connections. Its errors give the full reason for a
+/// rejection.
 #[derive(Debug)]
 pub enum ServerVerifier {
     /// Accepts a certificate for the server's host that these roots verify.
@@ -59,8 +60,8 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Verifies `leaf` with the intermediates `others`: as a server certificate if `host` is given, otherwise as a client certificate. Returns
-/// the parsed intermediates.
+/// Verifies `leaf` with the intermediates `others`: as a server certificate if `host` is given, otherwise as
+/// a client certificate. Returns the parsed intermediates.
 ///
 /// # Errors
 /// The reason why the certificate is rejected.

@@ -83,7 +83,8 @@ After Ctrl-C the node stays locked: run `drain` again to resume, or `undrain` to
         /// Drain timeout; defaults to that of the node's policy, or 2h
         #[arg(long, value_name = "TIME")]
         deadline: Option<Span>,
-        /// At the deadline, delete the remaining pods regardless of disruption budgets instead of rolling back
+        /// At the deadline, delete the remaining pods regardless of disruption budgets instead of rolling
+        /// back
         #[arg(long)]
         force: bool,
         /// kubeconfig context to use
@@ -177,7 +178,8 @@ pub(crate) struct FromFlags {
 /// Flags that select the cluster to inspect and the output format.
 #[derive(Args)]
 pub(crate) struct InspectArgs {
-    /// Read the cluster state from manifest files or directories (`-` for standard input) instead of the API server
+    /// Read the cluster state from manifest files or directories (`-` for standard input) instead of the API
+    /// server
     #[arg(short = 'f', long = "manifests", value_name = "PATH")]
     pub(crate) manifests: Vec<PathBuf>,
     /// kubeconfig context to use

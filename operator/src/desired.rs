@@ -129,7 +129,8 @@ fn read(subject: &Trait, made: Option<Timestamp>, node: &Node) -> Result<Option<
         Trait::InstanceType => label("node.kubernetes.io/instance-type"),
         Trait::Zone => label("topology.kubernetes.io/zone"),
         Trait::Age => {
-            // Measured at the migration's creation, so that its replacement nodes never become too old for it.
+            // Measured at the migration's creation, so that its replacement nodes never become too old for
+            // it.
             let age = made.zip(node.started()).map(|(made, started)| made.duration_since(started));
             let seconds = age.map(|age| age.max(SignedDuration::ZERO).as_secs());
             let span = seconds.and_then(|seconds| u32::try_from(seconds).ok()).map(Span::from_seconds);
@@ -141,8 +142,8 @@ fn read(subject: &Trait, made: Option<Timestamp>, node: &Node) -> Result<Option<
     }
 }
 
-/// Whether a trait's `actual` value equals `value`. Versions are compared by component, as for `Ge` and `Le`; other traits must match
-/// exactly.
+/// Whether a trait's `actual` value equals `value`. Versions are compared by component, as for `Ge` and `Le`;
+/// other traits must match exactly.
 fn equals(subject: &Trait, actual: &str, value: &str) -> bool {
     if has_versions(subject) { version::compare(actual, value).is_eq() } else { actual == value }
 }

@@ -29,7 +29,8 @@ pub enum News<'a> {
 
 /// Drains a node. `begun` is the current time; later times are measured from it.
 ///
-/// Returns when the node is empty, when its pods can never be evicted, or when the drain was rolled back. The last step shows which.
+/// Returns when the node is empty, when its pods can never be evicted, or when the drain was rolled back. The
+/// last step shows which.
 ///
 /// # Errors
 /// If the first read of the cluster fails. Later failures are retried.

@@ -43,7 +43,8 @@ pub enum Error {
     },
 }
 
-/// The message of an error, followed by those of its sources. An HTTP client's own message says only that it could not connect.
+/// The message of an error, followed by those of its sources. An HTTP client's own message says only that it
+/// could not connect.
 pub fn with_sources(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |cause| cause.source()) {

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 /// An error budget regains one allowed error for each error-free interval of this length.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// The pause between probe requests once a budget is exhausted. For a provider it doubles up to `PAUSE_MAX`, since clouds rate-limit the
-/// whole account.
+/// The pause between probe requests once a budget is exhausted. For a provider it doubles up to `PAUSE_MAX`,
+/// since clouds rate-limit the whole account.
 pub(crate) const PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
@@ -47,7 +47,8 @@ struct Budget {
     left: u32,
     /// The time of the last error, or of the budget's last refill for error-free minutes.
     counted_at: Instant,
-    /// The end and the length of the current pause. Set when `left` reaches 0; cleared by a success, or if no probe follows.
+    /// The end and the length of the current pause. Set when `left` reaches 0; cleared by a success, or if no
+    /// probe follows.
     closed: Option<(Instant, Duration)>,
 }
 

@@ -18,7 +18,8 @@ use crate::hands::MANAGER;
 /// Maximum size of an event's note, as the API server enforces it.
 const NOTE_BYTES_MAX: usize = 1024;
 
-/// Maximum number of cached event recorders, one per note. A note that recurs after its recorder was evicted becomes a new event.
+/// Maximum number of cached event recorders, one per note. A note that recurs after its recorder was evicted
+/// becomes a new event.
 const RECORDERS_MAX: usize = 64;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,7 +61,8 @@ impl Sender {
         let known = known.and_then(|place| self.recorders.remove(place)).map(|(_, recorder)| recorder);
         let recorder = match known {
             Some(recorder) if publish(&recorder, &event, &pending.regarding).await.is_ok() => recorder,
-            // A series cannot be continued if its event has been deleted, or if the role predates the `patch` verb.
+            // A series cannot be continued if its event has been deleted, or if the role predates the `patch`
+            // verb.
             _ => {
                 let recorder = Recorder::new(self.client.clone(), self.reporter.clone());
                 publish(&recorder, &event, &pending.regarding).await?;

@@ -40,7 +40,8 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// Whether waiting cannot make the pod evictable. Its node's drain then does not start, or is only tried for `tryBlocked`.
+    /// Whether waiting cannot make the pod evictable. Its node's drain then does not start, or is only tried
+    /// for `tryBlocked`.
     #[must_use]
     pub fn bars_node(self) -> bool {
         match self {
@@ -117,7 +118,8 @@ impl<'a> Evictions<'a> {
         there.filter(|judged| judged.pdb.selects(pod)).collect()
     }
 
-    /// Predicts the outcome for `pod`. `left` has the evictions that earlier pods have not used, and is updated.
+    /// Predicts the outcome for `pod`. `left` has the evictions that earlier pods have not used, and is
+    /// updated.
     pub(crate) fn plan(&self, pod: &Pod, drain: &Drain, left: &mut Left) -> PodPlan {
         let plan = |fate, reason| PodPlan {
             pod: format!("{}/{}", pod.namespace, pod.name),

@@ -29,7 +29,8 @@ pub enum Answer {
     Accepted,
     /// The target no longer exists, or another object has its name.
     Gone,
-    /// Rejected for now, with the API server's message: by a disruption budget or an admission webhook, or because the node has changed.
+    /// Rejected for now, with the API server's message: by a disruption budget or an admission webhook, or
+    /// because the node has changed.
     Refused(String),
     /// Not allowed, by an admission webhook or the operator's role. The API server itself is healthy.
     Denied(String),
@@ -64,7 +65,8 @@ pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer 
     }
 }
 
-/// Whether a disruption budget rejected the request, as opposed to an overloaded or broken server. With two budgets the status is 500.
+/// Whether a disruption budget rejected the request, as opposed to an overloaded or broken server. With two
+/// budgets the status is 500.
 fn is_by_budget(status: &Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     causes.into_iter().any(|cause| cause.reason == "DisruptionBudget")
@@ -79,7 +81,8 @@ pub(crate) fn is_denied(status: &Status) -> bool {
     is_by_webhook || matches!(status.code, 400 | 403 | 422)
 }
 
-/// The status message followed by its causes. Only the causes name the disruption budget that rejected the request.
+/// The status message followed by its causes. Only the causes name the disruption budget that rejected the
+/// request.
 fn words(status: &Status) -> String {
     let causes =
         status.details.iter().flat_map(|details| &details.causes).map(|cause| cause.message.as_str());
@@ -153,8 +156,8 @@ async fn remove(client: &Client, node: &Node) -> kube::Result<()> {
     Api::<core::Node>::all(client.clone()).delete(&node.name, &params).await.map(drop)
 }
 
-/// Evicts a pod, with its UID as a precondition. The body is built here, since `kube`'s own call misspells the field
-/// that carries the precondition.
+/// Evicts a pod, with its UID as a precondition. The body is built here, since `kube`'s own call misspells
+/// the field that carries the precondition.
 async fn evict(client: &Client, pod: &PodId) -> kube::Result<()> {
     let eviction = Eviction {
         metadata: ObjectMeta {

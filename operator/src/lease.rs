@@ -32,7 +32,8 @@ pub struct Elector {
     clock: Clock,
     /// The last observed record, and when it was first observed.
     seen: RefCell<Option<(LeaseSpec, Instant)>>,
-    /// The Lease as this replica last wrote it. It is renewed without a read, unless another writer has changed it.
+    /// The Lease as this replica last wrote it. It is renewed without a read, unless another writer has
+    /// changed it.
     held: RefCell<Option<Lease>>,
     answered_at: Cell<Instant>,
 }

@@ -1,5 +1,5 @@
-//! Finds disruption budgets that will block drains, workloads that a drain may take down, and invalid policies and migrations, in a cluster or in
-//! manifests.
+//! Finds disruption budgets that will block drains, workloads that a drain may take down, and invalid
+//! policies and migrations, in a cluster or in manifests.
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -52,8 +52,8 @@ pub fn lint(cluster: &Cluster, now: Timestamp) -> Vec<Finding> {
     findings
 }
 
-/// Finds mistakes in a policy that its schema cannot reject, the worst first. Each comes with the `reason` to set on the policy's `Valid`
-/// condition.
+/// Finds mistakes in a policy that its schema cannot reject, the worst first. Each comes with the `reason` to
+/// set on the policy's `Valid` condition.
 pub(crate) fn policy(policy: &NodePolicy, now: Timestamp) -> Vec<(&'static str, Finding)> {
     let finding = |severity, problem: String, remedy: &str| Finding {
         severity,

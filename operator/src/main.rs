@@ -49,8 +49,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Removes from a `NO_PROXY` list the entries that kubectl skips, such as the empty entry after a trailing comma. `None` if the list needs
-/// no change.
+/// Removes from a `NO_PROXY` list the entries that kubectl skips, such as the empty entry after a trailing
+/// comma. `None` if the list needs no change.
 ///
 /// kube reads the variable itself, and rejects the whole kubeconfig for such an entry.
 fn without_invalid_entries(list: &str) -> Option<String> {

@@ -15,7 +15,8 @@ use crate::plan::{Plan, Turn, replacement};
 
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 
-/// The label values of a metric without labels. Such a metric is declared as a vector, so that it exports no series until it is set.
+/// The label values of a metric without labels. Such a metric is declared as a vector, so that it exports no
+/// series until it is set.
 const UNLABELED: &[&str] = &[];
 
 /// The operator's metrics. As usual in Prometheus, counters reset when the process restarts.

@@ -58,7 +58,8 @@ impl Pdb {
     }
 }
 
-/// Evaluates a budget from the disruption controller's counts, or else computes those from the pods and workloads.
+/// Evaluates a budget from the disruption controller's counts, or else computes those from the pods and
+/// workloads.
 pub(crate) fn judge<'a>(pdb: &'a Pdb, pods: &[Pod], workloads: &[Workload], now: Timestamp) -> Judged<'a> {
     let pods: Vec<&Pod> =
         pods.iter().filter(|pod| pdb.selects(pod) && pod.phase != Phase::Finished).collect();
@@ -110,7 +111,8 @@ fn is_healthy(pod: &Pod) -> bool {
     pod.ready && pod.gone_by.is_none()
 }
 
-/// Computes the counts as the disruption controller does. If no pods exist yet, it assumes that all replicas exist and are healthy.
+/// Computes the counts as the disruption controller does. If no pods exist yet, it assumes that all replicas
+/// exist and are healthy.
 fn count(needs: Needs, pods: &[&Pod], replicas: impl Iterator<Item = u32>) -> Sums {
     let number = |pods: usize| u32::try_from(pods).unwrap_or(u32::MAX);
     let wanted: u32 = replicas.sum();

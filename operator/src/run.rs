@@ -36,7 +36,8 @@ pub struct Settings {
     pub force: bool,
     /// The providers that terminate machines, by the names that policies use.
     pub providers: BTreeMap<String, Provider>,
-    /// Consecutive errors after which requests to the API server or a provider are throttled, until one succeeds.
+    /// Consecutive errors after which requests to the API server or a provider are throttled, until one
+    /// succeeds.
     pub error_budget: u32,
 }
 
@@ -130,8 +131,8 @@ impl Replica {
         Self { client, controller, elector, metrics, report }
     }
 
-    /// Watches the cluster, and reconciles whenever this replica leads. Never returns; drop it to stop, and then [`release`](Self::release)
-    /// the Lease.
+    /// Watches the cluster, and reconciles whenever this replica leads. Never returns; drop it to stop, and
+    /// then [`release`](Self::release) the Lease.
     pub async fn run(&self) {
         tokio::join!(self.controller.watch(), self.report.send(&self.client), self.campaign());
     }

@@ -1,7 +1,8 @@
 //! Recurring maintenance windows, in which drains may start. A drain continues after its window closes.
 //!
-//! The order of a policy's windows has no effect. Daylight saving time follows cron(8): a fixed time that the clock skips takes
-//! effect at the change, and one that the clock repeats takes effect once. Durations are elapsed time.
+//! The order of a policy's windows has no effect. Daylight saving time follows cron(8): a fixed time that the
+//! clock skips takes effect at the change, and one that the clock repeats takes effect once. Durations are
+//! elapsed time.
 
 use cronexpr::{Crontab, MakeTimestamp};
 use jiff::Timestamp;
@@ -21,7 +22,8 @@ pub(crate) enum Opening {
 /// Evaluates all windows of a policy. A policy without windows is always open.
 ///
 /// # Errors
-/// If any window is invalid or never opens. Such a window is not ignored, since it may have been meant to stop all drains.
+/// If any window is invalid or never opens. Such a window is not ignored, since it may have been meant to
+/// stop all drains.
 pub(crate) fn at(windows: &[Window], now: Timestamp) -> Result<Opening, String> {
     let mut open = Vec::new();
     let mut next: Option<Timestamp> = None;
@@ -51,7 +53,8 @@ pub(crate) fn next_change(windows: &[Window], now: Timestamp) -> Option<Timestam
 }
 
 enum Schedule {
-    /// A schedule whose minute or hour field starts with `*`. It follows the local clock, even across daylight saving changes.
+    /// A schedule whose minute or hour field starts with `*`. It follows the local clock, even across
+    /// daylight saving changes.
     Wildcard(Crontab),
     /// Fixed times of day. The crontab is in UTC, and yields wall-clock times to resolve in the zone.
     Fixed(Crontab, TimeZone),

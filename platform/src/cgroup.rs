@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
-/// Limits from this value on mean unlimited: cgroup v1 reports the absence of a limit as a number close to 2^63.
+/// Limits from this value on mean unlimited: cgroup v1 reports the absence of a limit as a number close to
+/// 2^63.
 const UNLIMITED_BYTES: u64 = 1 << 62;
 
-/// The lowest memory limit of this process's cgroup and its visible ancestors; `None` without a limit, or without cgroups.
+/// The lowest memory limit of this process's cgroup and its visible ancestors; `None` without a limit, or
+/// without cgroups.
 #[must_use]
 pub fn memory_limit_bytes() -> Option<u64> {
     // An unrelated mount point need not be UTF-8.

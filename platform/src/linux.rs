@@ -33,7 +33,8 @@ pub fn set_thread_nice(nice: i32) -> io::Result<()> {
     Ok(setpriority_process(None, nice)?)
 }
 
-/// Locks every page from its first use on. Fails if RLIMIT_MEMLOCK applies: the first allocation beyond it would abort the process.
+/// Locks every page from its first use on. Fails if RLIMIT_MEMLOCK applies: the first allocation beyond it
+/// would abort the process.
 pub fn lock_memory() -> io::Result<()> {
     let limit = getrlimit(Resource::Memlock);
     // With a limit of zero, mlockall succeeds only with CAP_IPC_LOCK, which lifts the limit.

@@ -1,10 +1,11 @@
 //! Disables glibc's NSS modules, so that name lookups are safe in a statically linked binary.
 //!
-//! Such a binary still loads the modules that the host's `/etc/nsswitch.conf` names, and with them the host's own glibc. Modules with
-//! thread-local storage, such as systemd's, then crash. `files` and `dns` are built in since glibc 2.34.
+//! Such a binary still loads the modules that the host's `/etc/nsswitch.conf` names, and with them the host's
+//! own glibc. Modules with thread-local storage, such as systemd's, then crash. `files` and `dns` are built
+//! in since glibc 2.34.
 
-/// Restricts glibc's name service lookups in this process, including those of libraries, to the files in `/etc` and DNS. Does nothing with
-/// other C libraries, which load no NSS modules.
+/// Restricts glibc's name service lookups in this process, including those of libraries, to the files in
+/// `/etc` and DNS. Does nothing with other C libraries, which load no NSS modules.
 ///
 /// # Safety
 /// No other thread may exist.

@@ -1,11 +1,12 @@
 //! Pins the bytes of every note, peer message and stored JSON document, against `tests/golden/version-N.txt`.
 //!
-//! LAYOUT of a line: `TYPE BYTES VALUE`. `VALUE` is the value as JSON, which names its fields and variants. `BYTES` is hexadecimal, `-` for
-//! none, or `=` if the encoding is the JSON text itself. The value must encode to the bytes, and the bytes must decode to the value.
+//! LAYOUT of a line: `TYPE BYTES VALUE`. `VALUE` is the value as JSON, which names its fields and variants.
+//! `BYTES` is hexadecimal, `-` for none, or `=` if the encoding is the JSON text itself. The value must
+//! encode to the bytes, and the bytes must decode to the value.
 //!
-//! Every variant of every listed enum, and every kind of request, needs a line. A new one belongs in the file of the format version
-//! that introduces it: write `?` for its bytes, and the failing test prints them. The file of a released version never changes, except
-//! to follow a rename in `VALUE`.
+//! Every variant of every listed enum, and every kind of request, needs a line. A new one belongs in the file
+//! of the format version that introduces it: write `?` for its bytes, and the failing test prints them. The
+//! file of a released version never changes, except to follow a rename in `VALUE`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Checks that imports between the floors of this crate go downward only, in tests too, and that one floor alone names openraft.
+//! Checks that imports between the floors of this crate go downward only, in tests too, and that one floor
+//! alone names openraft.
 
 use std::path::{Path, PathBuf};
 
@@ -39,7 +40,8 @@ fn violations(floor: &str, depth: usize, source: &str) -> Vec<String> {
     let absent = ABSENCES.iter().filter(|(of, _)| *of == floor).flat_map(|(_, names)| *names);
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     let is_violation = |line: &&str| {
-        // The root re-exports every floor, so a path through it could hide anything: each path must name its floor.
+        // The root re-exports every floor, so a path through it could hide anything: each path must name its
+        // floor.
         let goes_up = line.split("crate::").skip(1).any(|path| {
             let name = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
             level(name).is_none_or(|to| Some(to) > level(floor))

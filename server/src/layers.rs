@@ -31,7 +31,8 @@ fn paths(text: &str) -> Vec<Vec<&str>> {
     tails.iter().filter(|tail| !tail.is_empty()).map(|tail| [&prefix[..], tail].concat()).collect()
 }
 
-/// What the `source` of `module` imports from a higher layer, or through a re-export of the root, which could hide one.
+/// What the `source` of `module` imports from a higher layer, or through a re-export of the root, which could
+/// hide one.
 fn violations(module: &[&str], source: &str) -> Vec<String> {
     let lines: Vec<&str> = source.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
     let code = lines.join("\n");

@@ -8,8 +8,9 @@ use std::process::ExitCode;
 
 use server::config::{self, Invocation};
 
-/// mimalloc replaces glibc's allocator, which grows the heaps of all threads but the first page by page, which costs a system call per put.
-/// Set only in the binary, so that the simulator keeps the system allocator.
+/// mimalloc replaces glibc's allocator, which grows the heaps of all threads but the first page by page,
+/// which costs a system call per put. Set only in the binary, so that the simulator keeps the system
+/// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -58,7 +59,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns this thread's free memory to the OS. mimalloc otherwise does so only on the next allocation, which an idle thread never makes.
+/// Returns this thread's free memory to the OS. mimalloc otherwise does so only on the next allocation, which
+/// an idle thread never makes.
 fn release_memory() {
     // SAFETY: it may be called by any thread at any time.
     unsafe { libmimalloc_sys::mi_collect(true) }

@@ -206,7 +206,8 @@ pub struct ShrinkArguments {
 /// Flags of `simtest endpoint`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct EndpointArguments {
-    /// Client URL of the server, or those of a cluster's members, separated by commas. It must have no keys, no leases and no other clients.
+    /// Client URL of the server, or those of a cluster's members, separated by commas. It must have no keys,
+    /// no leases and no other clients.
     pub url: String,
     /// Random seed.
     #[arg(long, default_value_t = 1)]

@@ -19,7 +19,8 @@ const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 #[derive(Debug)]
 pub(crate) struct Items<T> {
-    /// The items that wait for a worker, in FIFO order. Invariant: each is dirty, not processing, and listed once.
+    /// The items that wait for a worker, in FIFO order. Invariant: each is dirty, not processing, and listed
+    /// once.
     queue: VecDeque<T>,
     /// Items that need work, with the time they were added. Invariant: each is in `queue` or processing.
     dirty: BTreeMap<T, Instant>,
@@ -46,7 +47,8 @@ enum Intake {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next<T> {
     Item(T),
-    /// No item is ready. Retry when the queue changes, or at the given time, when the next delayed item is due.
+    /// No item is ready. Retry when the queue changes, or at the given time, when the next delayed item is
+    /// due.
     Wait(Option<Instant>),
     End,
 }
@@ -195,7 +197,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens: no item is with two workers, and each addition is followed by work that began after it.
+        /// Whatever happens: no item is with two workers, and each addition is followed by work that began
+        /// after it.
         #[test]
         fn nothing_is_lost_and_nothing_done_twice_at_once(steps in prop::collection::vec(step(), 0..60)) {
             let mut now = Instant::now();

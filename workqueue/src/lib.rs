@@ -55,7 +55,8 @@ pub use metrics::{Histogram, Metrics, exposition};
 pub struct Queue<T> {
     items: Mutex<Items<T>>,
     limiter: Mutex<Limiter<T>>,
-    /// Every change wakes all waiters. They are few, and this way a cancelled waiter cannot swallow a wake-up.
+    /// Every change wakes all waiters. They are few, and this way a cancelled waiter cannot swallow a
+    /// wake-up.
     changed: Notify,
 }
 
@@ -77,7 +78,8 @@ impl<T: Clone + Ord> Queue<T> {
 
     /// Adds `item` once `delay` has passed.
     ///
-    /// If the item is already delayed, the earlier time applies. Adding it directly in the meantime does not cancel the delayed add.
+    /// If the item is already delayed, the earlier time applies. Adding it directly in the meantime does not
+    /// cancel the delayed add.
     pub fn add_after(&self, item: T, delay: Duration) {
         self.change(|items, now| items.add_after(item, delay, now));
     }
@@ -88,7 +90,8 @@ impl<T: Clone + Ord> Queue<T> {
         self.add_after(item, delay);
     }
 
-    /// Forgets the failures of `item`: it has succeeded, or need not be tried again. [`Self::done`] is still to be called.
+    /// Forgets the failures of `item`: it has succeeded, or need not be tried again. [`Self::done`] is still
+    /// to be called.
     pub fn forget(&self, item: &T) {
         self.limiter.lock().forget(item);
     }
@@ -100,7 +103,8 @@ impl<T: Clone + Ord> Queue<T> {
 
     /// Waits for an item that needs work, and gives it to the caller alone until [`Self::done`].
     ///
-    /// Returns `None` once the queue is shutting down and empty; the worker should then exit. Cancelling the call loses no item.
+    /// Returns `None` once the queue is shutting down and empty; the worker should then exit. Cancelling the
+    /// call loses no item.
     pub async fn get(&self) -> Option<T> {
         loop {
             // The future receives notifications from its creation on, even before it is polled.
@@ -140,7 +144,8 @@ impl<T: Clone + Ord> Queue<T> {
 
     /// [Shuts down](Self::shut_down), and waits until workers are done with everything.
     ///
-    /// It waits forever if a worker does not call [`Self::done`], or no worker calls [`Self::get`]. [`Self::shut_down`] ends the wait.
+    /// It waits forever if a worker does not call [`Self::done`], or no worker calls [`Self::get`].
+    /// [`Self::shut_down`] ends the wait.
     pub async fn shut_down_with_drain(&self) {
         self.change(|items, now| items.shut_down(true, now));
         loop {

@@ -9,8 +9,8 @@ use std::time::Duration;
 pub struct Metrics {
     /// Number of items that need work and that no worker has taken since they were added (`workqueue_depth`).
     pub depth: usize,
-    /// Number of times that an item was marked as needing work. Adding an item that is already marked does not count
-    /// (`workqueue_adds_total`).
+    /// Number of times that an item was marked as needing work. Adding an item that is already marked does
+    /// not count (`workqueue_adds_total`).
     pub adds: u64,
     /// Number of delayed adds, including those with a delay of zero (`workqueue_retries_total`).
     pub retries: u64,

@@ -7,15 +7,16 @@ use std::ops::Range;
 use serde_saphyr::Error;
 use serde_saphyr::granit_parser::{ErrorKind, ScanError};
 
-/// Budget for parsing text again after syntax repairs, in bytes on top of the text's length. Once it is spent, the syntax error is
-/// reported.
+/// Budget for parsing text again after syntax repairs, in bytes on top of the text's length. Once it is
+/// spent, the syntax error is reported.
 pub(crate) const REPARSED_BYTES_MAX: usize = 4 << 20;
 
 /// Characters that are line breaks in YAML 1.1, but not in 1.2.
 const BREAKS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// `text` with newlines for the [`BREAKS`] outside quotes, and without the byte order marks of concatenated files.
+/// `text` with newlines for the [`BREAKS`] outside quotes, and without the byte order marks of concatenated
+/// files.
 pub(crate) fn normalize(text: &str) -> Cow<'_, str> {
     if !text.contains(|letter| letter == BYTE_ORDER_MARK || BREAKS.contains(&letter)) {
         return text.into();
@@ -37,8 +38,8 @@ pub(crate) fn normalize(text: &str) -> Cow<'_, str> {
     normal.into()
 }
 
-/// If `error` is about a key without a value, as when all its entries are commented out, returns `text` with an empty mapping or list
-/// inserted there.
+/// If `error` is about a key without a value, as when all its entries are commented out, returns `text` with
+/// an empty mapping or list inserted there.
 pub(crate) fn fill_blank(text: &str, error: &Error) -> Option<String> {
     let (empty, location) = match error {
         Error::Unexpected { expected: "mapping start", location, .. } => ("{}", location),
@@ -52,7 +53,8 @@ pub(crate) fn fill_blank(text: &str, error: &Error) -> Option<String> {
     Some(format!("{before}: {empty}{after}"))
 }
 
-/// If libyaml accepts the syntax that caused `error`, returns a fix: the byte range of `text` to replace, and its replacement.
+/// If libyaml accepts the syntax that caused `error`, returns a fix: the byte range of `text` to replace, and
+/// its replacement.
 pub(crate) fn repair(text: &str, error: &ScanError) -> Option<(Range<usize>, &'static str)> {
     let at = error.marker().byte_offset()?;
     let (before, after) = text.split_at_checked(at)?;

@@ -31,10 +31,12 @@ use serde_saphyr::{
 const DEPTH_MAX: usize = 128;
 /// Limits alias expansion: the number of values may exceed the text's length in bytes by at most this many.
 const EXTRA_NODES: usize = 250_000;
-/// Limits alias expansion: the total size of the values may exceed twice the text's length by at most this many bytes.
+/// Limits alias expansion: the total size of the values may exceed twice the text's length by at most this
+/// many bytes.
 const EXTRA_BYTES: usize = 16 << 20;
 
-/// The documents of `text`, each parsed when it is requested. They end after the first error, which names the field and the line.
+/// The documents of `text`, each parsed when it is requested. They end after the first error, which names the
+/// field and the line.
 pub fn documents<T: DeserializeOwned>(text: &str) -> impl Iterator<Item = Result<T, String>> {
     let mut left = Allowance {
         nodes: text.len() + EXTRA_NODES,

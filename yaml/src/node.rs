@@ -16,7 +16,8 @@ pub enum Node {
     Integer(i128),
     /// Any other number.
     Float(f64),
-    /// A string. This includes scalars that only YAML 1.1 reads as a number or a boolean: `1_000`, `010`, `yes`.
+    /// A string. This includes scalars that only YAML 1.1 reads as a number or a boolean: `1_000`, `010`,
+    /// `yes`.
     Text(String),
     /// A sequence.
     List(Vec<Node>),

@@ -69,7 +69,8 @@ impl Iterator for Documents<'_> {
     }
 }
 
-/// The first document of `text`, and its length in `text`. Scalars that the parser would misread are rewritten as quoted strings.
+/// The first document of `text`, and its length in `text`. Scalars that the parser would misread are
+/// rewritten as quoted strings.
 fn first_document(text: &str) -> Result<Option<(String, usize)>, ScanError> {
     let mut options = Options::default();
     options.emit_comments = false;

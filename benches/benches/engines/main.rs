@@ -1,7 +1,8 @@
 //! The embedded engine beside fjall, redb and sled. Writes `engine.md`, `engine.svg` and `engine.json`.
 //!
-//! `stores` gives the engines one interface, `workload` measures one of them, and `page` reports. Each run is a process of its own, so
-//! that its peak memory is one engine's. The feature `engines` keeps fjall and redb out of every other build.
+//! `stores` gives the engines one interface, `workload` measures one of them, and `page` reports. Each run is
+//! a process of its own, so that its peak memory is one engine's. The feature `engines` keeps fjall and redb
+//! out of every other build.
 
 mod page;
 mod stores;

@@ -1,4 +1,5 @@
-//! One run: load a new store, commit, read and reopen. Each value starts with its key, so every read is checked.
+//! One run: load a new store, commit, read and reopen. Each value starts with its key, so every read is
+//! checked.
 
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
@@ -113,7 +114,8 @@ impl Workload {
         ]))
     }
 
-    /// The median of a few scans, forwards and backwards: a single scan is shorter than a time slice of background work.
+    /// The median of a few scans, forwards and backwards: a single scan is shorter than a time slice of
+    /// background work.
     fn scan_versions_us(&self, engine: Engine, directory: &Path) -> Result<[f64; 2]> {
         let store = engine.open(directory, self.cache_bytes)?;
         let keys: Vec<_> = (0..VERSIONED_KEYS).map(key).collect();

@@ -1,6 +1,7 @@
 //! One member in this thread, on a disk in memory and a paused clock, with one HTTP/2 connection to it.
 //!
-//! Requests are encoded beforehand and responses are only counted, so nearly all instructions are the member's.
+//! Requests are encoded beforehand and responses are only counted, so nearly all instructions are the
+//! member's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,7 +146,8 @@ impl Load {
         }
     }
 
-    /// A member with [`KEYS`] keys. It has time to train a dictionary before they are written, and to become idle afterwards.
+    /// A member with [`KEYS`] keys. It has time to train a dictionary before they are written, and to become
+    /// idle afterwards.
     fn filled(value: fn(u64) -> Bytes) -> Load {
         let mut load = Load::start()
             .prepare(KEYS, 32, 1, |streams, number| streams.put(number % KEYS as u64, value(number)));
@@ -236,7 +238,8 @@ impl Streams {
     fn call(&mut self, method: &str, request: &impl Message, flags: u8) -> Vec<u8> {
         let path = format!("/etcdserverpb.{method}");
         let path = [&[path.len() as u8], path.as_bytes()].concat();
-        // HPACK: POST and http from the static table. The first request adds four fields to the dynamic table.
+        // HPACK: POST and http from the static table. The first request adds four fields to the dynamic
+        // table.
         let headers: &[&[u8]] = match (self.0, method) {
             (0, _) => {
                 &[b"\x83\x86\x44", &path, b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers"]

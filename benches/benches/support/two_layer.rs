@@ -1,12 +1,14 @@
-//! The two-layer design, as KubeBrain has it, on sled: versions of keys on top of a plain ordered key-value store.
+//! The two-layer design, as KubeBrain has it, on sled: versions of keys on top of a plain ordered key-value
+//! store.
 //!
 //! LAYOUT
 //! * tree `index`: user key → revision u64 BE, deleted u8: the latest change, changed by compare-and-swap.
-//! * tree `objects`: user key, with each 0x00 as 0x00 0xff, then 0x00 0x00, then revision u64 BE → value; no entry for a
-//!   deletion.
+//! * tree `objects`: user key, with each 0x00 as 0x00 0xff, then 0x00 0x00, then revision u64 BE → value; no
+//!   entry for a deletion.
 //!
-//! A put reads the index, writes the object, then swaps the index: until then nobody sees the object. A list walks every
-//! version of every key in the range, as does a count: there is nothing that knows how many keys there are.
+//! A put reads the index, writes the object, then swaps the index: until then nobody sees the object. A list
+//! walks every version of every key in the range, as does a count: there is nothing that knows how many keys
+//! there are.
 //!
 //! INVARIANT: the escaped user keys have the order of the user keys, and no one is a prefix of another.
 

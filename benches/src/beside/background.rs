@@ -51,7 +51,8 @@ pub(crate) enum Kind {
     Defragment,
     /// Take a snapshot, as a backup does, with --amount keys in the store.
     Snapshot,
-    /// Create a checkpoint every second, as `keelson backup` does first, with --amount keys in the store. Keelson only.
+    /// Create a checkpoint every second, as `keelson backup` does first, with --amount keys in the store.
+    /// Keelson only.
     Checkpoint,
     /// No background work: measures the noise between the two windows.
     Nothing,

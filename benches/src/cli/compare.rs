@@ -11,7 +11,8 @@ use crate::values::Content;
 /// Options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Cases to run; `put*` matches by prefix [default: all except those that start with `distance-`, `long-`, `storm` or `summary-`].
+    /// Cases to run; `put*` matches by prefix
+    /// [default: all except those that start with `distance-`, `long-`, `storm` or `summary-`].
     pub(crate) cases: Vec<String>,
     /// List all cases and exit.
     #[arg(long)]
@@ -37,17 +38,20 @@ pub(crate) struct CompareArgs {
     /// Duration of each load in seconds; a storm takes four times as long.
     #[arg(long, default_value_t = 5.0, value_parser = positive)]
     pub(crate) seconds: f64,
-    /// Number of keys for the count, page, list, snapshot, storm and summary cases; separate several sizes with commas.
+    /// Number of keys for the count, page, list, snapshot, storm and summary cases; separate several sizes
+    /// with commas.
     #[arg(long, default_value = "200000", value_delimiter = ',')]
     pub(crate) keys: Vec<u64>,
-    /// What the values are: pods of about 6 KB, or 1 KiB of random bytes. Storms, and cases that state their values, keep their own.
+    /// What the values are: pods of about 6 KB, or 1 KiB of random bytes. Storms, and cases that state their
+    /// values, keep their own.
     #[arg(long, value_enum, default_value_t = Content::Random)]
     pub(crate) values: Content,
     /// Directory for both servers' data. Its disk determines the results.
     #[arg(long, default_value = "target/compare")]
     pub(crate) directory: PathBuf,
-    /// Cluster size for both etcd and Keelson, all on this machine. With several members, load goes to the leader, CPU and memory
-    /// are summed, and `restart` is the time from kill -9 of the leader to the first read on another member.
+    /// Cluster size for both etcd and Keelson, all on this machine. With several members, load goes to the
+    /// leader, CPU and memory are summed, and `restart` is the time from kill -9 of the leader to the first
+    /// read on another member.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub(crate) members: u8,
     #[command(flatten)]
@@ -67,7 +71,8 @@ pub(crate) struct CompareArgs {
     /// Regenerate the table and plots from NAME.json without running anything.
     #[arg(long)]
     pub(crate) render: bool,
-    /// Instead of the cases, measure a start and a list with an empty page cache, on a volume of 500 IOPS and 100 MiB/s. Needs root.
+    /// Instead of the cases, measure a start and a list with an empty page cache, on a volume of 500 IOPS and
+    /// 100 MiB/s. Needs root.
     #[arg(long, conflicts_with_all = ["cases", "members", "keys", "values", "seconds", "resume", "render", "name", "out"])]
     #[arg(conflicts_with_all = ["tls", "all_members", "peer_round_trip_ms", "sync_delay_ms"])]
     pub(crate) cold: bool,

@@ -45,7 +45,8 @@ pub(crate) struct CompressionArgs {
     /// Number of nodes of `kubemix`.
     #[arg(long, default_value_t = 3000, value_parser = value_parser!(u32).range(1..=100_000))]
     pub(crate) nodes: u32,
-    /// Duration of `kubemix` in seconds. It lists each resource once a minute, the large ones first: a shorter run overstates lists.
+    /// Duration of `kubemix` in seconds. It lists each resource once a minute, the large ones first: a
+    /// shorter run overstates lists.
     #[arg(long, default_value_t = 60.0, value_parser = positive)]
     pub(crate) seconds: f64,
     /// Number of fresh pairs of servers that `overhead` measures.

@@ -30,7 +30,8 @@ pub(crate) struct NodesArgs {
     /// First of four ports per member.
     #[arg(long, default_value_t = 24890, value_parser = value_parser!(u16).range(1..=65_480))]
     pub(crate) port: u16,
-    /// Output directory for nodes.md, nodes.svg and nodes.json. Earlier runs of other servers, sizes or durations are kept.
+    /// Output directory for nodes.md, nodes.svg and nodes.json. Earlier runs of other servers, sizes or
+    /// durations are kept.
     #[arg(long, default_value = "docs/benchmarks")]
     pub(crate) out: PathBuf,
 }

@@ -14,7 +14,8 @@ pub(crate) enum ScaleOutCase {
     Cost,
     /// How much data fits, with the same quota for each member.
     Capacity,
-    /// `puts` and `watched`, but skipped without a writable cgroup and `cc`. This case and all below run in slow motion.
+    /// `puts` and `watched`, but skipped without a writable cgroup and `cc`. This case and all below run in
+    /// slow motion.
     Capped,
     /// Puts by 256 callers for each member.
     Puts,
@@ -22,7 +23,8 @@ pub(crate) enum ScaleOutCase {
     FewCallers,
     /// Linearizable gets by 256 callers for each member.
     Gets,
-    /// `puts` with three watchers of all keys and prev_kv; repeated at the watchers' pace if they fall behind.
+    /// `puts` with three watchers of all keys and prev_kv; repeated at the watchers' pace if they fall
+    /// behind.
     Watched,
     /// Whether the watchers' lag keeps growing during --lag-seconds of saturating puts.
     Lag,
@@ -62,7 +64,8 @@ pub(crate) struct ScaleOutArgs {
     /// Clusters for slow motion, as MEMBERS or MEMBERSxGROUPS. More than three members form sets of three.
     #[arg(long, value_delimiter = ',', default_value = "3,6,9")]
     pub(crate) shapes: Vec<Shape>,
-    /// Slow-motion factor of all clusters [default: the lowest, from 4, that limits the largest to two thirds of the machine].
+    /// Slow-motion factor of all clusters
+    /// [default: the lowest, from 4, that limits the largest to two thirds of the machine].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=250))]
     pub(crate) factor: Option<u32>,
     /// Use the lowest factor that limits each member to this percentage of one core.
@@ -89,7 +92,8 @@ pub(crate) struct ScaleOutArgs {
     /// Clusters that run the baseline.
     #[arg(long, value_delimiter = ',', default_value = "3", requires = "baseline")]
     pub(crate) baseline_shapes: Vec<Shape>,
-    /// Name of the build. Slow-motion samples with the same name and conditions accumulate [default: its version and checksum].
+    /// Name of the build. Slow-motion samples with the same name and conditions accumulate
+    /// [default: its version and checksum].
     #[arg(long)]
     pub(crate) label: Option<String>,
     /// Do not fail if the machine has no CPU to spare. Such samples are marked, and never reach the page.

@@ -1,6 +1,7 @@
 //! Reads the responses of a RangeStream as they arrive, and skips their values.
 //!
-//! A list of two million pods has 12 GB. Assembling its messages would take CPU time from a server on the same machine.
+//! A list of two million pods has 12 GB. Assembling its messages would take CPU time from a server on the
+//! same machine.
 
 use bytes::{Buf as _, Bytes};
 

@@ -136,7 +136,8 @@ const SUMMARY: &str = "summary-";
 /// The flag that makes a load write pods.
 pub(super) const REALISTIC: &str = "--values=realistic";
 
-/// Name, title, subcommand and figures. Reads come first: the faster server would have more history after the writes.
+/// Name, title, subcommand and figures. Reads come first: the faster server would have more history after the
+/// writes.
 const SUMMARY_CASES: &[(&str, &str, &str, &[Figure])] = &[
     ("summary-get", "linearizable gets by 64 clients", "get --connections 8 --calls 8", figures::READS),
     ("summary-count", "a count of all keys, one client", "count", figures::SMALL),

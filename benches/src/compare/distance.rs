@@ -1,4 +1,5 @@
-//! The distance cases: writes of new keys at a fixed rate, with gets and watches, between members that are apart or have slow disks.
+//! The distance cases: writes of new keys at a fixed rate, with gets and watches, between members that are
+//! apart or have slow disks.
 
 use serde_json::Value;
 
@@ -9,7 +10,8 @@ use crate::client::Failure;
 
 /// The keys that the store starts with, and that the gets read.
 pub(super) const KEYS: u64 = 1000;
-/// The prefixes that are written in turn. Their number has no factor in common with three members, so each member writes to all.
+/// The prefixes that are written in turn. Their number has no factor in common with three members, so each
+/// member writes to all.
 const PREFIXES: usize = 10;
 /// The warm-up opens the connections between members, and lets the groups' leaders spread.
 const WARM_UP_SECONDS: f64 = 2.0;

@@ -43,7 +43,8 @@ pub(crate) fn load_average() -> f64 {
     text.split_whitespace().next().and_then(|load| load.parse().ok()).unwrap_or(0.0)
 }
 
-/// Ticks in which some core was busy, from the first line of `/proc/stat`: all but idle and waiting for disks.
+/// Ticks in which some core was busy, from the first line of `/proc/stat`: all but idle and waiting for
+/// disks.
 fn busy_ticks(stat: &str) -> Option<u64> {
     const IDLE: usize = 3;
     const IOWAIT: usize = 4;

@@ -77,7 +77,8 @@ fn short_power(power: f64) -> String {
     if power >= 0.0 { format!("{:.0}x", power.exp2()) } else { format!("1/{:.0}", (-power).exp2()) }
 }
 
-/// A figure of a case by the size of its store, both servers, logarithmic both ways; `None` with fewer than two sizes.
+/// A figure of a case by the size of its store, both servers, logarithmic both ways; `None` with fewer than
+/// two sizes.
 pub(crate) fn by_size(
     comparison: &Comparison,
     groups: &[Group],

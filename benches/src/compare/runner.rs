@@ -1,4 +1,5 @@
-//! Runs the rounds: starts both servers on empty directories, fills them, runs each case on one and the other, kills them.
+//! Runs the rounds: starts both servers on empty directories, fills them, runs each case on one and the
+//! other, kills them.
 
 #![allow(clippy::disallowed_methods, reason = "reports of real programs")]
 

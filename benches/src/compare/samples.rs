@@ -112,8 +112,8 @@ impl Comparison {
         Spread::of(self.of(case, side).filter_map(|sample| sample.figures.get(figure).copied()))
     }
 
-    /// How many times better Keelson is: the ratio of the medians, with the lowest and highest ratio within a round.
-    /// Above 1 is better whichever way the figure goes.
+    /// How many times better Keelson is: the ratio of the medians, with the lowest and highest ratio within a
+    /// round. Above 1 is better whichever way the figure goes.
     pub(crate) fn ratio(&self, case: &str, figure: &str, better: Better) -> Option<Spread> {
         let by_round = |side| -> BTreeMap<u32, f64> {
             self.of(case, side)

@@ -1,7 +1,9 @@
-//! The storm: node heartbeats at a fixed rate, while other clients overload the server with lists and large puts.
+//! The storm: node heartbeats at a fixed rate, while other clients overload the server with lists and large
+//! puts.
 //!
-//! A run has four phases: small puts for a baseline, the storm, a cleanup if the storm was meant to reach the quota, and the small
-//! puts again. The storm's three loads are separate processes, so generating lists and large puts never delays a heartbeat.
+//! A run has four phases: small puts for a baseline, the storm, a cleanup if the storm was meant to reach the
+//! quota, and the small puts again. The storm's three loads are separate processes, so generating lists and
+//! large puts never delays a heartbeat.
 //!
 //! Failed requests are a result here, not a reason to discard the run.
 
@@ -44,8 +46,8 @@ const OUT_OF_RANGE: i32 = 11;
 pub(crate) struct Storm {
     /// How long the small puts run before the storm, and again after it. The storm takes four times as long.
     pub(super) seconds: f64,
-    /// If set, the large puts have no rate limit, and their keys are deleted after the storm. Otherwise they are
-    /// limited to `PUT_RATE_MAX`, and their keys stay.
+    /// If set, the large puts have no rate limit, and their keys are deleted after the storm. Otherwise they
+    /// are limited to `PUT_RATE_MAX`, and their keys stay.
     pub(super) fills_quota: bool,
 }
 
@@ -55,7 +57,8 @@ pub(super) fn quota_bytes(pods: u64) -> u64 {
 }
 
 impl Storm {
-    /// Runs all phases. If the recovery fails, the report has the storm's figures, and the reason under `incomplete`.
+    /// Runs all phases. If the recovery fails, the report has the storm's figures, and the reason under
+    /// `incomplete`.
     ///
     /// # Errors
     /// [`Failure`] if the baseline has errors, or a load of the storm produces no report.
@@ -70,7 +73,8 @@ impl Storm {
         if let Some(failure) = trial::failure(&before) {
             return Err(Failure::Transport(format!("puts before the storm: {failure}")));
         }
-        // Lets the baseline's background work end. Several members may never count as idle, so a timeout is no failure.
+        // Lets the baseline's background work end. Several members may never count as idle, so a timeout is
+        // no failure.
         let _ =
             tokio::time::timeout(Duration::from_secs_f64(self.seconds), trial::idle(&[members.processes()]))
                 .await;
@@ -105,7 +109,8 @@ impl Storm {
         Ok(report)
     }
 
-    /// Cleans up if needed, then runs the small puts again. Adds each result to `report` as soon as it is known.
+    /// Cleans up if needed, then runs the small puts again. Adds each result to `report` as soon as it is
+    /// known.
     async fn recover(
         self,
         options: &Options,
@@ -224,7 +229,8 @@ async fn call(
     Connection::open(endpoint).await?.unary(path, frame(request)).await
 }
 
-/// Repeats a step until it succeeds, for at most [`TIMEOUT`]: a server may still time out or elect a leader after the storm.
+/// Repeats a step until it succeeds, for at most [`TIMEOUT`]: a server may still time out or elect a leader
+/// after the storm.
 async fn retry<T>(step: &str, attempt: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     let mut last = "no response".to_owned();
     let attempts = async {

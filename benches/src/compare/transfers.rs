@@ -1,6 +1,7 @@
 //! Transfers per second on etcd, and on Keelson with one raft group and with three.
 //!
-//! Each round starts each cluster on empty directories, one at a time, and runs all cases on it. The order of the clusters rotates.
+//! Each round starts each cluster on empty directories, one at a time, and runs all cases on it. The order of
+//! the clusters rotates.
 
 use std::cell::Cell;
 use std::fmt::Write as _;

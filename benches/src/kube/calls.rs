@@ -164,7 +164,8 @@ impl Callers {
         self.call("compact", false, 0, path::COMPACT, frame(&request)).await;
     }
 
-    /// Lists a resource as kube-apiserver's consistency check does: RangeStreams of 10,000 rows at one revision.
+    /// Lists a resource as kube-apiserver's consistency check does: RangeStreams of 10,000 rows at one
+    /// revision.
     pub(crate) async fn list(&self, kind: &'static str, mut connection: Connection, place: usize) {
         let prefix = &self.prefixes[place];
         let mut request = RangeRequest {

@@ -72,7 +72,8 @@ pub(crate) struct Options {
     pub(crate) server_pid: Option<Processes>,
 }
 
-/// Makes the objects that exist when a run begins, by resource. `objects_max` limits each resource but leases.
+/// Makes the objects that exist when a run begins, by resource. `objects_max` limits each resource but
+/// leases.
 fn population(cluster: &Cluster, names: &Names, objects_max: usize, random: &mut StdRng) -> Vec<Objects> {
     let events = f64::from(cluster.event_ttl_seconds) * cluster.churn * EVENTS_BY_POD as f64;
     let events = events.min(EVENTS_MAX) as usize;
@@ -169,7 +170,8 @@ pub(crate) struct Filled {
 }
 
 impl Filled {
-    /// Empties the registry and writes the population, with `pause` after the first [`FIRST_BYTES`] of every resource.
+    /// Empties the registry and writes the population, with `pause` after the first [`FIRST_BYTES`] of every
+    /// resource.
     ///
     /// # Errors
     /// [`Failure`] of the first request that fails.
@@ -177,7 +179,8 @@ impl Filled {
         Filled::fill(options, pause, None).await
     }
 
-    /// A quick fill: all leases, and at most `objects_max` of each other resource. It is in key order, so few transactions span raft groups.
+    /// A quick fill: all leases, and at most `objects_max` of each other resource. It is in key order, so few
+    /// transactions span raft groups.
     pub(crate) async fn sparse(options: &Options, objects_max: usize) -> Result<Self, Failure> {
         Filled::fill(options, None, Some(objects_max)).await
     }
@@ -222,7 +225,8 @@ impl Filled {
     }
 }
 
-/// Makes a linearizable read at each member. A watch at a member that is behind would receive the end of the fill as events.
+/// Makes a linearizable read at each member. A watch at a member that is behind would receive the end of the
+/// fill as events.
 async fn wait_for_members(endpoint: &Endpoint) -> Result<(), Failure> {
     let request = frame(&wire::RangeRequest { key: REGISTRY.into(), ..Default::default() });
     for _ in 0..endpoint.members() {
@@ -360,7 +364,8 @@ pub(crate) struct Progress {
     pub(crate) events: u64,
 }
 
-/// As [`run_filled`], with a call of `before` just before the first arrival, and of `after` just after the last.
+/// As [`run_filled`], with a call of `before` just before the first arrival, and of `after` just after the
+/// last.
 ///
 /// # Errors
 /// As [`run`], and that of `before`.

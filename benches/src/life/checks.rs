@@ -1,6 +1,8 @@
-//! The checks of a life: bounds on when members serve, and what they serve against what the clients have seen.
+//! The checks of a life: bounds on when members serve, and what they serve against what the clients have
+//! seen.
 //!
-//! The bounds are generous, since lives share their cores. They tell a stranded cluster from a slow one; the simulator times requests.
+//! The bounds are generous, since lives share their cores. They tell a stranded cluster from a slow one; the
+//! simulator times requests.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -93,7 +95,8 @@ pub(super) async fn all_serve(cluster: &mut Cluster, workload: &Workload) -> Res
     Ok(revision)
 }
 
-/// Stops the writers, and checks the whole history: it is linearizable, and each member's watch repeats what is not compacted.
+/// Stops the writers, and checks the whole history: it is linearizable, and each member's watch repeats what
+/// is not compacted.
 pub(super) async fn whole_history(cluster: &mut Cluster, workload: &Workload) -> Result {
     workload.recorder.stop.set(true);
     let mut head = all_serve(cluster, workload).await?;

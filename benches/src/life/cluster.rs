@@ -1,6 +1,7 @@
 //! The members as their operator knows them: flags, processes and disks. It knows no procedure and no client.
 //!
-//! All waiting goes through [`Cluster::wait`], which meanwhile ends an outage that is due and reports members that have exited.
+//! All waiting goes through [`Cluster::wait`], which meanwhile ends an outage that is due and reports members
+//! that have exited.
 //!
 //! INVARIANTS
 //! * At most one member has an outage.
@@ -297,7 +298,8 @@ impl Cluster {
             let Some(status) = process.exit_status() else { continue };
             let output = process.read_output();
             let last = output.lines().last().unwrap_or_default();
-            // As in etcd, a new member exits if it reaches no peer or cannot create its first files, and its supervisor restarts it.
+            // As in etcd, a new member exits if it reaches no peer or cannot create its first files, and its
+            // supervisor restarts it.
             let is_expected = last.contains("could not retrieve cluster information")
                 || (last.contains("No space left on device") && !identity.exists());
             if !(member.saw_outage && is_expected) {

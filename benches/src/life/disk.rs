@@ -1,4 +1,5 @@
-//! A member's disk: a tmpfs of its own, which can be shrunk to what it holds, and whose files can be corrupted.
+//! A member's disk: a tmpfs of its own, which can be shrunk to what it holds, and whose files can be
+//! corrupted.
 
 #![allow(clippy::disallowed_methods, reason = "the files of real programs")]
 

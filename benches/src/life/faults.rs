@@ -1,7 +1,8 @@
 //! Faults: each hits one member, between two steps or at an *occasion* that a step offers.
 //!
-//! If the other members are an intact majority, they must serve while the fault lasts. It then goes on for a random time, during which
-//! the step continues. Without such a majority, a pause cannot outlast the log and corruption may be final, so those two are postponed.
+//! If the other members are an intact majority, they must serve while the fault lasts. It then goes on for a
+//! random time, during which the step continues. Without such a majority, a pause cannot outlast the log and
+//! corruption may be final, so those two are postponed.
 
 use std::time::Duration;
 
@@ -160,7 +161,8 @@ impl Life {
         Ok(())
     }
 
-    /// Writes more than the log that is kept for an absent member. Each compaction makes the members flush, and then purge.
+    /// Writes more than the log that is kept for an absent member. Each compaction makes the members flush,
+    /// and then purge.
     async fn purge_log(&mut self) -> Result {
         let unresponsive_at = clock::now() + UNRESPONSIVE_AFTER;
         self.write_large_values().await?;
@@ -196,7 +198,8 @@ impl Life {
         Ok(())
     }
 
-    /// Waits for a scrub that starts after now and finds nothing, so that corruption does not add up over members.
+    /// Waits for a scrub that starts after now and finds nothing, so that corruption does not add up over
+    /// members.
     async fn wait_for_clean_scrub(&mut self, victim: u16) -> Result {
         let (deadline, mut log) = (clock::now() + MEMBER_BOUND, String::new());
         self.read_log(victim);

@@ -1,16 +1,19 @@
-//! A cluster's life: real processes go through a seeded sequence of the manual's procedures and of faults, under load.
+//! A cluster's life: real processes go through a seeded sequence of the manual's procedures and of faults,
+//! under load.
 //!
-//! The simulator does not run start-up, and other system tests run one procedure on a fresh cluster. This finds what goes wrong where
-//! one procedure meets another. The seed fixes the beginning, the steps and the faults, but not their timing.
+//! The simulator does not run start-up, and other system tests run one procedure on a fresh cluster. This
+//! finds what goes wrong where one procedure meets another. The seed fixes the beginning, the steps and the
+//! faults, but not their timing.
 //!
 //! A life fails unless:
-//! * The clients' history is linearizable, and every member serves it. Only a restore or a recovery from quorum loss may lose writes,
-//!   and only those that the manual names.
+//! * The clients' history is linearizable, and every member serves it. Only a restore or a recovery from
+//!   quorum loss may lose writes, and only those that the manual names.
 //! * While one member has a fault, an intact majority serves within a bound. Afterwards every member does.
 //! * No member exits unless it was stopped or removed, and the lease does not expire.
 //!
-//! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`process`], [`cluster`] (the members), [`workload`] (the clients),
-//! [`checks`], [`run`] (the main loop), and its parts [`faults`], [`tools`], [`beginnings`], [`steps`] and [`recovery`].
+//! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`process`], [`cluster`] (the
+//! members), [`workload`] (the clients), [`checks`], [`run`] (the main loop), and its parts [`faults`],
+//! [`tools`], [`beginnings`], [`steps`] and [`recovery`].
 
 mod beginnings;
 mod checks;

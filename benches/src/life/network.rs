@@ -1,7 +1,8 @@
 //! The members' addresses, and a proxy in front of each peer port that can silence one member's links.
 //!
-//! A silent connection stays open and delivers nothing until the silence ends, as when packets are dropped. Member `n` of a life has
-//! three consecutive ports: for clients, the proxy's, which it advertises to its peers, and the one behind that.
+//! A silent connection stays open and delivers nothing until the silence ends, as when packets are dropped.
+//! Member `n` of a life has three consecutive ports: for clients, the proxy's, which it advertises to its
+//! peers, and the one behind that.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
@@ -117,7 +118,8 @@ async fn copy(
     }
 }
 
-/// Whether a process has a socket with this local and remote address. `/proc/net/tcp` would take long enough to stall the proxy.
+/// Whether a process has a socket with this local and remote address. `/proc/net/tcp` would take long enough
+/// to stall the proxy.
 fn has_connection(pid: u32, (local, remote): (SocketAddr, SocketAddr)) -> bool {
     let Some(process) = open(libc::SYS_pidfd_open, pid.cast_signed(), 0) else { return false };
     let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();

@@ -1,7 +1,8 @@
 //! What a seed draws before the life begins: the beginning, the topology, and the steps with their faults.
 //!
-//! Each life has every kind of step at least once, except for an upgrade, which needs an old release or a held cluster version.
-//! Details that depend on the cluster's state, such as the member concerned, are drawn when the step runs.
+//! Each life has every kind of step at least once, except for an upgrade, which needs an old release or a
+//! held cluster version. Details that depend on the cluster's state, such as the member concerned, are drawn
+//! when the step runs.
 
 use rand::Rng;
 use rand::rngs::StdRng;

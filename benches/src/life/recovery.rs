@@ -1,7 +1,8 @@
 //! Backups, and the procedures that may lose writes: a restore, and the recovery from quorum loss.
 //!
-//! The manual bounds each loss. A backup has every write that was acknowledged before it began, and a survivor keeps every revision
-//! that it has served. Up to that revision the new cluster must have exactly what the clients saw.
+//! The manual bounds each loss. A backup has every write that was acknowledged before it began, and a
+//! survivor keeps every revision that it has served. Up to that revision the new cluster must have exactly
+//! what the clients saw.
 
 use std::path::{Path, PathBuf};
 
@@ -66,7 +67,8 @@ impl Life {
         self.replace_cluster(members, Source { command, revision, bump }).await
     }
 
-    /// Loses a majority under load, forces a new cluster from a survivor, and adds two members. The flag is often forgotten.
+    /// Loses a majority under load, forces a new cluster from a survivor, and adds two members. The flag is
+    /// often forgotten.
     pub(super) async fn force_new_cluster(&mut self) -> Result {
         let survivor = pick(&mut self.random, &self.cluster.numbers());
         let is_forgotten = self.random.random_ratio(2, 3);
@@ -106,8 +108,9 @@ impl Life {
         self.grow_to(3).await
     }
 
-    /// Loses the majority of a set, backs up one data directory of each set, and restores that. The writers stop first: several
-    /// sets are restored without history, so a write that the watcher has missed could not be checked.
+    /// Loses the majority of a set, backs up one data directory of each set, and restores that. The writers
+    /// stop first: several sets are restored without history, so a write that the watcher has missed could
+    /// not be checked.
     pub(super) async fn recover_from_lost_set(&mut self) -> Result {
         let mut sets = [0, self.cluster.second_set().expect("there are two sets")];
         sets.shuffle(&mut self.random);
@@ -137,7 +140,8 @@ impl Life {
         self.replace_cluster(6, Source { command, revision, bump: BUMP }).await
     }
 
-    /// Replaces the cluster by one with the data of `source`, and begins a new history. The old one must have been checked.
+    /// Replaces the cluster by one with the data of `source`, and begins a new history. The old one must have
+    /// been checked.
     pub(super) async fn replace_cluster(&mut self, members: usize, source: Source) -> Result {
         self.stop_clients();
         self.start_new_cluster(members, source.command).await?;

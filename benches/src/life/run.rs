@@ -1,6 +1,8 @@
-//! The main loop of a life: the beginning, then each step with its faults, and a check of every member after each.
+//! The main loop of a life: the beginning, then each step with its faults, and a check of every member after
+//! each.
 //!
-//! Each line of output is `SECONDS KIND NAME`, and perhaps `: DETAILS`. `scripts/tests/faults/lives.sh` counts the kinds and names.
+//! Each line of output is `SECONDS KIND NAME`, and perhaps `: DETAILS`. `scripts/tests/faults/lives.sh`
+//! counts the kinds and names.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -215,7 +215,8 @@ impl Life {
         }
     }
 
-    /// Ends the hold, or leaves the last release. Half of those upgrades are first tried under a hold, and rolled back.
+    /// Ends the hold, or leaves the last release. Half of those upgrades are first tried under a hold, and
+    /// rolled back.
     async fn upgrade(&mut self) -> Result {
         let (old, new, numbers) =
             (self.cluster.software.clone(), self.current_software(), self.cluster.numbers());

@@ -1,7 +1,7 @@
 //! The operator's commands: `etcdctl` and the subcommands of `keelson`. Their output goes to `commands.log`.
 //!
-//! A command for a running cluster is retried at one member after the other, since a fault may make it fail. One that works on files
-//! must succeed at once.
+//! A command for a running cluster is retried at one member after the other, since a fault may make it fail.
+//! One that works on files must succeed at once.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +20,8 @@ const COMMAND_BOUND: Duration = Duration::from_secs(90);
 const COMMAND_PAUSE: Duration = Duration::from_millis(700);
 
 impl Life {
-    /// Runs `etcdctl` until it succeeds or prints one of `done`, which shows that an earlier attempt took effect. Returns the output.
+    /// Runs `etcdctl` until it succeeds or prints one of `done`, which shows that an earlier attempt took
+    /// effect. Returns the output.
     pub(super) async fn etcdctl(&mut self, arguments: &[&str], done: &[&str]) -> Result<String> {
         self.retry(self.options.etcdctl.clone(), arguments, done).await
     }

@@ -1,7 +1,8 @@
-//! The clients of a life: writers, a watcher and the holder of a lease. They move from member to member, and record what they see.
+//! The clients of a life: writers, a watcher and the holder of a lease. They move from member to member, and
+//! record what they see.
 //!
-//! The requests and the watch are those of [`rounds`](crate::rounds), at a low rate. A [`Workload`] covers one history of revisions:
-//! a restore or an import begins another.
+//! The requests and the watch are those of [`rounds`](crate::rounds), at a low rate. A [`Workload`] covers
+//! one history of revisions: a restore or an import begins another.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -121,7 +122,8 @@ impl Workload {
         retry(endpoints, path::COMPACT, request, "has been compacted").await;
     }
 
-    /// Forgets what the clients saw after `revision`: those writes may be lost, and their revisions issued again.
+    /// Forgets what the clients saw after `revision`: those writes may be lost, and their revisions issued
+    /// again.
     pub(super) fn rewind(&self, revision: i64) {
         self.recorder.forget_after(revision);
         let mut watcher = self.watcher.borrow_mut();
@@ -210,7 +212,8 @@ impl Workload {
     }
 }
 
-/// Sends a request until it succeeds, or fails with the message `done`, which shows that an earlier attempt took effect.
+/// Sends a request until it succeeds, or fails with the message `done`, which shows that an earlier attempt
+/// took effect.
 async fn retry(endpoints: &[Endpoint], path: &'static str, request: Bytes, done: &str) {
     for endpoint in endpoints.iter().cycle() {
         let call = async { Connection::open(endpoint).await?.unary(path, request.clone()).await };

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// This process's directory in the hierarchy that has `controller`, from /proc/self/cgroup and /proc/self/mounts.
+/// This process's directory in the hierarchy that has `controller`, from /proc/self/cgroup and
+/// /proc/self/mounts.
 pub(crate) fn own(controller: &str, cgroups: &str, mounts: &str) -> Option<PathBuf> {
     let has_controller = |list: &str| list.split(',').any(|name| name == controller);
     let find = |kind: &str, is_wanted: &dyn Fn(&str) -> bool| {

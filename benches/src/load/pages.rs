@@ -1,7 +1,7 @@
 //! Pages of a list, as clients with a limit read them: the first pages, a whole walk, or pages from anywhere.
 //!
-//! A walk reads as kube-apiserver's does: every page after the first begins just behind the last key seen and is read at
-//! the revision of the first, so that the pages together are one list.
+//! A walk reads as kube-apiserver's does: every page after the first begins just behind the last key seen and
+//! is read at the revision of the first, so that the pages together are one list.
 
 use std::cell::Cell;
 use std::rc::Rc;

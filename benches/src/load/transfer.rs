@@ -1,4 +1,5 @@
-//! A transfer between two accounts, as an optimistic transaction: one request reads both, and a second writes both if they are unchanged.
+//! A transfer between two accounts, as an optimistic transaction: one request reads both, and a second writes
+//! both if they are unchanged.
 //!
 //! After a conflict it backs off as `keelson-client` does, and begins again.
 

@@ -168,7 +168,8 @@ impl Cluster {
         Processes(self.members.iter().map(|(_, server)| server.pid()).collect())
     }
 
-    /// Fills in each member's metrics. A scrape takes CPU time, so it belongs outside the calls of [`Cluster::add_cpu`].
+    /// Fills in each member's metrics. A scrape takes CPU time, so it belongs outside the calls of
+    /// [`Cluster::add_cpu`].
     pub(super) fn add_metrics(&self, usage: &mut [Usage]) -> Result<(), Failure> {
         for ((port, _), usage) in self.members.iter().zip(usage) {
             let text =

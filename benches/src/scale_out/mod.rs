@@ -1,9 +1,12 @@
-//! Scale-out: clusters of several sizes in replica sets of three, on one machine. Only one cluster runs at a time.
+//! Scale-out: clusters of several sizes in replica sets of three, on one machine. Only one cluster runs at a
+//! time.
 //!
-//! In real time, more members on the same cores are not faster, but each does less: [`cost`] measures a write's cost to the busiest
-//! member, and [`capacity`] the data that fits into equal quotas. [`slow`] emulates a core for each member, and measures rates.
+//! In real time, more members on the same cores are not faster, but each does less: [`cost`] measures a
+//! write's cost to the busiest member, and [`capacity`] the data that fits into equal quotas. [`slow`]
+//! emulates a core for each member, and measures rates.
 //!
-//! Reading order: [`results`], [`cluster`], [`updates`] (the load), [`watchers`], [`cost`], [`capacity`], [`page`], [`plot`], [`slow`].
+//! Reading order: [`results`], [`cluster`], [`updates`] (the load), [`watchers`], [`cost`], [`capacity`],
+//! [`page`], [`plot`], [`slow`].
 
 mod capacity;
 mod cluster;

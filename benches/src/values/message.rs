@@ -1,4 +1,5 @@
-//! A protobuf message of Kubernetes, written together with its managedFields: the JSON tree of the names of its fields.
+//! A protobuf message of Kubernetes, written together with its managedFields: the JSON tree of the names of
+//! its fields.
 //!
 //! A field whose name is empty is left out of that tree, and so is all within it.
 //!

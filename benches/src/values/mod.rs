@@ -1,12 +1,15 @@
 //! Values shaped like Kubernetes' objects, for figures that depend on how well values compress.
 //!
-//! A value is a pure function of the seed, the kind, the object's id and its version. Built-in kinds have Kubernetes' protobuf
-//! envelope and field numbers, custom resources are JSON, and all have managedFields. A cluster has [`WORKLOADS`] workloads of
-//! falling popularity. What their objects share is rendered once, so a value costs little more than copying it.
+//! A value is a pure function of the seed, the kind, the object's id and its version. Built-in kinds have
+//! Kubernetes' protobuf envelope and field numbers, custom resources are JSON, and all have managedFields. A
+//! cluster has [`WORKLOADS`] workloads of falling popularity. What their objects share is rendered once, so a
+//! value costs little more than copying it.
 //!
-//! INVARIANT: no kind compresses more than 1 % better than that of a real control plane; the test in [`ratios`] has the bounds.
+//! INVARIANT: no kind compresses more than 1 % better than that of a real control plane; the test in
+//! [`ratios`] has the bounds.
 //!
-//! Reading order: [`words`], [`message`] (protobuf with managedFields), [`workload`], [`pod`], [`node`], [`others`], [`ratios`].
+//! Reading order: [`words`], [`message`] (protobuf with managedFields), [`workload`], [`pod`], [`node`],
+//! [`others`], [`ratios`].
 
 mod message;
 mod node;

@@ -1,4 +1,5 @@
-//! A pod through its life. Its workload gives the spec; the name, UID, node, addresses and container IDs are its own.
+//! A pod through its life. Its workload gives the spec; the name, UID, node, addresses and container IDs are
+//! its own.
 
 use super::message::{Message, Object, Part};
 use super::words::{address, hex, host, suffix, uid};

@@ -1,7 +1,8 @@
-//! How well the values of a history of puts compress, by resource: the measure by which generated values are held to real ones.
+//! How well the values of a history of puts compress, by resource: the measure by which generated values are
+//! held to real ones.
 //!
-//! The earlier half of a resource's values trains the dictionary, and all shares are of the later half. Each value is compressed
-//! on its own, with zstd at level 1.
+//! The earlier half of a resource's values trains the dictionary, and all shares are of the later half. Each
+//! value is compressed on its own, with zstd at level 1.
 //!
 //! LAYOUT of a recording, repeated in revision order (little-endian): | key length u32 | key | value length u32 | value |
 

@@ -1,4 +1,5 @@
-//! Names, hashes and addresses. Names are few and repeat; hashes and UIDs are random, and no compression shortens them below half.
+//! Names, hashes and addresses. Names are few and repeat; hashes and UIDs are random, and no compression
+//! shortens them below half.
 
 use rand::Rng;
 use rand::rngs::SmallRng;

@@ -1,4 +1,5 @@
-//! A workload: what its pods, replica sets and events have in common. Each has its own containers, environment, probes and volumes.
+//! A workload: what its pods, replica sets and events have in common. Each has its own containers,
+//! environment, probes and volumes.
 
 use rand::Rng;
 use rand::rngs::SmallRng;

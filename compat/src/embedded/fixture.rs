@@ -1,4 +1,5 @@
-//! Writes a library store, and describes one. `scripts/upgrade/embedded-fixture.sh` also compiles this file against a release.
+//! Writes a library store, and describes one. `scripts/upgrade/embedded-fixture.sh` also compiles this file
+//! against a release.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Reads the engine's golden store with a dictionary: the manifest's list, the dictionary, and each value through the log and through a table.
+//! Reads the engine's golden store with a dictionary: the manifest's list, the dictionary, and each value
+//! through the log and through a table.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Decodes bytes by the tables of the pages. Knows the notation, and no structure.
 //!
-//! It verifies what a table states by itself: offsets, magic numbers, fixed values, and the CRC of a structure's preceding bytes.
+//! It verifies what a table states by itself: offsets, magic numbers, fixed values, and the CRC of a
+//! structure's preceding bytes.
 
 use std::ops::Index;
 

@@ -15,7 +15,8 @@ pub(super) fn load() -> String {
     paths.map(|path| std::fs::read_to_string(path).unwrap()).collect()
 }
 
-/// Every line must decode to the name and the values of its JSON, and every tag of the pages must have a line.
+/// Every line must decode to the name and the values of its JSON, and every tag of the pages must have a
+/// line.
 pub(super) fn check(pages: &Pages, golden: &str) {
     for (kind, union) in [("Note", "Note"), ("AuthChange", "Auth change"), ("Access", "Access")] {
         let mut tags = BTreeSet::new();
@@ -50,7 +51,8 @@ fn scalars(value: &Value) -> Vec<String> {
     }
 }
 
-/// The values in the order of the text, which `serde_json::Value` does not keep. No golden string has a bracket or a comma.
+/// The values in the order of the text, which `serde_json::Value` does not keep. No golden string has a
+/// bracket or a comma.
 fn json_scalars(json: &str) -> Vec<String> {
     let words = json.split(['{', '}', '[', ']', ',']);
     let values = words.map(|word| word.split_once("\":").map_or(word, |(_, value)| value));

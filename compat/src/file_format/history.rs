@@ -1,4 +1,5 @@
-//! Recovers a store as the pages describe it, from the tables and the log after them, and compares it with what the release served.
+//! Recovers a store as the pages describe it, from the tables and the log after them, and compares it with
+//! what the release served.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
-//! Checks that `docs/reference/file-format.md` and `file-format-index.md` are true, with a reader that takes every offset, width, tag
-//! and magic number from their tables. It uses no code of the engine or of raft.
+//! Checks that `docs/reference/file-format.md` and `file-format-index.md` are true, with a reader that takes
+//! every offset, width, tag and magic number from their tables. It uses no code of the engine or of raft.
 //!
-//! READING ORDER: `pages` parses the tables, and `decode` applies one to bytes. `manifest`, `log` and `table` follow the pages' prose
-//! from one structure to the next. `history` compares the result with the `fixture`; `golden` covers the notes that no fixture has, and `compressed` the engine's store with a dictionary.
+//! READING ORDER: `pages` parses the tables, and `decode` applies one to bytes. `manifest`, `log` and `table`
+//! follow the pages' prose from one structure to the next. `history` compares the result with the `fixture`;
+//! `golden` covers the notes that no fixture has, and `compressed` the engine's store with a dictionary.
 
 mod compressed;
 mod decode;

@@ -1,6 +1,7 @@
 //! The tables of the Markdown pages, parsed. The grammar is the section "Notation" of `file-format.md`.
 //!
-//! A table with a column `Field` or `Tag` defines the structure that its heading names; one with a column `Constant` defines numbers.
+//! A table with a column `Field` or `Tag` defines the structure that its heading names; one with a column
+//! `Constant` defines numbers.
 
 use std::collections::BTreeMap;
 

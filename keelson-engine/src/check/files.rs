@@ -1,4 +1,5 @@
-//! Verifies single files of a checkpoint against the store's own checksums, so that an incremental backup reads only its new files.
+//! Verifies single files of a checkpoint against the store's own checksums, so that an incremental backup
+//! reads only its new files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +54,8 @@ impl FileVerifier {
         Ok(FileVerifier(files))
     }
 
-    /// Reads all of a table, run or segment. A file that the manifest does not list passes: opening the store verifies it, if it is used.
+    /// Reads all of a table, run or segment. A file that the manifest does not list passes: opening the store
+    /// verifies it, if it is used.
     ///
     /// # Errors
     /// The first [`Error::Corrupt`] or [`Error::Io`]; [`Error::Refused`] for another format.

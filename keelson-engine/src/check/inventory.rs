@@ -32,7 +32,8 @@ pub struct TableContent {
     pub keys: u64,
     /// Number of versions in the table.
     pub versions: u64,
-    /// Sum of the versions' weights (+1 per creation, −1 per deletion): the table's contribution to the key count.
+    /// Sum of the versions' weights (+1 per creation, −1 per deletion): the table's contribution to the key
+    /// count.
     pub weight: i64,
     /// Bytes of the versions' values, inline and in the log.
     pub value_bytes: u64,
@@ -42,7 +43,8 @@ pub struct TableContent {
     pub compacted: i64,
     /// First and last key, in either key space.
     pub keys_between: (Bytes, Bytes),
-    /// The segments and runs that the table points to, each with the total size of the referenced values, bytes.
+    /// The segments and runs that the table points to, each with the total size of the referenced values,
+    /// bytes.
     pub files: Vec<(FileId, u64)>,
     /// The last applied log position whose writes are all in this table or older ones.
     pub applied: Applied,
@@ -82,7 +84,8 @@ pub struct Inventory {
     pub next_table: u64,
     /// Compaction revision.
     pub compacted: i64,
-    /// The last applied log position that was flushed. The tables hold all writes up to it, and no later ones.
+    /// The last applied log position that was flushed. The tables hold all writes up to it, and no later
+    /// ones.
     pub applied: Applied,
     /// The caller's state at position `applied`.
     pub state: Option<Bytes>,
@@ -101,8 +104,8 @@ pub struct Inventory {
 /// Lists a store's contents from the data that startup reads. Writes nothing.
 ///
 /// # Errors
-/// [`Error::Refused`] if there is no store, or one of another format; [`Error::Corrupt`] if the manifest, which lists all other files, is
-/// corrupt; [`Error::Io`].
+/// [`Error::Refused`] if there is no store, or one of another format; [`Error::Corrupt`] if the manifest,
+/// which lists all other files, is corrupt; [`Error::Io`].
 pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
     let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
     let manifest = open_manifest(disk, &names)?;

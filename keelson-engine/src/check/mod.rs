@@ -61,8 +61,8 @@ impl Damage {
         self.reason.starts_with(IO_ERROR)
     }
 
-    /// Whether the read failed because the process lacked descriptors, memory or permission. Unlike a bad sector, such a failure needs no
-    /// repair of the file.
+    /// Whether the read failed because the process lacked descriptors, memory or permission. Unlike a bad
+    /// sector, such a failure needs no repair of the file.
     #[must_use]
     pub fn is_process_error(&self) -> bool {
         self.reason.strip_prefix(IO_ERROR).and_then(Cause::decode).is_some_and(Cause::is_process_error)

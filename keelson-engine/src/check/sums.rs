@@ -15,7 +15,8 @@ use crate::types::{Pointer, Revision, Space, Value};
 /// The revision range that includes every revision.
 const EVERYTHING: (i64, i64) = (i64::MIN, i64::MAX);
 
-/// An incremental scan of all versions in a set of tables. It checks that the sum of each key's weights matches the key's existence.
+/// An incremental scan of all versions in a set of tables. It checks that the sum of each key's weights
+/// matches the key's existence.
 #[derive(Debug)]
 pub(crate) struct SumsWalk {
     tables: Levels,
@@ -62,8 +63,8 @@ impl SumsWalk {
         })
     }
 
-    /// Scans about `budget` bytes, and finishes the current key. Returns `true` when the scan is complete. Reports wrong sums in `found`,
-    /// and passes each value pointer to `pointers`.
+    /// Scans about `budget` bytes, and finishes the current key. Returns `true` when the scan is complete.
+    /// Reports wrong sums in `found`, and passes each value pointer to `pointers`.
     ///
     /// # Errors
     /// An error from reading the tables. The scan cannot continue after it.
@@ -107,7 +108,8 @@ impl SumsWalk {
         }
     }
 
-    /// The key space and key at which the scan resumes. Valid only after a step that did not complete the scan.
+    /// The key space and key at which the scan resumes. Valid only after a step that did not complete the
+    /// scan.
     pub(crate) fn position(&self) -> (Space, Vec<u8>) {
         (self.space, self.key.clone())
     }
@@ -136,8 +138,8 @@ impl SumsWalk {
     }
 }
 
-/// Finds a revision at or after `compacted` at which the sum of the weights disagrees with the key's existence, and returns it with the
-/// sum. Also reports versions that are out of order or duplicated.
+/// Finds a revision at or after `compacted` at which the sum of the weights disagrees with the key's
+/// existence, and returns it with the sum. Also reports versions that are out of order or duplicated.
 fn wrong_sum(newest_first: &[(Revision, i64, bool)], compacted: i64) -> Option<(i64, i64)> {
     let mut sum = 0i64;
     for (at, (revision, weight, is_put)) in newest_first.iter().enumerate().rev() {

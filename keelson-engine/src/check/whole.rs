@@ -52,7 +52,8 @@ pub struct Report {
     pub bytes: u64,
 }
 
-/// Reads and verifies the entire store in `disk`. Writes nothing. Memory use is bounded, except for the tables' indexes.
+/// Reads and verifies the entire store in `disk`. Writes nothing. Memory use is bounded, except for the
+/// tables' indexes.
 ///
 /// # Errors
 /// [`Error::Refused`] if there is no store, or one of another format; [`Error::Io`] if the directory or the
@@ -231,7 +232,8 @@ fn check_blocks(table: &Arc<Table>, report: &mut Report, tell: &mut dyn FnMut(u6
     }
 }
 
-/// Verifies weights and values. Weights are checked only if the tables are `complete`, since their sums are wrong otherwise.
+/// Verifies weights and values. Weights are checked only if the tables are `complete`, since their sums are
+/// wrong otherwise.
 fn check_versions(
     tables: Vec<Arc<Table>>,
     complete: bool,

@@ -13,12 +13,13 @@ use super::dictionary::Dictionary;
 
 /// zstd's compression level.
 pub(super) const LEVEL: i32 = 1;
-/// Minimum length of a value to compress, bytes. Shorter ones save less than the zstd frame and the pointer cost.
+/// Minimum length of a value to compress, bytes. Shorter ones save less than the zstd frame and the pointer
+/// cost.
 pub(super) const VALUE_BYTES_MIN: usize = 128;
 /// Number of bytes of a value that [`looks_random`] inspects.
 const PROBES: usize = 64;
-/// Minimum distinct bytes among the probes for a value to count as random. Among 64 random bytes 57 are distinct on average, with a
-/// standard deviation of 2.3. Text and base64 have about 40 at most.
+/// Minimum distinct bytes among the probes for a value to count as random. Among 64 random bytes 57 are
+/// distinct on average, with a standard deviation of 2.3. Text and base64 have about 40 at most.
 const RANDOM_DISTINCT_MIN: u32 = 49;
 
 thread_local! {
@@ -26,7 +27,8 @@ thread_local! {
     static DECOMPRESSION: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
 }
 
-/// Whether `value` is probably encrypted or compressed already. It must have at least [`VALUE_BYTES_MIN`] bytes.
+/// Whether `value` is probably encrypted or compressed already. It must have at least [`VALUE_BYTES_MIN`]
+/// bytes.
 pub(super) fn looks_random(value: &[u8]) -> bool {
     let step = value.len() / PROBES;
     let mut seen = [0u8; 256];
@@ -48,13 +50,15 @@ pub(super) fn compress(value: &[u8], dictionary: Option<&Dictionary>) -> Option<
     written.is_ok_and(|len| len <= value.len() - value.len() / 8).then_some(frame)
 }
 
-/// Decompresses a zstd frame; `None` unless it yields exactly `len` bytes. Never allocates more than that for the result.
+/// Decompresses a zstd frame; `None` unless it yields exactly `len` bytes. Never allocates more than that for
+/// the result.
 pub(super) fn decompress(frame: &[u8], len: usize, dictionary: Option<&Dictionary>) -> Option<Bytes> {
     let mut value = Vec::with_capacity(len);
     decompress_onto(frame, len, dictionary, &mut value).map(|()| value.into())
 }
 
-/// Decompresses `frame` and appends the result to `out`. Returns `None` and appends nothing unless the result is exactly `len` bytes.
+/// Decompresses `frame` and appends the result to `out`. Returns `None` and appends nothing unless the result
+/// is exactly `len` bytes.
 pub(super) fn decompress_onto(
     frame: &[u8],
     len: usize,

@@ -1,7 +1,8 @@
 //! Compresses each new value with the current dictionary of its key prefix, and collects samples to train the
 //! next dictionary.
 //!
-//! The same values in the same order, with [`Compressor::train`] called at the same points, give the same bytes.
+//! The same values in the same order, with [`Compressor::train`] called at the same points, give the same
+//! bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,18 +21,19 @@ use crate::types::Compression;
 
 /// Maximum number of dictionaries in a store.
 pub const DICTIONARIES_MAX: usize = 256;
-/// Maximum dictionaries per key prefix. A value that is never rewritten keeps its dictionary alive, and one prefix must not use up the
-/// store's limit.
+/// Maximum dictionaries per key prefix. A value that is never rewritten keeps its dictionary alive, and one
+/// prefix must not use up the store's limit.
 const PER_PREFIX_MAX: usize = 8;
-/// Maximum number of sampled prefixes, and maximum bytes of all samples. Beyond either, the least recently written prefix loses its
-/// samples.
+/// Maximum number of sampled prefixes, and maximum bytes of all samples. Beyond either, the least recently
+/// written prefix loses its samples.
 const SAMPLED_MAX: (usize, usize) = (256, 16 << 20);
 /// Each sampling period is this many times as long as the one before.
 const PERIOD_GROWTH: u64 = 8;
 /// The longest sampling period, in multiples of the first.
 const PERIOD_FACTOR_MAX: u64 = 1024;
 
-/// Compresses new values with the current dictionary of their key prefix, and samples them to train new dictionaries.
+/// Compresses new values with the current dictionary of their key prefix, and samples them to train new
+/// dictionaries.
 pub struct Compressor {
     options: CompressionOptions,
     state: Mutex<State>,
@@ -46,7 +48,8 @@ struct State {
     /// The training samples of each key prefix, with the value of `offered` at the prefix's last write.
     samples: BTreeMap<Bytes, (Samples, u64)>,
     sample_bytes: usize,
-    /// Number of values offered as samples so far. Serves as the clock for finding the least recently written prefix.
+    /// Number of values offered as samples so far. Serves as the clock for finding the least recently written
+    /// prefix.
     offered: u64,
     stats: CompressorStats,
 }
@@ -82,8 +85,9 @@ impl Compressor {
         self.compress_for(key, value, |_| true)
     }
 
-    /// Compresses like [`Compressor::compress`], but uses and trains a dictionary only if `may_read` confirms that the writer may read all
-    /// keys under the dictionary's prefix. The stored size would otherwise reveal how closely the value matches those keys' values.
+    /// Compresses like [`Compressor::compress`], but uses and trains a dictionary only if `may_read` confirms
+    /// that the writer may read all keys under the dictionary's prefix. The stored size would otherwise
+    /// reveal how closely the value matches those keys' values.
     #[must_use]
     pub fn compress_for(
         &self,
@@ -148,7 +152,8 @@ impl Compressor {
         Some((frame, Compression::new(value.len() as u64, id)?))
     }
 
-    /// Replaces the dictionaries that compress new values. Later calls of [`Compressor::compress`] use only these dictionaries.
+    /// Replaces the dictionaries that compress new values. Later calls of [`Compressor::compress`] use only
+    /// these dictionaries.
     pub fn set_dictionaries(&self, current: impl IntoIterator<Item = Arc<Dictionary>>) {
         let by_prefix = current.into_iter().map(|dictionary| (dictionary.prefix().clone(), dictionary));
         let current = by_prefix.collect();
@@ -161,8 +166,8 @@ impl Compressor {
         self.state.lock().current.values().cloned().collect()
     }
 
-    /// Trains a dictionary for a prefix whose sampling period has ended, which takes up to some tens of milliseconds. `None` if there is no
-    /// such prefix, or the result is no improvement.
+    /// Trains a dictionary for a prefix whose sampling period has ended, which takes up to some tens of
+    /// milliseconds. `None` if there is no such prefix, or the result is no improvement.
     #[must_use]
     pub fn train(&self) -> Option<Trained> {
         if !self.is_training_due.load(Ordering::Relaxed) {
@@ -189,8 +194,9 @@ impl Compressor {
         state.sample_bytes = 0;
     }
 
-    /// Whether `trained` may become current in a store that has the dictionaries `kept`. It must comply with this compressor's options,
-    /// supersede its prefix's current dictionary, and stay within the limits on the number of dictionaries.
+    /// Whether `trained` may become current in a store that has the dictionaries `kept`. It must comply with
+    /// this compressor's options, supersede its prefix's current dictionary, and stay within the limits on
+    /// the number of dictionaries.
     #[must_use]
     pub fn accepts(&self, trained: &Trained, kept: &[Arc<Dictionary>]) -> bool {
         let current = self.state.lock().current.get(&trained.prefix).map(|current| current.id());
@@ -201,7 +207,8 @@ impl Compressor {
             && of_prefix < PER_PREFIX_MAX
     }
 
-    /// Whether `dictionary` may stay current under this compressor's options. `false` if it may contain values that the options exclude.
+    /// Whether `dictionary` may stay current under this compressor's options. `false` if it may contain
+    /// values that the options exclude.
     #[must_use]
     pub fn allows(&self, dictionary: &Dictionary) -> bool {
         self.follows_options(dictionary.prefix(), dictionary.exclusions())
@@ -228,7 +235,8 @@ impl Compressor {
         let state = &mut *self.state.lock();
         let current = state.current.get(prefix).cloned();
         if !state.samples.contains_key(prefix) {
-            // Training is less urgent if the prefix has a dictionary from before a restart, or from another member.
+            // Training is less urgent if the prefix has a dictionary from before a restart, or from another
+            // member.
             let factor = if current.is_some() { PERIOD_GROWTH } else { 1 };
             let samples = Samples::new(self.options.training_bytes.saturating_mul(factor));
             state.samples.insert(Bytes::copy_from_slice(prefix), (samples, 0));

@@ -24,13 +24,15 @@ pub type DictionaryId = u32;
 /// A zstd dictionary for the values under one key prefix.
 pub struct Dictionary {
     id: DictionaryId,
-    /// A checksum of the excluded prefixes that applied during training; see `CompressionOptions::exclusions_of`.
+    /// A checksum of the excluded prefixes that applied during training; see
+    /// `CompressionOptions::exclusions_of`.
     exclusions: u32,
     prefix: Bytes,
     content: Bytes,
     encoded: Bytes,
     for_decompression: DDict<'static>,
-    /// The dictionary in zstd's prepared form for compression. Built lazily, since only a member that evaluates writes needs it.
+    /// The dictionary in zstd's prepared form for compression. Built lazily, since only a member that
+    /// evaluates writes needs it.
     for_compression: OnceLock<CDict<'static>>,
 }
 

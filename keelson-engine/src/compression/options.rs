@@ -10,11 +10,11 @@ use super::prefix::is_secret;
 pub struct CompressionOptions {
     /// Whether new values are compressed. Stored ones are readable either way.
     pub is_enabled: bool,
-    /// Values under these key prefixes are stored as they are, and never enter a dictionary. That always applies to Kubernetes' Secrets:
-    /// keys that have `secrets` as a path segment.
+    /// Values under these key prefixes are stored as they are, and never enter a dictionary. That always
+    /// applies to Kubernetes' Secrets: keys that have `secrets` as a path segment.
     pub excluded_prefixes: Vec<Bytes>,
-    /// Bytes of values written under a prefix before its first dictionary is trained. Each further training waits eight times as long,
-    /// up to 1,024 times this.
+    /// Bytes of values written under a prefix before its first dictionary is trained. Each further training
+    /// waits eight times as long, up to 1,024 times this.
     pub training_bytes: u64,
 }
 
@@ -42,7 +42,8 @@ impl CompressionOptions {
         is_secret(key) || self.excluded_prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    /// A checksum of the excluded prefixes that overlap `prefix`, independent of their order; 0 if there are none.
+    /// A checksum of the excluded prefixes that overlap `prefix`, independent of their order; 0 if there are
+    /// none.
     pub(super) fn exclusions_of(&self, prefix: &[u8]) -> u32 {
         let overlaps = |excluded: &&Bytes| excluded.starts_with(prefix) || prefix.starts_with(excluded);
         let mut overlapping: Vec<&Bytes> = self.excluded_prefixes.iter().filter(overlaps).collect();

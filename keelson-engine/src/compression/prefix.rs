@@ -4,8 +4,9 @@
 /// Maximum length of a dictionary's key prefix, bytes.
 pub(super) const PREFIX_BYTES_MAX: usize = 256;
 
-/// The prefix that selects the dictionary for `key`: its first two path segments, with the trailing slash. If the second contains a dot, it
-/// is an API group, and the third is included too. Counting restarts at `registry`, since `--etcd-prefix` may put segments before it.
+/// The prefix that selects the dictionary for `key`: its first two path segments, with the trailing slash. If
+/// the second contains a dot, it is an API group, and the third is included too. Counting restarts at
+/// `registry`, since `--etcd-prefix` may put segments before it.
 pub(super) fn prefix_of(key: &[u8]) -> &[u8] {
     let (mut end, mut counted, mut prefix_end, mut has_root) = (0, 0, 0, false);
     for segment in key[..key.len().min(PREFIX_BYTES_MAX)].split_inclusive(|byte| *byte == b'/') {

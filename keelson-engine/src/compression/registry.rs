@@ -111,10 +111,12 @@ impl Registry {
         content.live.get(&id).cloned().or_else(|| content.dropped.get(&id)?.upgrade())
     }
 
-    /// Decompresses `stored`, whose checksum must have been verified. `last` caches the dictionary between calls.
+    /// Decompresses `stored`, whose checksum must have been verified. `last` caches the dictionary between
+    /// calls.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the dictionary is missing, or the bytes do not decompress to the recorded length.
+    /// [`Error::Corrupt`] if the dictionary is missing, or the bytes do not decompress to the recorded
+    /// length.
     pub(crate) fn decompress(
         &self,
         stored: &[u8],
@@ -126,8 +128,8 @@ impl Registry {
             .ok_or_else(|| wrong_length(compression))
     }
 
-    /// Pairs compressed bytes, whose checksum must have been verified, with their dictionary for later decompression. `last` caches the
-    /// dictionary between calls.
+    /// Pairs compressed bytes, whose checksum must have been verified, with their dictionary for later
+    /// decompression. `last` caches the dictionary between calls.
     pub(crate) fn stored(
         &self,
         bytes: Bytes,

@@ -11,7 +11,8 @@ use super::registry::wrong_length;
 use crate::error::Result;
 use crate::types::Compression;
 
-/// The stored bytes of a value, with its dictionary. It keeps no file, so any thread may decompress it at any later time.
+/// The stored bytes of a value, with its dictionary. It keeps no file, so any thread may decompress it at any
+/// later time.
 #[derive(Debug, Clone, Default)]
 pub struct StoredValue {
     pub(super) bytes: Bytes,

@@ -10,13 +10,15 @@ use super::codec::compress;
 use super::dictionary::{CONTENT_BYTES_MAX, Dictionary, DictionaryId};
 use crate::batch::Malformed;
 
-/// Maximum bytes of one value that are sampled and count toward the sampling period. A dictionary does little for the rest of a long value.
+/// Maximum bytes of one value that are sampled and count toward the sampling period. A dictionary does little
+/// for the rest of a long value.
 const SAMPLE_BYTES_MAX: usize = 16 << 10;
 /// Approximate limit on the samples for one training, bytes.
 const SAMPLES_BYTES_MAX: u64 = 1 << 20;
 /// Minimum number of samples for a training. zstd needs about ten.
 const SAMPLES_MIN: usize = 16;
-/// Minimum saving of a new dictionary over the current dictionary (or over none), in percent of the stored size.
+/// Minimum saving of a new dictionary over the current dictionary (or over none), in percent of the stored
+/// size.
 const GAIN_PERCENT_MIN: usize = 10;
 
 /// A newly trained dictionary that has not been assigned an id yet.
@@ -89,7 +91,8 @@ impl Samples {
         self.written_bytes += sample.len() as u64;
     }
 
-    /// Trains a dictionary; takes up to some tens of milliseconds. `None` if it is not worth replacing `current`, or if zstd finds nothing in common.
+    /// Trains a dictionary; takes up to some tens of milliseconds. `None` if it is not worth replacing
+    /// `current`, or if zstd finds nothing in common.
     pub(super) fn train(
         &self,
         prefix: Bytes,

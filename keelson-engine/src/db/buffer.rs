@@ -14,16 +14,18 @@ use super::write_key::WriteKey;
 use crate::table::KeyRange;
 use crate::types::Space;
 
-/// Number of buffered writes at which a transaction starts to pack short keys and values into shared allocations.
+/// Number of buffered writes at which a transaction starts to pack short keys and values into shared
+/// allocations.
 const CHUNKED_WRITES_MIN: usize = 256;
-/// Size of a shared allocation (chunk). Keys and values use separate chunks, because keys are read more often.
+/// Size of a shared allocation (chunk). Keys and values use separate chunks, because keys are read more
+/// often.
 const CHUNK_BYTES: usize = 8 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct WriteBuffer {
     writes: Writes,
-    /// Ranges of deleted keys that scans can seek past. Invariant: the transaction sees no key in them. There are at most as many as
-    /// writes.
+    /// Ranges of deleted keys that scans can seek past. Invariant: the transaction sees no key in them. There
+    /// are at most as many as writes.
     gaps: Mutex<KeySet>,
     /// The unused remainder of the shared allocation for short keys.
     key_chunk: BytesMut,
@@ -66,12 +68,14 @@ impl WriteBuffer {
     }
 }
 
-/// Copies a buffered key or value that is short enough to be in a chunk, so that the result does not keep the chunk in memory.
+/// Copies a buffered key or value that is short enough to be in a chunk, so that the result does not keep the
+/// chunk in memory.
 pub(super) fn unchunked(bytes: &Bytes) -> Bytes {
     if bytes.len() > CHUNK_BYTES / 8 { bytes.clone() } else { Bytes::copy_from_slice(bytes) }
 }
 
-/// Copies `bytes` into `chunk`, which is replaced when it is full. A long key or value gets its own allocation.
+/// Copies `bytes` into `chunk`, which is replaced when it is full. A long key or value gets its own
+/// allocation.
 fn copy_to_chunk(chunk: &mut BytesMut, bytes: &[u8]) -> Bytes {
     if bytes.len() > CHUNK_BYTES / 8 {
         return Bytes::copy_from_slice(bytes);

@@ -33,7 +33,8 @@ pub(super) struct Upkeep {
 }
 
 impl Dictionaries {
-    /// Makes the newest dictionary of each prefix current, and retires the others. The engine must have applied its whole log.
+    /// Makes the newest dictionary of each prefix current, and retires the others. The engine must have
+    /// applied its whole log.
     pub(super) fn open(engine: &Engine, options: CompressionOptions) -> Self {
         let (compressor, retired) = (Compressor::new(options), engine.registry().retired());
         let usable = engine.dictionaries().into_iter().filter(|one| !retired.contains(&one.id()));
@@ -43,7 +44,8 @@ impl Dictionaries {
         dictionaries
     }
 
-    /// Trains a dictionary if that is due. Returns the new set of current dictionaries, or `None` if it is unchanged.
+    /// Trains a dictionary if that is due. Returns the new set of current dictionaries, or `None` if it is
+    /// unchanged.
     ///
     /// # Errors
     /// Those of [`Engine::count`].

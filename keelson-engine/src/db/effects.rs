@@ -26,7 +26,8 @@ pub(super) const GROUP: GroupId = 0;
 /// The log has a single writer and no elections, so the term is constant.
 pub(super) const TERM: u64 = 1;
 
-/// The `old_lease` value that marks an op's key as belonging to a named keyspace. The field is free: an embedded store has no leases.
+/// The `old_lease` value that marks an op's key as belonging to a named keyspace. The field is free: an
+/// embedded store has no leases.
 const IN_NAMED: i64 = 1;
 
 /// New values by key; `None` deletes.
@@ -101,10 +102,12 @@ pub(super) fn deletions(keys: impl Iterator<Item = Result<Bytes>>) -> Result<Spa
     .collect()
 }
 
-/// The body of the log entry for `writes`; `None` if they change nothing. `latest` has the state of each key, in order.
+/// The body of the log entry for `writes`; `None` if they change nothing. `latest` has the state of each key,
+/// in order.
 ///
 /// # Errors
-/// [`Error::TooLarge`] if the uncompressed body exceeds the size limit, even if it would fit after compression.
+/// [`Error::TooLarge`] if the uncompressed body exceeds the size limit, even if it would fit after
+/// compression.
 pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor) -> Result<Option<Bytes>> {
     const OVERHEAD: usize = 32;
     const PREFETCHED: usize = 32;

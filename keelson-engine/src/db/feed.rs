@@ -24,7 +24,8 @@ const READ_BYTES: usize = 256 << 10;
 
 /// The changes to a keyspace or to one range of it, in revision order.
 ///
-/// A feed reads the log, so it can start at any retained revision, and a slow one delays no writer. It does not hold back compaction.
+/// A feed reads the log, so it can start at any retained revision, and a slow one delays no writer. It does
+/// not hold back compaction.
 ///
 /// ```
 /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
@@ -71,7 +72,8 @@ pub struct FeedCanceller {
 }
 
 impl FeedCanceller {
-    /// Makes a waiting [`Feed::next_within`] and all later calls return [`Error::Cancelled`]. A new feed can resume after [`Feed::revision`].
+    /// Makes a waiting [`Feed::next_within`] and all later calls return [`Error::Cancelled`]. A new feed can
+    /// resume after [`Feed::revision`].
     pub fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::Release);
         self.turns.wake_waiters();
@@ -141,12 +143,14 @@ impl Feed {
         }
     }
 
-    /// Returns the next revision that changed one of the feed's keys. Waits for up to `most`, and returns `None` if there is none by then.
-    /// Revisions that were committed before the call are searched even if that takes longer.
+    /// Returns the next revision that changed one of the feed's keys. Waits for up to `most`, and returns
+    /// `None` if there is none by then. Revisions that were committed before the call are searched even if
+    /// that takes longer.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if compaction has overtaken the feed: take a snapshot, and start a new feed after its revision.
-    /// [`Error::Corrupt`] and [`Error::Io`] from the log. [`Error::Cancelled`] after [`FeedCanceller::cancel`].
+    /// [`Error::Compacted`] if compaction has overtaken the feed: take a snapshot, and start a new feed after
+    /// its revision. [`Error::Corrupt`] and [`Error::Io`] from the log. [`Error::Cancelled`] after
+    /// [`FeedCanceller::cancel`].
     pub fn next_within(&mut self, most: Duration) -> Result<Option<Changes>> {
         let (began, committed) = (now(), self.db.revision());
         let mut left = most;
@@ -180,8 +184,8 @@ impl Feed {
         if self.is_cancelled.load(Ordering::Acquire) { Err(Error::Cancelled) } else { Ok(()) }
     }
 
-    /// Decodes the changes to the feed's keys in `entry`. Keys and values are copied, because a slice would keep the whole commit in
-    /// memory.
+    /// Decodes the changes to the feed's keys in `entry`. Keys and values are copied, because a slice would
+    /// keep the whole commit in memory.
     fn changes_in(&self, entry: &Entry) -> Result<Vec<Change>> {
         let (engine, mut changes) = (&self.db.sequencer().engine, Vec::new());
         for stored in effects::ops(entry)? {

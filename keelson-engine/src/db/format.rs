@@ -22,7 +22,8 @@ const WITH_KEYSPACES: &[u8] = b"keelson library 5";
 /// The format of an open store.
 #[derive(Debug)]
 pub(super) struct Format {
-    /// The marker that the next flush stores. Locked during a freeze, so that no flush restores an older marker.
+    /// The marker that the next flush stores. Locked during a freeze, so that no flush restores an older
+    /// marker.
     marker: Mutex<&'static [u8]>,
     /// Whether [`WITH_KEYSPACES`] was made durable since the store was opened.
     allows_keyspaces: AtomicBool,
@@ -53,7 +54,8 @@ impl Format {
         Ok(Format { marker: Mutex::new(marker), allows_keyspaces: AtomicBool::new(false) })
     }
 
-    /// Freezes the memtable at the current revision, with the format marker as the state to store; see [`Engine::freeze`].
+    /// Freezes the memtable at the current revision, with the format marker as the state to store; see
+    /// [`Engine::freeze`].
     pub(super) fn freeze(&self, engine: &Engine) -> bool {
         let (marker, revision) = (self.marker.lock(), engine.revision());
         let applied = Applied { revision, groups: [(GROUP, revision.cast_unsigned())].into() };

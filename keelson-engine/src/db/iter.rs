@@ -1,8 +1,8 @@
 //! Implements the embedded store's double-ended iterators over a key range.
 //!
-//! Each end seeks once and keeps its position in the index. It takes keys from the index in growing batches. A short scan reads
-//! only the values that it returns from their files. A longer one reads ahead, so that neighbours in a file share a read. Memory is
-//! bounded by one batch at each end.
+//! Each end seeks once and keeps its position in the index. It takes keys from the index in growing batches.
+//! A short scan reads only the values that it returns from their files. A longer one reads ahead, so that
+//! neighbours in a file share a read. Memory is bounded by one batch at each end.
 
 use std::cmp::Ordering;
 use std::collections::btree_map;
@@ -31,14 +31,15 @@ const SHORT_BATCH_KEYS: usize = 5;
 const BATCH_KEYS_MAX: usize = 8192;
 /// Size limit of a batch's keys and values, bytes. The batch ends once it reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
-/// Minimum number of consecutive buffered deletions to record as a gap, which later scans seek past. Iterating over this many costs about
-/// as much as a seek.
+/// Minimum number of consecutive buffered deletions to record as a gap, which later scans seek past.
+/// Iterating over this many costs about as much as a seek.
 const GAP_DELETIONS_MIN: usize = 8;
 
-/// An iterator over the keys and values of a range, in key order, at one revision. It is double-ended, and ends after an error.
+/// An iterator over the keys and values of a range, in key order, at one revision. It is double-ended, and
+/// ends after an error.
 ///
-/// `last` seeks to the end. `nth`, `skip` and `count` do not read the values that they pass. `count` cannot return an error, and counts it as
-/// the last item: prefer [`Snapshot::count`].
+/// `last` seeks to the end. `nth`, `skip` and `count` do not read the values that they pass. `count` cannot
+/// return an error, and counts it as the last item: prefer [`Snapshot::count`].
 ///
 /// ```
 /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
@@ -95,7 +96,8 @@ struct End<'t> {
     direction: Direction,
     stored: LiveKeys,
     buffer: Option<&'t WriteBuffer>,
-    /// The value of the current key of `stored`, held back while a buffered write that sorts before it is returned.
+    /// The value of the current key of `stored`, held back while a buffered write that sorts before it is
+    /// returned.
     deferred: Option<Value>,
     /// The current key, if it comes from the transaction's buffered writes. Otherwise `stored` has it.
     own_key: Option<&'t [u8]>,
@@ -166,8 +168,8 @@ impl<'t> Iter<'t> {
         self.step(direction, self.is_keys_only)
     }
 
-    /// Counts the remaining keys from the index's weights, without scanning them. `None` if the transaction has written to the remaining
-    /// range, or the index cannot be read.
+    /// Counts the remaining keys from the index's weights, without scanning them. `None` if the transaction
+    /// has written to the remaining range, or the index cannot be read.
     fn indexed_count(&self) -> Option<usize> {
         if self.is_finished {
             return Some(0);
@@ -312,7 +314,8 @@ impl<'t> End<'t> {
         self.own_key.unwrap_or_else(|| self.stored.key())
     }
 
-    /// Moves to the next key that exists, and returns its value. A value that the transaction has buffered is returned inline.
+    /// Moves to the next key that exists, and returns its value. A value that the transaction has buffered is
+    /// returned inline.
     #[inline]
     fn next_entry(&mut self, engine: &Engine, view: &View) -> Result<Option<Value>> {
         match self.next_merged(engine, view)? {
@@ -322,8 +325,8 @@ impl<'t> End<'t> {
         }
     }
 
-    /// Skips the transaction's buffered deletions that follow `first`, and returns the next existing key's value. Records many consecutive
-    /// deletions as a gap.
+    /// Skips the transaction's buffered deletions that follow `first`, and returns the next existing key's
+    /// value. Records many consecutive deletions as a gap.
     fn pass_deletions(&mut self, engine: &Engine, view: &View, first: &'t Bytes) -> Result<Option<Value>> {
         let buffer = self.buffer.expect("only a transaction has deletions");
         let (space, mut last, mut passed) = (self.stored.question().space, first, 1);

@@ -65,7 +65,8 @@ impl Ranges {
         }
     }
 
-    /// Adds `range`. If there are then more than [`RANGES_MAX`] ranges, replaces them with a single range that spans them all.
+    /// Adds `range`. If there are then more than [`RANGES_MAX`] ranges, replaces them with a single range
+    /// that spans them all.
     pub(super) fn add(&mut self, range: KeyRange) {
         self.add_exactly(range);
         if self.ranges.len() > RANGES_MAX {

@@ -8,13 +8,14 @@ use super::{Db, Feed, Iter, Keys, Mismatch, write};
 use crate::error::Result;
 use crate::table::KeyRange;
 
-/// A named set of keys, like a table or column family. It is separate from the default keyspace and from all others.
+/// A named set of keys, like a table or column family. It is separate from the default keyspace and from all
+/// others.
 ///
-/// A keyspace exists while it has keys: there is nothing to create, and `delete_range(..)` removes it. All keyspaces of a store share its
-/// revisions, compaction and options.
+/// A keyspace exists while it has keys: there is nothing to create, and `delete_range(..)` removes it. All
+/// keyspaces of a store share its revisions, compaction and options.
 ///
-/// Snapshots and transactions reach it through their methods that end in `_in`. These use only the handle's name, and always act on their
-/// own store.
+/// Snapshots and transactions reach it through their methods that end in `_in`. These use only the handle's
+/// name, and always act on their own store.
 ///
 /// ```
 /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};

@@ -28,8 +28,9 @@
 //!
 //! # Transactions
 //!
-//! A [`Transaction`] reads a snapshot and commits all its writes atomically, also across [keyspaces](Keyspace). If it conflicts with a
-//! concurrent commit, it fails with [`Error::Conflict`]. [`Db::transact`] retries until it succeeds.
+//! A [`Transaction`] reads a snapshot and commits all its writes atomically, also across
+//! [keyspaces](Keyspace). If it conflicts with a concurrent commit, it fails with [`Error::Conflict`].
+//! [`Db::transact`] retries until it succeeds.
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
@@ -56,8 +57,9 @@
 //!
 //! # History and compaction
 //!
-//! Every revision stays readable, and every old value takes disk space, until it is compacted. Call [`Db::compact`], or set
-//! [`DbOptions::keep_revisions`]. The space is then reclaimed in the background, or at once by [`Db::reclaim_space`].
+//! Every revision stays readable, and every old value takes disk space, until it is compacted. Call
+//! [`Db::compact`], or set [`DbOptions::keep_revisions`]. The space is then reclaimed in the background, or
+//! at once by [`Db::reclaim_space`].
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
@@ -76,7 +78,8 @@
 //!
 //! # Change feeds
 //!
-//! A [`Feed`] returns the changes after a revision, grouped by commit. It can start in the past, and can be limited to a range.
+//! A [`Feed`] returns the changes after a revision, grouped by commit. It can start in the past, and can be
+//! limited to a range.
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
@@ -96,8 +99,9 @@
 //!
 //! # Compression
 //!
-//! [`Db::open_compressed`] compresses new values with zstd. The store trains a dictionary for each busy key prefix, such as `jobs/ready/`, so
-//! similar values shrink even if they are short. Reads return the original bytes, also after a [`Db::open`] without compression.
+//! [`Db::open_compressed`] compresses new values with zstd. The store trains a dictionary for each busy key
+//! prefix, such as `jobs/ready/`, so similar values shrink even if they are short. Reads return the original
+//! bytes, also after a [`Db::open`] without compression.
 //!
 //! ```
 //! # use keelson_engine::{CompressionOptions, Db, DbOptions};
@@ -116,23 +120,27 @@
 //!
 //! # Durability
 //!
-//! A write is synced before it returns, so it survives a crash or power loss. An interrupted commit is applied completely or not at all.
-//! Reads see only durable data, unless the program makes unsynced commits.
+//! A write is synced before it returns, so it survives a crash or power loss. An interrupted commit is
+//! applied completely or not at all. Reads see only durable data, unless the program makes unsynced commits.
 //!
-//! Concurrent commits share a sync. For throughput, write from several threads, batch writes in a transaction, or use
-//! [`Transaction::submit`]. Imports and caches can also skip the sync, with [`Db::unsynced`].
+//! Concurrent commits share a sync. For throughput, write from several threads, batch writes in a
+//! transaction, or use [`Transaction::submit`]. Imports and caches can also skip the sync, with
+//! [`Db::unsynced`].
 //!
-//! Every block and value has a checksum, and a mismatch returns [`Error::Corrupt`]. [`Db::checkpoint`] makes an online backup.
+//! Every block and value has a checksum, and a mismatch returns [`Error::Corrupt`]. [`Db::checkpoint`] makes
+//! an online backup.
 //!
 //! # Threads
 //!
-//! Calls block, and any thread can make them. A store has two background threads: one writes the log under load, and one does maintenance.
-//! They stop when the store is closed. A test or simulation can turn [`DbOptions::threads`] off and call [`Db::upkeep_step`] itself.
+//! Calls block, and any thread can make them. A store has two background threads: one writes the log under
+//! load, and one does maintenance. They stop when the store is closed. A test or simulation can turn
+//! [`DbOptions::threads`] off and call [`Db::upkeep_step`] itself.
 //!
 //! # Async code
 //!
-//! Move a clone of the handle to the runtime's blocking pool. That applies to reads, opening and closing too. Concurrent tasks share syncs
-//! like threads. A call that has started completes even if its future is dropped.
+//! Move a clone of the handle to the runtime's blocking pool. That applies to reads, opening and closing too.
+//! Concurrent tasks share syncs like threads. A call that has started completes even if its future is
+//! dropped.
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
@@ -148,17 +156,20 @@
 //!
 //! # Examples
 //!
-//! The crate's `examples` directory has a job queue (`jobs`), a bank (`bank`), live configuration (`settings`), and async tasks with a
-//! change feed (`tokio`).
+//! The crate's `examples` directory has a job queue (`jobs`), a bank (`bank`), live configuration
+//! (`settings`), and async tasks with a change feed (`tokio`).
 
 // READING ORDER
 // 1. `scope`, `effects`, `format`: keys and transactions in the log and in the index.
-// 2. `recent`, `key_set`, `reservations`, `order`, `turn`, `apply`, `sequencer`: how commits are checked, ordered, synced and applied.
-//    `compression`: when dictionaries change.
-// 3. `snapshot`, `iter`, `feed`: reads. `write_key`, `buffer`, `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
-// 4. `threads`, `open`: background threads, and opening a store. `space`: automatic compaction, and shrinking when idle.
+// 2. `recent`, `key_set`, `reservations`, `order`, `turn`, `apply`, `sequencer`: how commits are checked,
+//    ordered, synced and applied. `compression`: when dictionaries change.
+// 3. `snapshot`, `iter`, `feed`: reads. `write_key`, `buffer`, `transaction`, `retry`, `write`: writes.
+//    `keyspace`: both, by name.
+// 4. `threads`, `open`: background threads, and opening a store. `space`: automatic compaction, and shrinking
+//    when idle.
 //
-// This module does not depend on raft. A server's store has groups and leases, which this one lacks; neither opens the other's files.
+// This module does not depend on raft. A server's store has groups and leases, which this one lacks; neither
+// opens the other's files.
 
 mod apply;
 mod buffer;
@@ -220,11 +231,13 @@ pub struct DbOptions {
     pub engine: Options,
     /// Whether to start background threads. Without them, call [`Db::upkeep_step`] regularly.
     pub threads: bool,
-    /// How many changed keys are kept in memory for conflict checks. Older transactions are checked against the index, which is slower.
+    /// How many changed keys are kept in memory for conflict checks. Older transactions are checked against
+    /// the index, which is slower.
     pub recent_changes_max: usize,
-    /// Minimum number of revisions before the newest that stay readable. Older revisions are compacted in batches of 1,000 revisions or
-    /// four log segments, or a quarter of the retained history if that is more; sooner when the store is idle. While maintenance is behind,
-    /// only the log size triggers a compaction. With `None`, only [`Db::compact`] compacts.
+    /// Minimum number of revisions before the newest that stay readable. Older revisions are compacted in
+    /// batches of 1,000 revisions or four log segments, or a quarter of the retained history if that is more;
+    /// sooner when the store is idle. While maintenance is behind, only the log size triggers a compaction.
+    /// With `None`, only [`Db::compact`] compacts.
     pub keep_revisions: Option<u64>,
 }
 
@@ -239,7 +252,8 @@ impl Default for DbOptions {
     }
 }
 
-/// The result of a [`Db::compare_and_swap`] that changed nothing because the key did not have the expected value.
+/// The result of a [`Db::compare_and_swap`] that changed nothing because the key did not have the expected
+/// value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the key does not have the expected value")]
 #[non_exhaustive]
@@ -248,7 +262,8 @@ pub struct Mismatch {
     pub current: Option<Bytes>,
 }
 
-/// A handle of an open store. Clones are cheap, share the store, and can be used from any thread. See the [guide](self).
+/// A handle of an open store. Clones are cheap, share the store, and can be used from any thread. See the
+/// [guide](self).
 ///
 /// Methods that take keys act on the default keyspace; [`Db::keyspace`] gives others.
 ///
@@ -288,18 +303,19 @@ struct Shared {
 }
 
 impl Db {
-    /// Opens the store in the directory `path`, and creates both if they are missing. The directory is locked until the store is closed.
-    /// [`OpenOptions`] has other modes.
+    /// Opens the store in the directory `path`, and creates both if they are missing. The directory is locked
+    /// until the store is closed. [`OpenOptions`] has other modes.
     ///
     /// Opening replays the log since the last flush: at most 256 MiB by default.
     ///
-    /// The store's files get mode 0600 and the directory 0700, even if they already exist. A directory that is shared or that another user
-    /// owns keeps its mode, and a warning is logged through the `log` crate. A warning is also logged for a directory on ZFS or btrfs: see
+    /// The store's files get mode 0600 and the directory 0700, even if they already exist. A directory that
+    /// is shared or that another user owns keeps its mode, and a warning is logged through the `log` crate. A
+    /// warning is also logged for a directory on ZFS or btrfs: see
     /// [`DirDisk::reserve_warning`](crate::disk::DirDisk::reserve_warning).
     ///
     /// # Errors
-    /// [`Error::Refused`] if the directory is locked or has another kind of store, and [`Error::Corrupt`] if synced data is corrupt or missing.
-    /// [`Error::Full`] and [`Error::Io`] from the disk.
+    /// [`Error::Refused`] if the directory is locked or has another kind of store, and [`Error::Corrupt`] if
+    /// synced data is corrupt or missing. [`Error::Full`] and [`Error::Io`] from the disk.
     pub fn open(path: impl AsRef<Path>, options: DbOptions) -> Result<Self> {
         Db::open_compressed(path, options, CompressionOptions::default())
     }
@@ -316,7 +332,8 @@ impl Db {
         OpenOptions::new().options(options).compression(compression).open(path)
     }
 
-    /// As [`Db::open`], on any disk, such as a [`MemoryDisk`](crate::disk::MemoryDisk). If [the disk is read-only](Disk::is_read_only), so is the store.
+    /// As [`Db::open`], on any disk, such as a [`MemoryDisk`](crate::disk::MemoryDisk). If
+    /// [the disk is read-only](Disk::is_read_only), so is the store.
     ///
     /// # Errors
     /// As [`Db::open`].
@@ -336,7 +353,8 @@ impl Db {
         OpenOptions::new().options(options).compression(compression).open_on(disk)
     }
 
-    /// Returns the value of a key, or `None` if it does not exist. To read several keys consistently, use a [`Db::snapshot`].
+    /// Returns the value of a key, or `None` if it does not exist. To read several keys consistently, use a
+    /// [`Db::snapshot`].
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`].
@@ -356,17 +374,20 @@ impl Db {
         self.range(range).keys()
     }
 
-    /// Sets the value of a key. Returns the new revision once it is durable, unless the handle is [unsynced](Db::unsynced).
+    /// Sets the value of a key. Returns the new revision once it is durable, unless the handle is
+    /// [unsynced](Db::unsynced).
     ///
     /// # Errors
-    /// [`Error::Full`] if the disk is nearly full, [`Error::TooLarge`] above 1 GiB, and [`Error::Refused`] if the store is read-only.
-    /// [`Error::Io`] if the disk fails. After a failure of the log, all writes fail: reopen the store to see whether it has this one.
-    /// After a shortage of descriptors, writes resume by themselves, and this one may still commit, ahead of any later write.
+    /// [`Error::Full`] if the disk is nearly full, [`Error::TooLarge`] above 1 GiB, and [`Error::Refused`] if
+    /// the store is read-only. [`Error::Io`] if the disk fails. After a failure of the log, all writes fail:
+    /// reopen the store to see whether it has this one. After a shortage of descriptors, writes resume by
+    /// themselves, and this one may still commit, ahead of any later write.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<i64> {
         write::one(self, Scope::DEFAULT, key.as_ref(), Some(value.as_ref()))
     }
 
-    /// Removes a key. Returns the new revision as [`Db::put`] does, or the current one if the key did not exist.
+    /// Removes a key. Returns the new revision as [`Db::put`] does, or the current one if the key did not
+    /// exist.
     ///
     /// # Errors
     /// As [`Db::put`], except that deletions are accepted on a full disk.
@@ -384,7 +405,8 @@ impl Db {
         write::delete_range(self, Scope::DEFAULT, range.into())
     }
 
-    /// Sets a key to `new` if its value is `expected`, atomically. In both, `None` means that the key does not exist.
+    /// Sets a key to `new` if its value is `expected`, atomically. In both, `None` means that the key does
+    /// not exist.
     ///
     /// Returns the revision as [`Db::put`] does, or a [`Mismatch`] with the current value.
     ///
@@ -410,7 +432,8 @@ impl Db {
 
     /// Returns a handle of the keyspace `name`, without reading or writing anything.
     ///
-    /// The first put into a named keyspace raises the store to format 5, which releases before 0.1.1 cannot open.
+    /// The first put into a named keyspace raises the store to format 5, which releases before 0.1.1 cannot
+    /// open.
     ///
     /// # Errors
     /// [`Error::Refused`] unless the name has 1 to 255 bytes.
@@ -426,14 +449,17 @@ impl Db {
         self.snapshot().keyspace_names()
     }
 
-    /// Returns a handle of the same store whose commits return without a sync, as do those of its clones, keyspaces and transactions.
+    /// Returns a handle of the same store whose commits return without a sync, as do those of its clones,
+    /// keyspaces and transactions.
     ///
-    /// All handles and feeds see such a commit at once, with all commits before it. It becomes durable with the next [`Db::sync`], synced
-    /// commit, checkpoint or [`Db::upkeep_step`], and when the store is closed. An idle store with threads starts a sync every 100 ms.
-    /// A commit waits for the disk if 64 MiB are pending, if flushes have fallen behind, or after a shortage of descriptors.
+    /// All handles and feeds see such a commit at once, with all commits before it. It becomes durable with
+    /// the next [`Db::sync`], synced commit, checkpoint or [`Db::upkeep_step`], and when the store is closed.
+    /// An idle store with threads starts a sync every 100 ms. A commit waits for the disk if 64 MiB are
+    /// pending, if flushes have fallen behind, or after a shortage of descriptors.
     ///
-    /// Until then the commit is only in memory. After a crash of the process or the machine, the store is intact at an earlier revision,
-    /// and at least at the last sync. New commits then reuse the lost revisions.
+    /// Until then the commit is only in memory. After a crash of the process or the machine, the store is
+    /// intact at an earlier revision, and at least at the last sync. New commits then reuse the lost
+    /// revisions.
     ///
     /// ```
     /// # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
@@ -454,8 +480,9 @@ impl Db {
     /// Makes all earlier commits of all handles durable, and returns the last one's revision.
     ///
     /// # Errors
-    /// [`Error::Io`] or [`Error::Full`] if one of them could not be written, now or in the background. Reopen the store to see its revision.
-    /// After a shortage of descriptors, however, the commits stay queued: call this again before closing.
+    /// [`Error::Io`] or [`Error::Full`] if one of them could not be written, now or in the background. Reopen
+    /// the store to see its revision. After a shortage of descriptors, however, the commits stay queued: call
+    /// this again before closing.
     pub fn sync(&self) -> Result<i64> {
         self.sequencer().sync()
     }
@@ -466,8 +493,8 @@ impl Db {
         self.sequencer().engine.revision()
     }
 
-    /// Waits for up to `most` until `revision` is readable, and returns whether it is. A revision that was committed before the call is
-    /// also synced.
+    /// Waits for up to `most` until `revision` is readable, and returns whether it is. A revision that was
+    /// committed before the call is also synced.
     ///
     /// # Errors
     /// [`Error::Io`] or [`Error::Full`] if writing the log failed.
@@ -475,7 +502,8 @@ impl Db {
         self.wait_unless(revision, most, || false)
     }
 
-    /// Waits for `revision` like [`Db::wait_for`], but also stops if `is_cancelled` returns `true` after a wakeup.
+    /// Waits for `revision` like [`Db::wait_for`], but also stops if `is_cancelled` returns `true` after a
+    /// wakeup.
     fn wait_unless(&self, revision: i64, most: Duration, is_cancelled: impl Fn() -> bool) -> Result<bool> {
         let sequencer = self.sequencer();
         if sequencer.submitted() >= revision {
@@ -507,32 +535,39 @@ impl Db {
         Snapshot::take(self, revision)
     }
 
-    /// Starts a transaction with snapshot isolation. It conflicts only if another commit changes a key that it writes.
+    /// Starts a transaction with snapshot isolation. It conflicts only if another commit changes a key that
+    /// it writes.
     ///
-    /// This allows write skew: two transactions can both commit although each read what the other wrote. [`Db::begin_serializable`] does not.
+    /// This allows write skew: two transactions can both commit although each read what the other wrote.
+    /// [`Db::begin_serializable`] does not.
     pub fn begin(&self) -> Transaction {
         Transaction::begin(self, false)
     }
 
-    /// Starts a serializable transaction. It also conflicts if another commit changes what it has read, including missing keys and scanned ranges.
+    /// Starts a serializable transaction. It also conflicts if another commit changes what it has read,
+    /// including missing keys and scanned ranges.
     ///
     /// More than 65,536 separate reads count as one scan from the lowest key to the highest.
     pub fn begin_serializable(&self) -> Transaction {
         Transaction::begin(self, true)
     }
 
-    /// Calls `run` with a serializable transaction and commits it. After a conflict, it calls `run` again with a new one.
+    /// Calls `run` with a serializable transaction and commits it. After a conflict, it calls `run` again
+    /// with a new one.
     ///
-    /// After 100 ms of conflicts (3 to 256 attempts), the keys that `run` has used are reserved, or all keys if that is not enough.
-    /// Other threads that write them wait for the commit, in order of arrival. They stop waiting for `run` after 100 ms plus twice its longest
-    /// earlier call. Reads never wait.
+    /// After 100 ms of conflicts (3 to 256 attempts), the keys that `run` has used are reserved, or all keys
+    /// if that is not enough. Other threads that write them wait for the commit, in order of arrival. They
+    /// stop waiting for `run` after 100 ms plus twice its longest earlier call. Reads never wait.
     ///
-    /// `run` may use the `Db`, also through other threads. Such writes are not part of the transaction, and are repeated with each attempt.
+    /// `run` may use the `Db`, also through other threads. Such writes are not part of the transaction, and
+    /// are repeated with each attempt.
     ///
     /// # Errors
-    /// The error of `run`, which discards the transaction. Those of [`Transaction::commit`], except [`Error::Conflict`].
+    /// The error of `run`, which discards the transaction. Those of [`Transaction::commit`], except
+    /// [`Error::Conflict`].
     ///
-    /// [`Error::Refused`] if `run` keeps invalidating its own reads: after 32 attempts with a reservation, or 4 in which writers stopped waiting for it.
+    /// [`Error::Refused`] if `run` keeps invalidating its own reads: after 32 attempts with a reservation, or
+    /// 4 in which writers stopped waiting for it.
     pub fn transact<T, E: From<Error>>(
         &self,
         run: impl FnMut(&mut Transaction) -> std::result::Result<T, E>,
@@ -540,8 +575,8 @@ impl Db {
         retry::transact(self, run).map(|(result, _)| result)
     }
 
-    /// Durably discards the revisions below `revision`. Their space is reclaimed in the background. Open snapshots and transactions are not
-    /// affected.
+    /// Durably discards the revisions below `revision`. Their space is reclaimed in the background. Open
+    /// snapshots and transactions are not affected.
     ///
     /// # Errors
     /// [`Error::Future`] if `revision` does not exist yet. Otherwise as [`Db::delete`].
@@ -549,14 +584,16 @@ impl Db {
         self.sequencer().compact(revision)
     }
 
-    /// Frees the disk space of compacted revisions and preallocated files now, and returns when that is done. It first applies
-    /// [`DbOptions::keep_revisions`].
+    /// Frees the disk space of compacted revisions and preallocated files now, and returns when that is done.
+    /// It first applies [`DbOptions::keep_revisions`].
     ///
-    /// This can rewrite the whole index and move live values. Reads and writes go on meanwhile; under heavy writes, some work may be left to
-    /// background maintenance. Open snapshots and transactions keep their files.
+    /// This can rewrite the whole index and move live values. Reads and writes go on meanwhile; under heavy
+    /// writes, some work may be left to background maintenance. Open snapshots and transactions keep their
+    /// files.
     ///
     /// # Errors
-    /// As [`Db::upkeep_step`]; [`Error::Corrupt`] if a table cannot be merged, and [`Error::Refused`] if the store is read-only.
+    /// As [`Db::upkeep_step`]; [`Error::Corrupt`] if a table cannot be merged, and [`Error::Refused`] if the
+    /// store is read-only.
     pub fn reclaim_space(&self) -> Result<()> {
         self.sequencer().reclaim_space()
     }
@@ -567,8 +604,8 @@ impl Db {
         self.sequencer().engine.compacted()
     }
 
-    /// Returns a feed of all past and future changes to the default keyspace after `revision`. A snapshot and a feed after its revision
-    /// together show every change exactly once.
+    /// Returns a feed of all past and future changes to the default keyspace after `revision`. A snapshot and
+    /// a feed after its revision together show every change exactly once.
     ///
     /// # Errors
     /// As [`Db::snapshot_at`].
@@ -584,12 +621,15 @@ impl Db {
         Feed::new(self, Scope::DEFAULT, range.into(), revision)
     }
 
-    /// Makes an independent copy of the store in the new directory `path`, with at least the commits acknowledged before the call.
+    /// Makes an independent copy of the store in the new directory `path`, with at least the commits
+    /// acknowledged before the call.
     ///
-    /// Files are hard-linked, so this takes milliseconds and little space. Where that is not possible, they are copied.
+    /// Files are hard-linked, so this takes milliseconds and little space. Where that is not possible, they
+    /// are copied.
     ///
     /// # Errors
-    /// [`Error::Io`], also if `path` is not empty; [`Error::Full`]; [`Error::Refused`] if the store is read-only. No partial store is left.
+    /// [`Error::Io`], also if `path` is not empty; [`Error::Full`]; [`Error::Refused`] if the store is
+    /// read-only. No partial store is left.
     pub fn checkpoint(&self, path: impl AsRef<Path>) -> Result<()> {
         self.sequencer().checkpoint(path.as_ref())
     }
@@ -600,8 +640,8 @@ impl Db {
         self.sequencer().engine.stats()
     }
 
-    /// Bytes of all files in the store's directory, including the reserve, preallocated files and files that only snapshots need.
-    /// Costs one `stat` per file.
+    /// Bytes of all files in the store's directory, including the reserve, preallocated files and files that
+    /// only snapshots need. Costs one `stat` per file.
     ///
     /// # Errors
     /// [`Error::Io`] if the directory cannot be read.
@@ -609,13 +649,15 @@ impl Db {
         self.sequencer().engine.directory_bytes()
     }
 
-    /// Returns and clears the background errors: corruption that was found, and the last failure of maintenance, which is retried.
+    /// Returns and clears the background errors: corruption that was found, and the last failure of
+    /// maintenance, which is retried.
     #[must_use]
     pub fn take_troubles(&self) -> Vec<Error> {
         self.sequencer().take_troubles()
     }
 
-    /// Does about `budget_bytes` of maintenance: flushing, merging or reclaiming space. Only a store without threads needs this.
+    /// Does about `budget_bytes` of maintenance: flushing, merging or reclaiming space. Only a store without
+    /// threads needs this.
     ///
     /// # Errors
     /// [`Error::Full`] or [`Error::Io`] if a write failed. No data is lost, and a later step retries.
@@ -623,17 +665,19 @@ impl Db {
         self.sequencer().upkeep_step(budget_bytes)
     }
 
-    /// Syncs all submitted commits, stops the background threads and unlocks the directory. Dropping the last handle does the same, but
-    /// can only log an error.
+    /// Syncs all submitted commits, stops the background threads and unlocks the directory. Dropping the last
+    /// handle does the same, but can only log an error.
     ///
-    /// It also does maintenance that is due, so that short runs reclaim space too. It starts no further merge once it has written 32 MiB.
+    /// It also does maintenance that is due, so that short runs reclaim space too. It starts no further merge
+    /// once it has written 32 MiB.
     ///
     /// # Errors
-    /// [`Error::Io`] or [`Error::Full`] if writing the log failed, now or earlier. Synced commits are safe regardless, unless the
-    /// error reports that the store's files were deleted.
+    /// [`Error::Io`] or [`Error::Full`] if writing the log failed, now or earlier. Synced commits are safe
+    /// regardless, unless the error reports that the store's files were deleted.
     ///
-    /// [`Error::Refused`] if other handles exist: clones, keyspaces, snapshots, iterators, transactions, commits or feeds. Submitted commits
-    /// are synced, and the store stays open until the last handle is closed or dropped.
+    /// [`Error::Refused`] if other handles exist: clones, keyspaces, snapshots, iterators, transactions,
+    /// commits or feeds. Submitted commits are synced, and the store stays open until the last handle is
+    /// closed or dropped.
     pub fn close(self) -> Result<()> {
         self.sequencer().sync()?;
         match Arc::into_inner(self.shared) {

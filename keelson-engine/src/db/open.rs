@@ -1,6 +1,7 @@
 //! Opens or creates an embedded store, and defines the options for that.
 //!
-//! Recovery writes a little, so a read-only store is opened on a [`ShadowDisk`], which keeps those writes in memory.
+//! Recovery writes a little, so a read-only store is opened on a [`ShadowDisk`], which keeps those writes in
+//! memory.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -67,10 +68,11 @@ impl OpenOptions {
         OpenOptions { must_exist: !create, ..self }
     }
 
-    /// Sets whether the store is only read. Nothing in its directory then changes, so it may be on a read-only volume, even after a crash.
+    /// Sets whether the store is only read. Nothing in its directory then changes, so it may be on a
+    /// read-only volume, even after a crash.
     ///
-    /// Writes, compactions and checkpoints return [`Error::Refused`], and no threads are started. Any number of processes can open a
-    /// directory read-only at once, but not while one has it open for writing.
+    /// Writes, compactions and checkpoints return [`Error::Refused`], and no threads are started. Any number
+    /// of processes can open a directory read-only at once, but not while one has it open for writing.
     pub fn read_only(self, read_only: bool) -> Self {
         OpenOptions { is_read_only: read_only, ..self }
     }
@@ -99,8 +101,8 @@ impl OpenOptions {
         Ok(db)
     }
 
-    /// Opens the store on any disk. If [the disk is read-only](Disk::is_read_only), so is the store. Nothing else may write to the disk
-    /// while the store is open.
+    /// Opens the store on any disk. If [the disk is read-only](Disk::is_read_only), so is the store. Nothing
+    /// else may write to the disk while the store is open.
     ///
     /// # Errors
     /// As [`OpenOptions::open`].
@@ -124,7 +126,8 @@ impl OpenOptions {
     }
 }
 
-/// Fails if `disk` has no store. Data files without `CURRENT` count as a store, so that opening reports the corruption.
+/// Fails if `disk` has no store. Data files without `CURRENT` count as a store, so that opening reports the
+/// corruption.
 fn check_exists(disk: &dyn Disk, directory: &str) -> Result<()> {
     if store_files(disk)?.any(|name| name == CURRENT || crate::file_names::is_data_file(&name)) {
         return Ok(());

@@ -39,11 +39,12 @@ impl Order {
         }
     }
 
-    /// Assigns the next revision to the transaction `body`, the encoding of `writes`, and appends it to the log. `latest` is the previous
-    /// state of each key.
+    /// Assigns the next revision to the transaction `body`, the encoding of `writes`, and appends it to the
+    /// log. `latest` is the previous state of each key.
     ///
     /// # Errors
-    /// [`crate::Error::Full`] if it does not fit on the disk, in which case nothing changes; the error that poisoned the log, if any.
+    /// [`crate::Error::Full`] if it does not fit on the disk, in which case nothing changes; the error that
+    /// poisoned the log, if any.
     pub(super) fn append(
         &mut self,
         log: &Log,
@@ -92,14 +93,16 @@ impl Order {
         Ok(())
     }
 
-    /// Moves the in-flight transactions up to ticket `upto` into `entries`. The caller must apply them to the index.
+    /// Moves the in-flight transactions up to ticket `upto` into `entries`. The caller must apply them to the
+    /// index.
     pub(super) fn take_entries(&mut self, upto: Ticket, entries: &mut Vec<Entry>) {
         while let Some((_, entry)) = self.in_flight.pop_front_if(|(ticket, _)| *ticket <= upto) {
             entries.push(entry);
         }
     }
 
-    /// Removes the pending compactions up to ticket `durable`, and returns the last one's revision. The caller must apply that compaction.
+    /// Removes the pending compactions up to ticket `durable`, and returns the last one's revision. The
+    /// caller must apply that compaction.
     pub(super) fn take_compaction(&mut self, durable: Ticket) -> Option<i64> {
         let count = self.compactions.partition_point(|(ticket, _)| *ticket <= durable);
         self.compactions.drain(..count).next_back().map(|(_, revision)| revision)

@@ -20,14 +20,16 @@ pub(super) struct Recent {
     since: i64,
     /// Maximum number of changes that are retained after they are applied to the index.
     changes_max: usize,
-    /// Each key's newest change among the first `hashed` entries of `changes`. Filled on demand: a single writer never needs it.
+    /// Each key's newest change among the first `hashed` entries of `changes`. Filled on demand: a single
+    /// writer never needs it.
     keys: PerSpace<HashMap<Key, Latest>>,
     hashed: usize,
     /// The retained changes, oldest first.
     changes: VecDeque<(Space, Key, Latest)>,
     /// Bytes of the keys in `changes`.
     bytes: usize,
-    /// For each commit being evaluated, the revision after which it needs all changes. Those changes are kept even beyond the size limits.
+    /// For each commit being evaluated, the revision after which it needs all changes. Those changes are kept
+    /// even beyond the size limits.
     pins: Vec<i64>,
 }
 
@@ -60,8 +62,8 @@ impl Recent {
         self.pins.swap_remove(at);
     }
 
-    /// Updates `latest` with the changes made since the written keys were looked up, at revision `checked` or later. Returns whether any
-    /// entry changed.
+    /// Updates `latest` with the changes made since the written keys were looked up, at revision `checked` or
+    /// later. Returns whether any entry changed.
     pub(super) fn update(&mut self, checked: i64, writes: &Writes, latest: &mut [Latest]) -> bool {
         if self.changes.back().is_none_or(|(_, _, newest)| newest.modified <= checked) {
             return false;
@@ -94,7 +96,8 @@ impl Recent {
         self.changes.push_back((space, Key::from_slice(key), latest));
     }
 
-    /// Drops the oldest changes while there are too many, except pinned ones and those after `applied`, the index's revision.
+    /// Drops the oldest changes while there are too many, except pinned ones and those after `applied`, the
+    /// index's revision.
     pub(super) fn forget(&mut self, applied: i64) {
         let upto = self.pins.iter().copied().fold(applied, i64::min);
         while (self.changes.len() > self.changes_max || self.bytes > BYTES_MAX)

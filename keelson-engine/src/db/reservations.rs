@@ -84,8 +84,8 @@ impl Reservations {
         Reservation { reservations: self, id }
     }
 
-    /// Whether this thread must wait before it commits `writes`, because another thread's granted reservation covers one of the keys.
-    /// Reservations queued after this thread's first one do not count.
+    /// Whether this thread must wait before it commits `writes`, because another thread's granted reservation
+    /// covers one of the keys. Reservations queued after this thread's first one do not count.
     pub(super) fn blocks(&self, writes: &Writes) -> bool {
         let queue = self.queue.lock();
         let blocks = |entry: &Entry| {
@@ -102,7 +102,8 @@ impl Reservations {
 }
 
 impl Queue {
-    /// The reservations queued ahead of this thread's first reservation, or the whole queue if this thread has none.
+    /// The reservations queued ahead of this thread's first reservation, or the whole queue if this thread
+    /// has none.
     fn earlier(&self) -> impl Iterator<Item = &Entry> {
         let thread = thread::current().id();
         self.entries.iter().take_while(move |entry| entry.thread != thread)

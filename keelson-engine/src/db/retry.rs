@@ -13,16 +13,19 @@ use super::threads::now;
 use super::{Db, Transaction};
 use crate::error::Error;
 
-/// How long a transaction retries without a reservation. For a short transaction, retrying is cheaper than queueing.
+/// How long a transaction retries without a reservation. For a short transaction, retrying is cheaper than
+/// queueing.
 const OPTIMISTIC_TIME: Duration = Duration::from_millis(100);
 const OPTIMISTIC_ATTEMPTS_MIN: u32 = 3;
 const OPTIMISTIC_ATTEMPTS_MAX: u32 = 256;
 /// Number of consecutive conflicts despite a reservation after which the transaction reserves all keys.
 const MISSES_MAX: u32 = 2;
 const RESERVED_ATTEMPTS_MAX: u32 = 32;
-/// Number of revoked reservations after which the transaction fails. Each revocation at least doubles the next deadline.
+/// Number of revoked reservations after which the transaction fails. Each revocation at least doubles the
+/// next deadline.
 const REVOCATIONS_MAX: u32 = 4;
-/// Base duration of a reservation. Other threads may revoke it after this time plus twice the closure's longest run.
+/// Base duration of a reservation. Other threads may revoke it after this time plus twice the closure's
+/// longest run.
 const GRACE: Duration = Duration::from_millis(100);
 
 /// Implements [`Db::transact`]: retries `run` until it commits. Returns its result and the commit's revision.

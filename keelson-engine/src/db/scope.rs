@@ -16,7 +16,8 @@ use crate::table::visible::Question;
 use crate::table::{Direction, KeyRange};
 use crate::types::Space;
 
-/// The index key space that stores all named keyspaces. An embedded store has no leases, so the lease key space is free.
+/// The index key space that stores all named keyspaces. An embedded store has no leases, so the lease key
+/// space is free.
 pub(super) const NAMED: Space = Space::Lease;
 pub(super) const SPACES: [Space; 2] = [Space::Kv, NAMED];
 

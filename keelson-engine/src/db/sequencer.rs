@@ -7,16 +7,17 @@
 //!    them to the index.
 //! 3. The threads that wait for those transactions are woken.
 //!
-//! An unsynced commit skips steps 2 and 3. It applies itself and all earlier transactions at once, and its values
-//! are read from the log's tail. The next frame, which maintenance requests at the latest, makes it durable.
+//! An unsynced commit skips steps 2 and 3. It applies itself and all earlier transactions at once, and its
+//! values are read from the log's tail. The next frame, which maintenance requests at the latest, makes it
+//! durable.
 //!
 //! INVARIANTS
 //! * Readers see only durable data, and the transactions up to the last unsynced commit.
-//! * The compaction revision is logged like any other change, and applied only once it is durable. A flush also
-//!   waits for the log. So no file depends on a commit that a crash can lose.
+//! * The compaction revision is logged like any other change, and applied only once it is durable. A flush
+//!   also waits for the log. So no file depends on a commit that a crash can lose.
 //!
-//! LOCKS, in the order in which they nest: `reclaiming`; the right to write the log (see `turn`); `applier`; `order`;
-//! and last either the lock of the key reservations or the lock of the log.
+//! LOCKS, in the order in which they nest: `reclaiming`; the right to write the log (see `turn`); `applier`;
+//! `order`; and last either the lock of the key reservations or the lock of the log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -40,9 +41,11 @@ use crate::engine::{Engine, Opened, Work};
 use crate::error::{Error, Result};
 use crate::log::{BULK_BYTES, Ticket};
 
-/// Maximum number of entries in a table block: about 4 KiB with short keys. Blocks are small because most gets in a large store read one.
+/// Maximum number of entries in a table block: about 4 KiB with short keys. Blocks are small because most
+/// gets in a large store read one.
 const BLOCK_ENTRIES: usize = 96;
-/// A commit that writes more than this many keys per table checks the tables' filters for all its keys in one batch.
+/// A commit that writes more than this many keys per table checks the tables' filters for all its keys in one
+/// batch.
 const FILTERED_KEYS_MIN: usize = 8;
 /// Bytes of unsynced commits at which the log thread starts to write them.
 const WRITE_BEHIND_BYTES: u64 = BULK_BYTES;
@@ -81,7 +84,8 @@ pub(super) enum Durability {
     Unsynced,
 }
 
-/// The snapshot and read set for a commit's conflict check. The caller must call [`Engine::hold_tombstones`] before taking the snapshot.
+/// The snapshot and read set for a commit's conflict check. The caller must call [`Engine::hold_tombstones`]
+/// before taking the snapshot.
 #[derive(Debug)]
 pub(super) struct Basis<'a> {
     /// The snapshot's revision. A later change to a written key is a conflict.
@@ -143,11 +147,13 @@ impl Sequencer {
         })
     }
 
-    /// Gives a transaction its revision and appends it to the log, without writing it. Waits while its keys are reserved.
+    /// Gives a transaction its revision and appends it to the log, without writing it. Waits while its keys
+    /// are reserved.
     ///
     /// # Errors
-    /// [`Error::Conflict`], once a new snapshot would show the conflicting commit; [`Error::TooLarge`]; [`Error::Full`] if the disk has
-    /// room only for deletions; [`Error::Corrupt`] and [`Error::Io`] from the index; the error that poisoned or stalls the log.
+    /// [`Error::Conflict`], once a new snapshot would show the conflicting commit; [`Error::TooLarge`];
+    /// [`Error::Full`] if the disk has room only for deletions; [`Error::Corrupt`] and [`Error::Io`] from the
+    /// index; the error that poisoned or stalls the log.
     pub(super) fn submit(
         &self,
         writes: &Writes,
@@ -176,7 +182,8 @@ impl Sequencer {
         submitted
     }
 
-    /// Requests a background write of the log up to `ticket`. Waits for it only if too many bytes are in flight.
+    /// Requests a background write of the log up to `ticket`. Waits for it only if too many bytes are in
+    /// flight.
     ///
     /// # Errors
     /// As [`Sequencer::settle`].
@@ -309,7 +316,8 @@ impl Sequencer {
         Ok(latest)
     }
 
-    /// Checks the read set against the index, if the transaction's snapshot is older than revision `checked`. Fails on a conflict.
+    /// Checks the read set against the index, if the transaction's snapshot is older than revision `checked`.
+    /// Fails on a conflict.
     fn check_index(&self, basis: Option<&Basis<'_>>, checked: i64) -> Result<()> {
         let Some(&Basis { revision, reads: Some(reads) }) = basis.filter(|basis| basis.revision < checked)
         else {
@@ -326,7 +334,8 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Applies backpressure: runs a maintenance step if the memtables are too large, and rejects puts if disk space is low.
+    /// Applies backpressure: runs a maintenance step if the memtables are too large, and rejects puts if disk
+    /// space is low.
     fn make_room(&self, writes: &Writes) -> Result<()> {
         if self.engine.memtable_bytes() > MEMTABLES_MAX * self.memtable_bytes_max {
             self.upkeep_step(STEP_BYTES)?;
@@ -339,11 +348,12 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Waits until all records up to `ticket` are durable and readable. Writes them unless another thread is writing the log.
+    /// Waits until all records up to `ticket` are durable and readable. Writes them unless another thread is
+    /// writing the log.
     ///
     /// # Errors
-    /// The error that poisoned the log, in which case the transaction may or may not survive. A shortage of descriptors, in which case the
-    /// transaction stays queued.
+    /// The error that poisoned the log, in which case the transaction may or may not survive. A shortage of
+    /// descriptors, in which case the transaction stays queued.
     pub(super) fn settle(&self, ticket: Ticket) -> Result<()> {
         let failed = || self.engine.log().poisoned().map_or(Ok(()), Err);
         while let Some(turn) = self.turns.wait(ticket, failed)? {
@@ -382,7 +392,8 @@ impl Sequencer {
         self.write_log(ticket, durability)
     }
 
-    /// Writes the log up to `ticket` and waits for the sync. With `Durability::Unsynced`, only wakes the log thread to do so.
+    /// Writes the log up to `ticket` and waits for the sync. With `Durability::Unsynced`, only wakes the log
+    /// thread to do so.
     fn write_log(&self, ticket: Ticket, durability: Durability) -> Result<()> {
         if durability == Durability::Synced {
             return self.settle(ticket);
@@ -463,8 +474,8 @@ impl Sequencer {
         Ok(true)
     }
 
-    /// Applies the transactions up to `ticket` to the index, and the compactions that are durable too. Then freezes the memtable if a
-    /// flush is due, so that it ends at an exact revision.
+    /// Applies the transactions up to `ticket` to the index, and the compactions that are durable too. Then
+    /// freezes the memtable if a flush is due, so that it ends at an exact revision.
     fn publish(&self, ticket: Ticket) {
         let mut applier = self.applier.lock();
         let _guard = self.turns.guard();
@@ -484,7 +495,8 @@ impl Sequencer {
         }
     }
 
-    /// Syncs the unsynced commits, does one bounded step of maintenance, and records corruption for [`Sequencer::take_troubles`].
+    /// Syncs the unsynced commits, does one bounded step of maintenance, and records corruption for
+    /// [`Sequencer::take_troubles`].
     ///
     /// # Errors
     /// As [`Engine::maintain_step`].
@@ -492,8 +504,8 @@ impl Sequencer {
         self.step(budget_bytes, Durability::Synced)
     }
 
-    /// As [`Sequencer::upkeep_step`], but leaves the sync to the log thread. Otherwise a writer that outruns the disk would hold
-    /// maintenance to one step per [`IN_FLIGHT_BYTES_MAX`].
+    /// As [`Sequencer::upkeep_step`], but leaves the sync to the log thread. Otherwise a writer that outruns
+    /// the disk would hold maintenance to one step per [`IN_FLIGHT_BYTES_MAX`].
     pub(super) fn background_step(&self) -> Result<Work> {
         self.step(STEP_BYTES, Durability::Unsynced)
     }

@@ -14,7 +14,8 @@ use crate::table::{KeyMeta, KeyRange};
 
 /// A consistent view of all keyspaces at one revision. It is cheap to take and to clone.
 ///
-/// Later writes and compactions do not affect it. It keeps its files on disk and its memtables in memory until it is dropped.
+/// Later writes and compactions do not affect it. It keeps its files on disk and its memtables in memory
+/// until it is dropped.
 ///
 /// ```
 /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
@@ -160,7 +161,8 @@ impl Snapshot {
 }
 
 impl Db {
-    /// Reads the latest value of `key` in `scope`. Takes only a pin on the value files, which is cheaper than a snapshot.
+    /// Reads the latest value of `key` in `scope`. Takes only a pin on the value files, which is cheaper than
+    /// a snapshot.
     pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
         let engine = &self.sequencer().engine;
         let _pin = engine.pin();

@@ -11,16 +11,21 @@ use crate::error::{Error, Result};
 use crate::log::LogOptions;
 use crate::table::levels::LEVELS;
 
-/// Minimum number of discardable revisions that triggers an automatic compaction. Each compaction costs a flush.
+/// Minimum number of discardable revisions that triggers an automatic compaction. Each compaction costs a
+/// flush.
 const COMPACT_REVISIONS: i64 = 1000;
-/// Minimum amount of discardable log, in segments, that triggers an automatic compaction regardless of the number of revisions.
+/// Minimum amount of discardable log, in segments, that triggers an automatic compaction regardless of the
+/// number of revisions.
 const COMPACT_SEGMENTS: u64 = 4;
-/// Lower bound, in bytes, on the log size that `COMPACT_SEGMENTS` sets. It matters only if segments are very small.
+/// Lower bound, in bytes, on the log size that `COMPACT_SEGMENTS` sets. It matters only if segments are very
+/// small.
 const COMPACT_BYTES_MIN: u64 = 4 << 20;
-/// Write budget for maintenance while the store closes, bytes. Once it is spent, no further flush or merge starts.
+/// Write budget for maintenance while the store closes, bytes. Once it is spent, no further flush or merge
+/// starts.
 const CLOSE_BYTES: u64 = 32 << 20;
 
-/// The engine's default options, but with smaller segments, because a single retained revision keeps its whole segment on disk.
+/// The engine's default options, but with smaller segments, because a single retained revision keeps its
+/// whole segment on disk.
 pub(super) fn default_options() -> Options {
     let log = LogOptions { segment_bytes: 16 << 20, pool_files: 32, ..LogOptions::default() };
     Options { log, ..Options::default() }
@@ -29,8 +34,9 @@ pub(super) fn default_options() -> Options {
 impl Sequencer {
     /// Compacts once enough revisions or bytes are beyond [`super::DbOptions::keep_revisions`].
     ///
-    /// Each compaction causes a flush, and flushes take precedence over merges. So the revision count triggers no compaction until the
-    /// previous compaction's space is reclaimed. Otherwise unsynced commits could pass the threshold during every step, and starve merges.
+    /// Each compaction causes a flush, and flushes take precedence over merges. So the revision count
+    /// triggers no compaction until the previous compaction's space is reclaimed. Otherwise unsynced commits
+    /// could pass the threshold during every step, and starve merges.
     pub(super) fn compact_if_due(&self, durability: Durability) -> Result<()> {
         let oldest = self.oldest_wanted();
         let (excess, kept) = (oldest - self.engine.compacted(), self.engine.revision() - oldest);
@@ -42,7 +48,8 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Called once a second. If the store is idle, starts to release all disk space that its data does not need.
+    /// Called once a second. If the store is idle, starts to release all disk space that its data does not
+    /// need.
     pub(super) fn tick(&self) -> Result<()> {
         let Some(_reclaiming) = self.reclaiming.try_lock() else { return Ok(()) };
         if self.engine.tick() {
@@ -59,14 +66,15 @@ impl Sequencer {
         self.compact(self.oldest_wanted())?;
         self.shrink()?;
         self.engine.merge_compacted();
-        // Enough to rewrite everything at each level. Concurrent writers could otherwise keep this busy for ever.
+        // Enough to rewrite everything at each level. Concurrent writers could otherwise keep this busy for
+        // ever.
         let mut budget_bytes = CLOSE_BYTES + (LEVELS as u64 + 1) * self.engine.db_size_bytes();
         self.maintain(&mut budget_bytes)?;
         self.release_preallocated()
     }
 
-    /// Reclaims space as an idle store would, but starts no further flush or merge once it has written `CLOSE_BYTES`. Skips a store that
-    /// fits into one segment. A failure loses no data, and is logged.
+    /// Reclaims space as an idle store would, but starts no further flush or merge once it has written
+    /// `CLOSE_BYTES`. Skips a store that fits into one segment. A failure loses no data, and is logged.
     pub(super) fn reclaim_before_close(&self) {
         let reclaim = || {
             let mut budget_bytes = CLOSE_BYTES;
@@ -146,7 +154,8 @@ impl Sequencer {
         self.engine.compacted().max(self.engine.revision() - kept)
     }
 
-    /// Whether compacting at `oldest` would discard at least `bytes_min` of log, and at least a quarter as much as it keeps.
+    /// Whether compacting at `oldest` would discard at least `bytes_min` of log, and at least a quarter as
+    /// much as it keeps.
     fn has_excess_log(&self, oldest: i64, bytes_min: u64) -> bool {
         let compacted = self.engine.compacted();
         if oldest <= compacted {

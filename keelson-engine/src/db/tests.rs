@@ -29,7 +29,8 @@ use crate::disk::{Disk, MemoryDisk};
 use crate::engine::Options;
 use crate::log::LogOptions;
 
-/// A store without threads, whose segments, memtables and tables are so small that a few hundred writes fill many.
+/// A store without threads, whose segments, memtables and tables are so small that a few hundred writes fill
+/// many.
 fn small() -> DbOptions {
     let log = LogOptions {
         segment_bytes: 32 << 10,

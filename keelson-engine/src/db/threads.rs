@@ -113,8 +113,9 @@ fn keep_log(sequencer: &Sequencer) {
     }
 }
 
-/// The maintenance thread. Its writes delay the syncs of short commits, so while such commits occur it pauses between steps, to stay within
-/// its share of time. Otherwise it runs without pauses, since a backlog slows every read.
+/// The maintenance thread. Its writes delay the syncs of short commits, so while such commits occur it pauses
+/// between steps, to stay within its share of time. Otherwise it runs without pauses, since a backlog slows
+/// every read.
 fn keep_up(sequencer: &Sequencer, end: &End) {
     let (mut pause, mut ticked_at) = (Duration::ZERO, Instant::now());
     let mut short_commits = ShortCommits::default();

@@ -1,4 +1,5 @@
-//! Optimistic transactions: each reads a snapshot, buffers its writes, and is checked for conflicts when it commits.
+//! Optimistic transactions: each reads a snapshot, buffers its writes, and is checked for conflicts when it
+//! commits.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -20,8 +21,9 @@ use crate::table::{Direction, KeyRange};
 
 /// Reads and writes that commit atomically, in any number of keyspaces.
 ///
-/// A transaction reads a snapshot plus its own writes, which stay in memory until it commits. Dropping it discards them. Start one with
-/// [`Db::begin`] or [`Db::begin_serializable`], or use [`Db::transact`], which retries after conflicts.
+/// A transaction reads a snapshot plus its own writes, which stay in memory until it commits. Dropping it
+/// discards them. Start one with [`Db::begin`] or [`Db::begin_serializable`], or use [`Db::transact`], which
+/// retries after conflicts.
 ///
 /// ```
 /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
@@ -126,15 +128,18 @@ impl Transaction {
 
     /// Removes the keys of `range` that this transaction sees, and returns their number.
     ///
-    /// A key that another transaction adds to the range meanwhile is a conflict if this one is serializable, and otherwise stays.
+    /// A key that another transaction adds to the range meanwhile is a conflict if this one is serializable,
+    /// and otherwise stays.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::Io`], and [`Error::TooLarge`] above 1 GiB of keys. Nothing is removed then.
+    /// [`Error::Corrupt`], [`Error::Io`], and [`Error::TooLarge`] above 1 GiB of keys. Nothing is removed
+    /// then.
     pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> Result<u64> {
         self.scoped_delete_range(Scope::DEFAULT, range.into())
     }
 
-    /// Calls `keep` with each key and value of `range` in order, and removes the keys for which it returns `false`. Returns their number.
+    /// Calls `keep` with each key and value of `range` in order, and removes the keys for which it returns
+    /// `false`. Returns their number.
     ///
     /// # Errors
     /// As [`Transaction::delete_range`].
@@ -146,7 +151,8 @@ impl Transaction {
         self.scoped_retain(Scope::DEFAULT, range.into(), keep)
     }
 
-    /// Removes the first key of `range`, and returns it with its value. Of two transactions that take the same key, only one commits.
+    /// Removes the first key of `range`, and returns it with its value. Of two transactions that take the
+    /// same key, only one commits.
     ///
     /// ```
     /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
@@ -247,19 +253,20 @@ impl Transaction {
         self.pop(keyspace.scope(), range.into(), Direction::Backward)
     }
 
-    /// Applies all writes in one revision, and returns it once it is durable, unless the handle is [unsynced](Db::unsynced).
-    /// Without writes, it returns the snapshot's revision.
+    /// Applies all writes in one revision, and returns it once it is durable, unless the handle is
+    /// [unsynced](Db::unsynced). Without writes, it returns the snapshot's revision.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if a concurrent commit conflicts with this one: nothing was written, so retry with a new transaction.
-    /// [`Error::TooLarge`] above 1 GiB. Otherwise as [`Db::put`].
+    /// [`Error::Conflict`] if a concurrent commit conflicts with this one: nothing was written, so retry with
+    /// a new transaction. [`Error::TooLarge`] above 1 GiB. Otherwise as [`Db::put`].
     pub fn commit(self) -> Result<i64> {
         self.into_commit()?.complete()
     }
 
-    /// As [`Transaction::commit`], but waits for the sync only if 64 MiB are pending. Commits become durable in the order of submission, so it
-    /// is enough to wait for the last. Reads and new transactions see a commit once it is durable, or once it or a later one is made
-    /// through an [unsynced](Db::unsynced) handle.
+    /// As [`Transaction::commit`], but waits for the sync only if 64 MiB are pending. Commits become durable
+    /// in the order of submission, so it is enough to wait for the last. Reads and new transactions see a
+    /// commit once it is durable, or once it or a later one is made through an [unsynced](Db::unsynced)
+    /// handle.
     ///
     /// # Errors
     /// As [`Transaction::commit`].
@@ -273,7 +280,8 @@ impl Transaction {
         Ok(commit)
     }
 
-    /// Checks for conflicts, assigns a revision and appends the writes to the log. The transaction must not be used again after a success.
+    /// Checks for conflicts, assigns a revision and appends the writes to the log. The transaction must not
+    /// be used again after a success.
     pub(super) fn place(&mut self) -> Result<Commit> {
         let (db, revision) = (self.snapshot.db.clone(), self.revision());
         let reads = self.reads.as_mut().map(|reads| &*reads.get_mut());
@@ -289,7 +297,8 @@ impl Transaction {
         Ok(Commit { db, submitted })
     }
 
-    /// Calls [`Transaction::place`] and drops the transaction, so that its buffered writes are freed before they are applied to the index.
+    /// Calls [`Transaction::place`] and drops the transaction, so that its buffered writes are freed before
+    /// they are applied to the index.
     fn into_commit(mut self) -> Result<Commit> {
         self.place()
     }
@@ -368,8 +377,9 @@ impl Commit {
     /// Waits until the commit is durable and visible, and returns its revision.
     ///
     /// # Errors
-    /// [`Error::Io`] or [`Error::Full`] if writing the log failed. Reopen the store to see whether it has the commit.
-    /// After a shortage of descriptors, the commit stays queued instead, and is durable once [`Db::wait_for`] its revision succeeds.
+    /// [`Error::Io`] or [`Error::Full`] if writing the log failed. Reopen the store to see whether it has the
+    /// commit. After a shortage of descriptors, the commit stays queued instead, and is durable once
+    /// [`Db::wait_for`] its revision succeeds.
     pub fn wait(self) -> Result<i64> {
         self.db.sequencer().settle(self.submitted.ticket)?;
         Ok(self.submitted.revision)

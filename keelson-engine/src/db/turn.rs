@@ -22,8 +22,8 @@ pub(super) struct Turns {
     done: Condvar,
     /// Notified when the log thread is handed the right to write the log, or must stop.
     thread: Condvar,
-    /// Whether the last frame write failed and can be retried. The log thread would spin on it, so waiting threads retry instead and
-    /// receive the error themselves.
+    /// Whether the last frame write failed and can be retried. The log thread would spin on it, so waiting
+    /// threads retry instead and receive the error themselves.
     is_stalled: AtomicBool,
 }
 
@@ -37,7 +37,8 @@ struct State {
     /// Whether the turn was handed to the log thread, which has not picked it up yet.
     is_handed_over: bool,
     has_thread: bool,
-    /// Whether a thread panicked while it held the turn or a [`PanicGuard`]. The state of the index is then unknown.
+    /// Whether a thread panicked while it held the turn or a [`PanicGuard`]. The state of the index is then
+    /// unknown.
     is_broken: bool,
 }
 
@@ -66,8 +67,9 @@ impl Turns {
         PanicGuard { turns: self, was_panicking: std::thread::panicking() }
     }
 
-    /// Waits until the records up to `ticket` are durable and applied, and returns `None`. If no thread is writing the log, returns a
-    /// `Turn` instead, and the caller must write the records. Returns early if `failed` reports an error.
+    /// Waits until the records up to `ticket` are durable and applied, and returns `None`. If no thread is
+    /// writing the log, returns a `Turn` instead, and the caller must write the records. Returns early if
+    /// `failed` reports an error.
     pub(super) fn wait<E>(
         &self,
         ticket: Ticket,
@@ -88,7 +90,8 @@ impl Turns {
         }
     }
 
-    /// Waits up to `most` for `is_met`, which is checked after each frame and unsynced commit. Returns whether it holds.
+    /// Waits up to `most` for `is_met`, which is checked after each frame and unsynced commit. Returns
+    /// whether it holds.
     pub(super) fn wait_until(&self, most: Duration, is_met: impl Fn() -> bool) -> bool {
         let mut state = self.lock();
         self.done.wait_while_for(&mut state, |state| !is_met() && !state.is_broken, most);
@@ -102,7 +105,8 @@ impl Turns {
         self.done.notify_all();
     }
 
-    /// Wakes the log thread, if there is one, to write the records up to `ticket`, unless a thread is already writing the log.
+    /// Wakes the log thread, if there is one, to write the records up to `ticket`, unless a thread is already
+    /// writing the log.
     pub(super) fn ring(&self, ticket: Ticket) {
         let mut state = self.lock();
         state.appended = state.appended.max(ticket);
@@ -112,14 +116,16 @@ impl Turns {
         }
     }
 
-    /// Wakes the log thread to write the records up to `ticket`. Unlike [`Turns::ring`], does nothing while a frame is being written.
+    /// Wakes the log thread to write the records up to `ticket`. Unlike [`Turns::ring`], does nothing while a
+    /// frame is being written.
     pub(super) fn ring_if_idle(&self, ticket: Ticket) {
         if !self.lock().is_taken {
             self.ring(ticket);
         }
     }
 
-    /// Whether a thread panicked while it held the turn or a [`PanicGuard`]. Taking or waiting for the turn then panics too.
+    /// Whether a thread panicked while it held the turn or a [`PanicGuard`]. Taking or waiting for the turn
+    /// then panics too.
     pub(super) fn is_broken(&self) -> bool {
         self.state.lock().is_broken
     }

@@ -25,7 +25,8 @@ pub(super) fn one(db: &Db, scope: Scope<'_>, key: &[u8], value: Option<&[u8]>) -
     Ok(submitted.revision)
 }
 
-/// Deletes all keys in `range`. Reserves the range first, so only a thread with an earlier reservation can cause a retry.
+/// Deletes all keys in `range`. Reserves the range first, so only a thread with an earlier reservation can
+/// cause a retry.
 pub(super) fn delete_range(db: &Db, scope: Scope<'_>, range: KeyRange) -> Result<i64> {
     let (sequencer, mut keys) = (db.sequencer(), KeySet::default());
     sequencer.check_writable()?;

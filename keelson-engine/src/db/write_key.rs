@@ -1,7 +1,8 @@
 //! The key of a buffered write.
 //!
-//! A large transaction spends much of its time comparing keys, and reading one often misses the CPU's cache. So the map's nodes hold the
-//! first bytes of each key, and a comparison reads the rest only if those are equal.
+//! A large transaction spends much of its time comparing keys, and reading one often misses the CPU's cache.
+//! So the map's nodes hold the first bytes of each key, and a comparison reads the rest only if those are
+//! equal.
 
 use std::borrow::Borrow;
 

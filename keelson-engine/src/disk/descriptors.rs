@@ -27,7 +27,8 @@ use rustix::process::{Resource, getrlimit};
 
 use super::os::open_at;
 
-/// Maximum number of cached descriptors. The cache is also limited to a quarter of the soft limit on open files.
+/// Maximum number of cached descriptors. The cache is also limited to a quarter of the soft limit on open
+/// files.
 const CAPACITY_MAX: u64 = 4096;
 
 static CACHE: Mutex<Cache> = Mutex::new(Cache { open: BTreeMap::new(), hand: 0 });
@@ -76,8 +77,8 @@ enum Descriptor {
     Closed(Identity),
 }
 
-/// Identifies a file when it is reopened. A match of either field suffices, because FAT and some FUSE drivers renumber the inodes of closed
-/// files.
+/// Identifies a file when it is reopened. A match of either field suffices, because FAT and some FUSE drivers
+/// renumber the inodes of closed files.
 #[derive(Debug)]
 struct Identity {
     /// The inode number and the file's creation time.
@@ -98,7 +99,8 @@ impl Directory {
         Arc::new(Directory { file, slots: Mutex::default() })
     }
 
-    /// Opens the file `name` in this directory by calling `open`, and returns a handle that can reopen it after eviction.
+    /// Opens the file `name` in this directory by calling `open`, and returns a handle that can reopen it
+    /// after eviction.
     pub(super) fn handle(
         self: &Arc<Self>,
         name: &str,
@@ -122,7 +124,8 @@ impl Directory {
         Ok(Handle { directory: Arc::clone(self), slot })
     }
 
-    /// Keeps the existing handles of `name` open until they are dropped. Call it before the name is removed or replaced.
+    /// Keeps the existing handles of `name` open until they are dropped. Call it before the name is removed
+    /// or replaced.
     pub(super) fn pin(&self, name: &str) -> io::Result<()> {
         // Held throughout, so that no dropped handle returns to the cache.
         let slots = self.slots.lock();
@@ -160,7 +163,8 @@ impl Handle {
         self.slot.is_read_only.load(Ordering::Acquire)
     }
 
-    /// Exempts the descriptor from eviction, or ends the exemption. A descriptor that is already closed is reopened only on its next use.
+    /// Exempts the descriptor from eviction, or ends the exemption. A descriptor that is already closed is
+    /// reopened only on its next use.
     pub(super) fn keep_open(&self, is_kept: bool) {
         self.slot.is_kept.store(is_kept, Ordering::Release);
     }

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-/// Ranges at most this many bytes apart share a read. A read from the page cache costs about as much as copying this many bytes, and a read
-/// from disk costs more.
+/// Ranges at most this many bytes apart share a read. A read from the page cache costs about as much as
+/// copying this many bytes, and a read from disk costs more.
 const GAP_MAX: u64 = 8 << 10;
 /// Maximum bytes of one read, unless a single range is longer.
 const READ_MAX: u64 = 256 << 10;
@@ -21,8 +21,8 @@ pub(crate) struct Together {
     is_sparse: bool,
 }
 
-/// Plans one read that covers as many leading `places` as `GAP_MAX` and `READ_MAX` allow. They are `(offset, length)` pairs sorted by
-/// offset.
+/// Plans one read that covers as many leading `places` as `GAP_MAX` and `READ_MAX` allow. They are
+/// `(offset, length)` pairs sorted by offset.
 ///
 /// # Panics
 /// If `places` is empty.
@@ -40,7 +40,8 @@ pub(crate) fn together(mut places: impl Iterator<Item = (u64, u64)>) -> Together
 }
 
 impl Together {
-    /// Extracts one range from the bytes that were read. Shares their buffer, unless most of that buffer is gaps.
+    /// Extracts one range from the bytes that were read. Shares their buffer, unless most of that buffer is
+    /// gaps.
     pub(crate) fn part(&self, read: &Bytes, place: Range<usize>) -> Bytes {
         if self.is_sparse { Bytes::copy_from_slice(&read[place]) } else { read.slice(place) }
     }

@@ -24,7 +24,8 @@ use super::dir::LOCK;
 pub(super) const DIRECTORY_MODE: u32 = 0o700;
 const GROUP_AND_OTHER: u32 = 0o077;
 const STICKY: u32 = 0o1000;
-/// A directory that file systems create in their root. Its presence does not make the data directory count as shared.
+/// A directory that file systems create in their root. Its presence does not make the data directory count as
+/// shared.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// A file or directory that may remain accessible to other users. Its text is a warning for the operator.
@@ -44,8 +45,8 @@ impl fmt::Display for PermissionWarning {
     }
 }
 
-/// Restricts `directory`, which is at `path`, and its files that `is_own` accepts. Returns at most one warning for the directory and
-/// one for all files.
+/// Restricts `directory`, which is at `path`, and its files that `is_own` accepts. Returns at most one
+/// warning for the directory and one for all files.
 pub(super) fn restrict(
     directory: &File,
     path: &Path,

@@ -101,7 +101,8 @@ impl std::fmt::Debug for ShadowFile {
 #[derive(Debug, Default)]
 struct Written {
     len: u64,
-    /// Number of leading bytes of the underlying file that survive all truncations so far. Pages in `pages` take precedence over them.
+    /// Number of leading bytes of the underlying file that survive all truncations so far. Pages in `pages`
+    /// take precedence over them.
     kept: u64,
     /// Full pages, by page number.
     pages: HashMap<u64, Vec<u8>>,

@@ -15,8 +15,8 @@ pub struct CheckpointFile {
     pub name: String,
     /// Length of the valid prefix, bytes. A segment's file can be longer.
     pub bytes: u64,
-    /// A unique identifier of the content. A backup that has this content from an earlier checkpoint need not copy it again. `None` if the
-    /// file was written for this checkpoint.
+    /// A unique identifier of the content. A backup that has this content from an earlier checkpoint need not
+    /// copy it again. `None` if the file was written for this checkpoint.
     pub content: Option<String>,
 }
 
@@ -38,7 +38,8 @@ pub(crate) fn try_link(disk: &dyn Disk, name: &str, path: &Path) -> io::Result<b
         {
             Err(error)
         }
-        // Drivers report it as EPERM, EOPNOTSUPP, ENOSYS, EMLINK, EXDEV, EINVAL or EIO. A failing disk fails the read that follows.
+        // Drivers report it as EPERM, EOPNOTSUPP, ENOSYS, EMLINK, EXDEV, EINVAL or EIO. A failing disk fails
+        // the read that follows.
         Err(error) => {
             ::log::debug!("cannot link {name}, keeping it open instead: {error}");
             Ok(false)

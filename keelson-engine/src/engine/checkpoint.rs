@@ -29,8 +29,8 @@ pub struct HeldCheckpoint {
     /// The checkpoint's files that could not be hard-linked into `directory`.
     unlinked: Unlinked,
     segments: HeldSegments,
-    /// Delays the removal of the tables and runs that could not be linked. A file that is removed while in use must keep its descriptor
-    /// open.
+    /// Delays the removal of the tables and runs that could not be linked. A file that is removed while in
+    /// use must keep its descriptor open.
     retained: (Levels, Vec<Arc<Run>>),
 }
 
@@ -63,11 +63,11 @@ impl HeldCheckpoint {
 }
 
 impl Engine {
-    /// Creates a store with all durable data in the new directory `path`, and returns its files. The store is complete and can be opened
-    /// once this returns. Until then, and after a failure, `path` holds no store.
+    /// Creates a store with all durable data in the new directory `path`, and returns its files. The store is
+    /// complete and can be opened once this returns. Until then, and after a failure, `path` holds no store.
     ///
-    /// Takes milliseconds if the log's newest segment is short: see [`Log::end_segment`]. Maintenance is paused meanwhile. Files that
-    /// cannot be hard-linked are copied after it resumes.
+    /// Takes milliseconds if the log's newest segment is short: see [`Log::end_segment`]. Maintenance is
+    /// paused meanwhile. Files that cannot be hard-linked are copied after it resumes.
     ///
     /// # Errors
     /// [`Error::Io`], also if there is something at `path`; [`Error::Full`].
@@ -75,8 +75,9 @@ impl Engine {
         Ok(self.make_checkpoint(path, HeldCheckpoint::copy_unlinked)?.files)
     }
 
-    /// Creates a checkpoint in `path` for a caller that only reads its files. Unlike [`Engine::checkpoint`], it does not copy files that
-    /// cannot be linked, so `path` may not be a complete store. The caller removes `path`.
+    /// Creates a checkpoint in `path` for a caller that only reads its files. Unlike [`Engine::checkpoint`],
+    /// it does not copy files that cannot be linked, so `path` may not be a complete store. The caller
+    /// removes `path`.
     ///
     /// # Errors
     /// As [`Engine::checkpoint`].
@@ -115,8 +116,8 @@ impl Engine {
         made
     }
 
-    /// Hard-links the store's current files into `path`, or retains them in `held` if that is not possible. Returns the checkpoint's
-    /// manifest state.
+    /// Hard-links the store's current files into `path`, or retains them in `held` if that is not possible.
+    /// Returns the checkpoint's manifest state.
     fn share(&self, held: &mut HeldCheckpoint, path: &Path) -> Result<State> {
         // Held throughout, so that no file is released and the manifest does not change.
         let mut maintenance = self.maintenance.lock();

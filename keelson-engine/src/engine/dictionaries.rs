@@ -12,8 +12,8 @@ use crate::error::{Error, Result};
 use crate::types::{Compression, Value};
 
 impl Engine {
-    /// Adds a dictionary, before the first write that uses it. It is durable with the next flush at the latest; until then the caller
-    /// adds it again after a restart.
+    /// Adds a dictionary, before the first write that uses it. It is durable with the next flush at the
+    /// latest; until then the caller adds it again after a restart.
     ///
     /// # Panics
     /// If the store has another dictionary with its id.
@@ -21,8 +21,8 @@ impl Engine {
         self.values.dictionaries.add(dictionary);
     }
 
-    /// Declares that no write applied from now on uses dictionary `id`, which is dropped once no version uses it. Requests a flush, which
-    /// makes the retirement durable.
+    /// Declares that no write applied from now on uses dictionary `id`, which is dropped once no version uses
+    /// it. Requests a flush, which makes the retirement durable.
     pub fn retire_dictionary(&self, id: DictionaryId) {
         let _applying = self.applying.lock();
         if self.values.dictionaries.retire(id) {
@@ -36,7 +36,8 @@ impl Engine {
         self.values.dictionaries.live()
     }
 
-    /// If the file `name` holds a dictionary, schedules rewriting it from memory to a new file, and returns `true`.
+    /// If the file `name` holds a dictionary, schedules rewriting it from memory to a new file, and returns
+    /// `true`.
     pub fn rewrite_dictionary_in(&self, name: &str) -> bool {
         let maintenance = self.maintenance.lock();
         let records = &maintenance.manifest.state().dictionaries;
@@ -93,7 +94,8 @@ impl Engine {
         self.damages.noted(self.values.dictionaries.stored(stored, compression, &mut None))
     }
 
-    /// Appends a value to `out`, decompressing it if necessary. It needs no [`crate::Pin`], and reads no file.
+    /// Appends a value to `out`, decompressing it if necessary. It needs no [`crate::Pin`], and reads no
+    /// file.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if it does not decompress to its recorded length.
@@ -104,7 +106,8 @@ impl Engine {
     /// Decompresses a value from the log that was written at `revision`. It needs no [`crate::Pin`].
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the value's dictionary was dropped after a compaction; otherwise [`Error::Corrupt`].
+    /// [`Error::Compacted`] if the value's dictionary was dropped after a compaction; otherwise
+    /// [`Error::Corrupt`].
     pub fn decompress(&self, revision: i64, stored: &[u8], compression: Compression) -> Result<Bytes> {
         let value = self.values.dictionaries.decompress(stored, compression, &mut None);
         match self.compacted() {

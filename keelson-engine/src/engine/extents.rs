@@ -17,7 +17,8 @@ use crate::error::Result;
 use crate::log::Location;
 use crate::types::{Pointer, Value};
 
-/// Alignment of extents, bytes. It avoids small holes in the page cache, each of which would cost another disk read.
+/// Alignment of extents, bytes. It avoids small holes in the page cache, each of which would cost another
+/// disk read.
 const ALIGN: u64 = 64 << 10;
 /// Maximum gap between neighboring values in one extent, after alignment, bytes.
 const GAP_MAX: u64 = 64 << 10;
@@ -58,8 +59,8 @@ impl Extent {
 }
 
 impl Engine {
-    /// Reads and verifies the values of an extent, and returns each with the caller's index for it. They are copied, so that the gaps
-    /// between them are not kept in memory.
+    /// Reads and verifies the values of an extent, and returns each with the caller's index for it. They are
+    /// copied, so that the gaps between them are not kept in memory.
     ///
     /// # Errors
     /// As [`Engine::value`].
@@ -69,7 +70,8 @@ impl Engine {
             let from = (u64::from(pointer.offset) - extent.bytes.start) as usize;
             let stored = match bytes.get(from..from + pointer.len as usize) {
                 Some(stored) if pointer.leads_to(stored) => Bytes::copy_from_slice(stored),
-                // The value's own read finds it in the log's tail, passes a bad sector in a gap, or reports the corruption.
+                // The value's own read finds it in the log's tail, passes a bad sector in a gap, or reports
+                // the corruption.
                 _ => self.values.stored(&Value::Pointer(*pointer))?,
             };
             let value = match pointer.compression() {
@@ -81,7 +83,8 @@ impl Engine {
         self.noted(extent.values.iter().map(value).collect())
     }
 
-    /// Reads the synced part of an extent from its file; `None` if its first value is served from memory, or the read fails.
+    /// Reads the synced part of an extent from its file; `None` if its first value is served from memory, or
+    /// the read fails.
     fn extent_bytes(&self, extent: &Extent) -> Option<Vec<u8>> {
         let Location::File { file, synced_len } = self.values.locate(&extent.values[0].1)? else {
             return None;

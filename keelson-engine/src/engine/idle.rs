@@ -27,21 +27,23 @@ pub(super) struct Idle {
     appended_bytes: u64,
     quiet_ticks: u64,
     pub(super) shrinking: Option<Shrinking>,
-    /// The inputs of the last estimate of dead versions, to avoid repeating it: the revision, the revision above which tombstones were
-    /// held, and the number of flushes. Cleared when the engine becomes busy.
+    /// The inputs of the last estimate of dead versions, to avoid repeating it: the revision, the revision
+    /// above which tombstones were held, and the number of flushes. Cleared when the engine becomes busy.
     estimated_at: Option<(i64, i64, u64)>,
 }
 
 /// Extra maintenance that runs until the engine is busy again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Shrinking {
-    /// The compaction revision up to which merges must drop all compacted versions; `None` if no such merge is requested.
+    /// The compaction revision up to which merges must drop all compacted versions; `None` if no such merge
+    /// is requested.
     pub(super) merge_upto: Option<i64>,
 }
 
 impl Engine {
-    /// Detects that the engine is idle. Call it once a second; it does no I/O. Returns `true` after every five consecutive calls with
-    /// hardly any writes, and maintenance then removes the spare segment files, except those for the next two segments.
+    /// Detects that the engine is idle. Call it once a second; it does no I/O. Returns `true` after every
+    /// five consecutive calls with hardly any writes, and maintenance then removes the spare segment files,
+    /// except those for the next two segments.
     pub fn tick(&self) -> bool {
         let appended = self.log.appended_bytes();
         let mut idle = self.idle.lock();
@@ -58,24 +60,27 @@ impl Engine {
         is_due
     }
 
-    /// Stops preallocation, and scales the reserve to the data size, until the engine is busy again. Does no I/O.
+    /// Stops preallocation, and scales the reserve to the data size, until the engine is busy again. Does no
+    /// I/O.
     pub(crate) fn pause_preallocation(&self) {
         let stats = self.stats();
-        // Before deleted keys free anything, they are written to the log, to a flushed table and to a merged one.
+        // Before deleted keys free anything, they are written to the log, to a flushed table and to a merged
+        // one.
         let for_deletes =
             (3 * (stats.table_bytes + stats.memtable_bytes)).min(self.options.log.reserve_bytes / 8);
         self.log.pause_preallocation(stats.db_size_in_use_bytes / 100 * RESERVE_PERCENT + for_deletes);
     }
 
-    /// Starts to release an idle store's spare disk space. Returns whether the owner should seal the newest segment, because its file is
-    /// mostly unused or all compacted.
+    /// Starts to release an idle store's spare disk space. Returns whether the owner should seal the newest
+    /// segment, because its file is mostly unused or all compacted.
     pub(crate) fn shrink(&self) -> Result<bool> {
         self.idle.lock().shrinking.get_or_insert_default();
         let free = self.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
         let (bytes, is_oversized) = self.log.newest_usage()?;
         let is_compacted = bytes > self.idle_slack_bytes() && self.compacted() == self.revision();
         if free < self.options.log.low_bytes() {
-            // The program that fills the disk would take the preallocated space, which deletes and merges need.
+            // The program that fills the disk would take the preallocated space, which deletes and merges
+            // need.
             return Ok(is_compacted);
         }
         self.pause_preallocation();
@@ -83,13 +88,14 @@ impl Engine {
         Ok(is_oversized || is_compacted)
     }
 
-    /// The amount of dead bytes that is not worth reclaiming, even when idle. It exceeds the size of an empty segment.
+    /// The amount of dead bytes that is not worth reclaiming, even when idle. It exceeds the size of an empty
+    /// segment.
     pub(crate) fn idle_slack_bytes(&self) -> u64 {
         (u64::from(self.options.log.segment_bytes) / 16).max(8 << 10)
     }
 
-    /// Estimates, by sampling the index, whether a compaction at `revision` makes enough versions obsolete to justify
-    /// [`Engine::merge_compacted`]. Returns `false` while such a merge is running.
+    /// Estimates, by sampling the index, whether a compaction at `revision` makes enough versions obsolete to
+    /// justify [`Engine::merge_compacted`]. Returns `false` while such a merge is running.
     pub(crate) fn has_dead_versions(&self, revision: i64) -> Result<bool> {
         let held_above = self.tombstones_held_above().min(revision);
         let now = Some((revision, held_above, self.counters.flushes.load(Ordering::Relaxed)));
@@ -104,7 +110,8 @@ impl Engine {
         Ok(percent >= DEAD_PERCENT_MAX && bytes > self.idle_slack_bytes())
     }
 
-    /// Requests merges that drop all compacted versions from the index. The request is cancelled if the engine becomes busy.
+    /// Requests merges that drop all compacted versions from the index. The request is cancelled if the
+    /// engine becomes busy.
     pub(crate) fn merge_compacted(&self) {
         self.idle.lock().shrinking = Some(Shrinking { merge_upto: Some(self.compacted()) });
     }

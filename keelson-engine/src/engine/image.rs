@@ -20,7 +20,8 @@ use crate::values::Pin;
 /// The lowest raft index to retain, by group; 0 for a missing group.
 type Floors = BTreeMap<GroupId, u64>;
 
-/// A view of the store at its compaction revision, retained while a peer copies a raft snapshot. It survives later compactions.
+/// A view of the store at its compaction revision, retained while a peer copies a raft snapshot. It survives
+/// later compactions.
 #[derive(Debug)]
 pub struct Image {
     revision: i64,
@@ -78,8 +79,8 @@ impl History {
 }
 
 impl Engine {
-    /// Retains the current state for copying; see [`Image`]. Returns `None` after a restart, until the log is replayed up to the compaction
-    /// revision.
+    /// Retains the current state for copying; see [`Image`]. Returns `None` after a restart, until the log is
+    /// replayed up to the compaction revision.
     #[must_use]
     pub fn image(&self) -> Option<Image> {
         // Pin before taking the view, so that the files that it points to are retained.
@@ -102,8 +103,8 @@ impl Engine {
         }
     }
 
-    /// The first `limit` user keys of `range` in an image; with `deleted`, the keys that were deleted exactly at its revision instead.
-    /// Transfers at that revision are not part of an image.
+    /// The first `limit` user keys of `range` in an image; with `deleted`, the keys that were deleted exactly
+    /// at its revision instead. Transfers at that revision are not part of an image.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`] from a table.
@@ -117,8 +118,8 @@ impl Engine {
         self.noted(keys_in(&image.view, image.revision, range, deleted, limit))
     }
 
-    /// The revision of a user key's newest change after the image's revision and up to `to`. Transfers do not count as changes. `to` must
-    /// have been applied before the image was taken.
+    /// The revision of a user key's newest change after the image's revision and up to `to`. Transfers do not
+    /// count as changes. `to` must have been applied before the image was taken.
     ///
     /// # Errors
     /// As [`Engine::keys_of`].
@@ -127,8 +128,9 @@ impl Engine {
         Ok(found.map(|version| version.revision()).filter(|revision| revision.main > image.revision))
     }
 
-    /// Whether any user key exists at `revision`, either before that revision's transfers or after those applied so far. So a key that is
-    /// moving to another store counts. `revision` must not be below the image's, and must have been applied before the image was taken.
+    /// Whether any user key exists at `revision`, either before that revision's transfers or after those
+    /// applied so far. So a key that is moving to another store counts. `revision` must not be below the
+    /// image's, and must have been applied before the image was taken.
     ///
     /// # Errors
     /// As [`Engine::keys_of`].
@@ -139,7 +141,8 @@ impl Engine {
     }
 }
 
-/// The first `limit` user keys of `range` at `revision` in `view`, or with `deleted` those deleted exactly then; see [`Engine::keys_of`].
+/// The first `limit` user keys of `range` at `revision` in `view`, or with `deleted` those deleted exactly
+/// then; see [`Engine::keys_of`].
 pub(super) fn keys_in(
     view: &View,
     revision: i64,

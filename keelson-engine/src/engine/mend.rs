@@ -89,7 +89,8 @@ impl Engine {
         }
     }
 
-    /// The ID of the segment or run stored in the file `name`. Unlike `place_of`, it also identifies the active segment.
+    /// The ID of the segment or run stored in the file `name`. Unlike `place_of`, it also identifies the
+    /// active segment.
     #[must_use]
     pub fn values_in(&self, name: &str) -> Option<FileId> {
         match self.place_of(name) {
@@ -112,8 +113,8 @@ impl Engine {
         }
     }
 
-    /// Rewrites the manifest as a single edit, so that a truncated manifest cannot look like a valid earlier state, such as half of a bulk
-    /// load.
+    /// Rewrites the manifest as a single edit, so that a truncated manifest cannot look like a valid earlier
+    /// state, such as half of a bulk load.
     ///
     /// # Errors
     /// [`Error::Io`] and [`Error::Full`].
@@ -136,7 +137,8 @@ impl Engine {
         self.maintenance.lock().retry_tables();
     }
 
-    /// Scans about `versions` versions after the key `after`, verifies their values in `file`, and returns those that are lost.
+    /// Scans about `versions` versions after the key `after`, verifies their values in `file`, and returns
+    /// those that are lost.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.
@@ -176,9 +178,9 @@ impl Engine {
         Ok(found)
     }
 
-    /// Finds the value that was written or adopted for a user key at revision `at`, to repair another store with the same history. `None`
-    /// if there is no such value, or it was compacted. Unlike a get, this also finds a value whose key was transferred away at the same
-    /// revision.
+    /// Finds the value that was written or adopted for a user key at revision `at`, to repair another store
+    /// with the same history. `None` if there is no such value, or it was compacted. Unlike a get, this also
+    /// finds a value whose key was transferred away at the same revision.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.
@@ -188,10 +190,12 @@ impl Engine {
         self.noted(value_in(&view, self.compacted(), key, at))
     }
 
-    /// Overwrites a lost value in place with its stored bytes; `false` if `value` does not match the original. Durable on return.
+    /// Overwrites a lost value in place with its stored bytes; `false` if `value` does not match the
+    /// original. Durable on return.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] if its file is gone; [`crate::Error::Io`] and [`crate::Error::Full`] from writing.
+    /// [`crate::Error::Corrupt`] if its file is gone; [`crate::Error::Io`] and [`crate::Error::Full`] from
+    /// writing.
     pub fn mend_value(&self, lost: &LostValue, value: &[u8]) -> Result<bool> {
         let _pin = self.pin();
         let pointer = &lost.pointer;
@@ -216,7 +220,8 @@ pub(super) fn value_in(view: &View, compacted: i64, key: &[u8], at: Revision) ->
         let found = view.find(key, main, |version| !version.is_after(main) || !version.is_tombstone());
         found?.filter(|version| version.is_after(main))
     } else {
-        // In a copied store, a version that was adopted before the compaction revision is indexed at its origin revision.
+        // In a copied store, a version that was adopted before the compaction revision is indexed at its
+        // origin revision.
         let found = view.find(key, main, |version| !version.is_after(main))?;
         found.filter(|version| version.modified() == at || is_adopted && version.modified() < at)
     };

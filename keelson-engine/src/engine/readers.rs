@@ -24,7 +24,8 @@ use crate::types::{FileId, Space, Value};
 
 /// Number of keys visited per step of the scan for the files that a reader needs.
 const STEP_KEYS: usize = 4096;
-/// Threshold for scanning a reader under load: the files that it retains but may not need must exceed this multiple of its index size.
+/// Threshold for scanning a reader under load: the files that it retains but may not need must exceed this
+/// multiple of its index size.
 const KEPT_FACTOR: u64 = 4;
 
 /// A view whose values at one revision stay readable.
@@ -88,7 +89,8 @@ impl Engine {
         Ok(reader)
     }
 
-    /// Gives each open reader a reference to those `segments` and `runs` that it may need. Call it before they are released.
+    /// Gives each open reader a reference to those `segments` and `runs` that it may need. Call it before
+    /// they are released.
     pub(super) fn keep_for_readers(&self, segments: &[u32], runs: &[u32]) -> Result<()> {
         let mut files = Vec::new();
         for uid in segments {
@@ -103,7 +105,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Does one step of the scan that finds which retained files a reader still needs. Returns `false` if no scan is due.
+    /// Does one step of the scan that finds which retained files a reader still needs. Returns `false` if no
+    /// scan is due.
     pub(super) fn scan_readers_step(&self) -> Result<bool> {
         let is_eager = self.shrinking().is_some() || self.is_saving();
         for reader in self.readers.live() {

@@ -34,7 +34,8 @@ pub struct Scavenged {
 }
 
 impl Scavenged {
-    /// Reads the manifest, as far as it is intact, and opens the files. [`Scavenged::scan_step`] reads the log.
+    /// Reads the manifest, as far as it is intact, and opens the files. [`Scavenged::scan_step`] reads the
+    /// log.
     ///
     /// # Errors
     /// [`Error::Refused`] for another format; [`Error::Io`] for a failure other than corruption.
@@ -79,8 +80,8 @@ impl Scavenged {
         self.log.step(visit)
     }
 
-    /// Returns the state of each group's log, and whether the result certainly includes every group that had a vote or an entry. Call it
-    /// after the scan is complete.
+    /// Returns the state of each group's log, and whether the result certainly includes every group that had
+    /// a vote or an entry. Call it after the scan is complete.
     #[must_use]
     pub fn positions(&self) -> (Positions, bool) {
         let (mut groups, is_complete) = self.log.positions();
@@ -90,14 +91,15 @@ impl Scavenged {
         (groups, is_complete && !self.is_mixture)
     }
 
-    /// The term and index range of each sequence of a group's consecutive entries that the scan found, in order. Their bodies may be
-    /// corrupt.
+    /// The term and index range of each sequence of a group's consecutive entries that the scan found, in
+    /// order. Their bodies may be corrupt.
     #[must_use]
     pub fn runs(&self, group: GroupId) -> Vec<(u64, Range<u64>)> {
         self.log.runs(group)
     }
 
-    /// Reads the bodies of the entries in `wanted`, stopping at the first entry that is corrupt or not of `term`. May return fewer.
+    /// Reads the bodies of the entries in `wanted`, stopping at the first entry that is corrupt or not of
+    /// `term`. May return fewer.
     ///
     /// # Errors
     /// [`crate::Error::Io`].
@@ -105,7 +107,8 @@ impl Scavenged {
         self.log.entries(group, term, wanted)
     }
 
-    /// The CRC-32 that an entry's body should have, and the stored body, which may be corrupt. `None` if its header is missing or corrupt.
+    /// The CRC-32 that an entry's body should have, and the stored body, which may be corrupt. `None` if its
+    /// header is missing or corrupt.
     ///
     /// # Errors
     /// [`crate::Error::Io`].
@@ -131,11 +134,12 @@ impl Scavenged {
         pointers.map(|pointer| self.stored_value(&Value::Pointer(pointer))).collect()
     }
 
-    /// The first `limit` user keys of `range` at `revision`, before its transfers; with `deleted`, the keys deleted exactly at `revision`
-    /// instead.
+    /// The first `limit` user keys of `range` at `revision`, before its transfers; with `deleted`, the keys
+    /// deleted exactly at `revision` instead.
     ///
     /// # Errors
-    /// [`Error::Compacted`] and [`Error::Future`] if the tables lack that revision; [`Error::Corrupt`] and [`Error::Io`].
+    /// [`Error::Compacted`] and [`Error::Future`] if the tables lack that revision; [`Error::Corrupt`] and
+    /// [`Error::Io`].
     pub fn keys(&self, revision: i64, range: &KeyRange, deleted: bool, limit: usize) -> Result<Vec<KeyMeta>> {
         let (oldest, latest) = (self.state.compacted, self.state.applied.revision);
         match &self.lost_table {
@@ -146,7 +150,8 @@ impl Scavenged {
         }
     }
 
-    /// Finds the value of a user key at position `at` like [`super::Engine::value_at`], but only in the intact tables.
+    /// Finds the value of a user key at position `at` like [`super::Engine::value_at`], but only in the
+    /// intact tables.
     #[must_use]
     pub fn value_at(&self, key: &[u8], at: Revision) -> Option<Value> {
         super::mend::value_in(&self.view, self.state.compacted, key, at).ok()?

@@ -23,14 +23,15 @@ use crate::types::{FileId, Revision, Space};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct IndexHole {
-    /// The file name of the unreadable table. `None` stands for tables that may be missing unnoticed, because the manifest is lost.
+    /// The file name of the unreadable table. `None` stands for tables that may be missing unnoticed, because
+    /// the manifest is lost.
     pub table: Option<String>,
     /// The key range that the unreadable part may have covered.
     pub keys: KeyRange,
     /// The revisions that the unreadable part may have held.
     pub revisions: RangeInclusive<i64>,
-    /// The table's depth in the LSM tree; deeper tables are older. A version lost here cannot have superseded a version in a shallower
-    /// table.
+    /// The table's depth in the LSM tree; deeper tables are older. A version lost here cannot have superseded
+    /// a version in a shallower table.
     pub depth: usize,
 }
 
@@ -46,8 +47,8 @@ pub struct ScavengedIndex {
     pub dictionaries: BTreeMap<DictionaryId, Arc<Dictionary>>,
 }
 
-/// A callback that receives a version, the revision at which it is indexed, and its table's depth. For any key, deeper tables have older
-/// versions.
+/// A callback that receives a version, the revision at which it is indexed, and its table's depth. For any
+/// key, deeper tables have older versions.
 type Visitor<'a> = &'a mut dyn FnMut(KeyMeta, Revision, usize);
 
 impl Scavenged {

@@ -25,7 +25,8 @@ use crate::types::{Space, Value};
 /// Number of memtable versions to read per step: about as many as a table block has.
 const STEP_VERSIONS: usize = 256;
 
-/// A snapshot of the index, for estimating space usage from sampled blocks. It retains its tables and memtables until dropped.
+/// A snapshot of the index, for estimating space usage from sampled blocks. It retains its tables and
+/// memtables until dropped.
 #[derive(Debug)]
 pub struct Survey<'a> {
     engine: &'a Engine,
@@ -122,7 +123,8 @@ impl Survey<'_> {
     /// Counts the live keys of `range`.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table. The survey's other reads fail in the same way.
+    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table. The survey's other reads fail in the
+    /// same way.
     pub fn count(&self, range: &KeyRange) -> Result<u64> {
         self.engine.count_in(&self.view, Space::Kv, range, self.revision)
     }
@@ -152,7 +154,8 @@ impl Survey<'_> {
         })
     }
 
-    /// Calls `each` with the block's versions in `range`. Reads the block, bypassing the cache, and looks up each key in the newer tables.
+    /// Calls `each` with the block's versions in `range`. Reads the block, bypassing the cache, and looks up
+    /// each key in the newer tables.
     ///
     /// # Errors
     /// As [`Survey::count`].
@@ -227,8 +230,8 @@ impl Survey<'_> {
         Ok(true)
     }
 
-    /// The newest `limit` uncompacted versions of `key` up to revision `main`, newest first, including deletions. An adopted version has
-    /// the revision of its origin.
+    /// The newest `limit` uncompacted versions of `key` up to revision `main`, newest first, including
+    /// deletions. An adopted version has the revision of its origin.
     ///
     /// # Errors
     /// As [`Survey::count`].
@@ -254,8 +257,9 @@ impl Survey<'_> {
         self.engine.noted(read())
     }
 
-    /// Summarizes `version`; `None` if it is compacted or newer than the survey. `is_replaced` reports whether the key has a newer version
-    /// up to a given revision, other than those that this read has already seen.
+    /// Summarizes `version`; `None` if it is compacted or newer than the survey. `is_replaced` reports
+    /// whether the key has a newer version up to a given revision, other than those that this read has
+    /// already seen.
     fn kept<'k>(
         &self,
         key: &'k [u8],
@@ -277,8 +281,8 @@ impl Survey<'_> {
         Ok(is_kept.then_some(KeptVersion { key, value_bytes, version: version.version, is_live }))
     }
 
-    /// Whether `version` is a tombstone to omit: a compacted one, or one left by a transfer to another store. As in etcd, a deletion
-    /// exactly at the compaction revision stays.
+    /// Whether `version` is a tombstone to omit: a compacted one, or one left by a transfer to another store.
+    /// As in etcd, a deletion exactly at the compaction revision stays.
     fn is_hidden_deletion(&self, version: &Version) -> bool {
         version.is_tombstone() && (version.main < self.compacted || version.is_transfer())
     }

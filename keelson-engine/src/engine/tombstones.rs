@@ -10,7 +10,8 @@ use super::Engine;
 /// The revision of each [`TombstoneHold`], ascending.
 pub(super) type Holds = Arc<Mutex<VecDeque<i64>>>;
 
-/// A guard that makes the index keep the newest version of every key that changes while it exists, even if that is a compacted tombstone.
+/// A guard that makes the index keep the newest version of every key that changes while it exists, even if
+/// that is a compacted tombstone.
 #[derive(Debug)]
 pub(crate) struct TombstoneHold {
     holds: Holds,
@@ -25,7 +26,8 @@ impl Engine {
         TombstoneHold { holds: Arc::clone(&self.tombstone_holds), revision }
     }
 
-    /// The revision above which a merge that starts now must keep tombstones. No future `TombstoneHold` can have a lower revision.
+    /// The revision above which a merge that starts now must keep tombstones. No future `TombstoneHold` can
+    /// have a lower revision.
     pub(super) fn tombstones_held_above(&self) -> i64 {
         let holds = self.tombstone_holds.lock();
         holds.front().copied().unwrap_or_else(|| self.revision())

@@ -22,13 +22,14 @@ use crate::mvcc::{KeyMeta, KeyRange, Write};
 use crate::types::Revision;
 
 impl Engine {
-    /// Adds keys transferred from another store to the index, in either key space, at position `at`. The keys must not exist here. Each
-    /// write keeps its original revision, which reads report as [`crate::KeyMeta::modified`], and counts as one new key regardless of its
-    /// weight.
+    /// Adds keys transferred from another store to the index, in either key space, at position `at`. The keys
+    /// must not exist here. Each write keeps its original revision, which reads report as
+    /// [`crate::KeyMeta::modified`], and counts as one new key regardless of its weight.
     ///
     /// # Panics
-    /// If `at` is not a transfer position at [`Engine::revision`], or precedes an earlier transfer of one of the keys. Also if a write is a
-    /// tombstone, or its revision is not that of an ordinary change before `at`.
+    /// If `at` is not a transfer position at [`Engine::revision`], or precedes an earlier transfer of one of
+    /// the keys. Also if a write is a tombstone, or its revision is not that of an ordinary change before
+    /// `at`.
     pub fn adopt(&self, writes: &[Write], at: Revision) {
         let _applying = self.applying.lock();
         let latest = self.revision();
@@ -41,8 +42,9 @@ impl Engine {
         self.view().active.adopt(writes, at);
     }
 
-    /// The first `limit` user keys in `range` as of `revision`, before that revision's transfers. Across stores that have all reached the
-    /// revision, each key then appears exactly once, however many of the transfers each store has applied.
+    /// The first `limit` user keys in `range` as of `revision`, before that revision's transfers. Across
+    /// stores that have all reached the revision, each key then appears exactly once, however many of the
+    /// transfers each store has applied.
     ///
     /// # Errors
     /// As [`Engine::get`].

@@ -1,9 +1,11 @@
 //! The keys and values that a scan has read ahead. Only the embedded API reads this way.
 //!
-//! Keys and short values wait in one buffer, and get their own allocation when they are returned. The allocator can then reuse the memory
-//! of the previous ones, which is much cheaper than a thousand allocations at once.
+//! Keys and short values wait in one buffer, and get their own allocation when they are returned. The
+//! allocator can then reuse the memory of the previous ones, which is much cheaper than a thousand
+//! allocations at once.
 //!
-//! Reading ahead never fails. A value that it cannot get stays unread, and the read for its own key reports the error.
+//! Reading ahead never fails. A value that it cannot get stays unread, and the read for its own key reports
+//! the error.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,8 +19,8 @@ use crate::error::Result;
 use crate::table::key::prefetch;
 use crate::types::{Pointer, Value};
 
-/// Maximum stored size of a value that is read ahead, bytes. A longer value gains nothing from a shared read, and is not copied through the
-/// buffer.
+/// Maximum stored size of a value that is read ahead, bytes. A longer value gains nothing from a shared read,
+/// and is not copied through the buffer.
 const VALUE_BYTES_MAX: u32 = 256 << 10;
 
 /// A scan's read-ahead queue: keys are pushed, their values are read together, and then the pairs are popped.

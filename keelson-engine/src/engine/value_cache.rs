@@ -8,8 +8,8 @@
 //! INVARIANTS
 //! * A returned value has its own allocation. A slice would keep a whole commit, page or read in memory for
 //!   as long as the caller likes.
-//! * A page is keyed by [`FileId`](crate::FileId), which changes when a segment file is reused. A page holds only synced
-//!   bytes.
+//! * A page is keyed by [`FileId`](crate::FileId), which changes when a segment file is reused. A page holds
+//!   only synced bytes.
 //! * A page has no checksum. Each value is verified whenever it is copied out; on a mismatch the page is
 //!   evicted, and the uncached read reports the corruption or finds it repaired.
 
@@ -26,14 +26,15 @@ use crate::table::reader::Cached;
 use crate::types::{Pointer, Value};
 
 const PAGE_BYTES: u64 = 16 << 10;
-/// Maximum stored size of a cached value, bytes. For longer values, the system call that the cache saves is a minor part of the read cost.
+/// Maximum stored size of a cached value, bytes. For longer values, the system call that the cache saves is a
+/// minor part of the read cost.
 const VALUE_BYTES_MAX: u32 = 2 << 10;
 /// Once the cache has been filled, only one in this many misses loads its page.
 const MISSES_PER_LOAD: u64 = 64;
 /// Size of the extent that is read ahead around a short value that misses the system's page cache, bytes.
 const EXTENT_BYTES: u64 = 128 << 10;
-/// Limit on the total bytes of extents read since the store was opened, in multiples of the block cache's size. Those reads are wasted if
-/// the store exceeds memory.
+/// Limit on the total bytes of extents read since the store was opened, in multiples of the block cache's
+/// size. Those reads are wasted if the store exceeds memory.
 const WARMED_CACHES: u64 = 16;
 /// A bit that is set in the cache keys of value pages, to distinguish them from those of table blocks.
 const PAGE_KEY: u64 = 1 << 63;
@@ -70,7 +71,8 @@ impl Engine {
         }
     }
 
-    /// Reads and verifies a value from `source`. On failure, falls back to [`Engine::value`], which retries and reports the cause.
+    /// Reads and verifies a value from `source`. On failure, falls back to [`Engine::value`], which retries
+    /// and reports the cause.
     pub(super) fn value_from(&self, pointer: &Pointer, source: Option<Source>) -> Result<Bytes> {
         match source.map(|source| self.admit(pointer, source)) {
             Some(Source::Memory(window)) => match window.get(pointer) {
@@ -118,7 +120,8 @@ impl Engine {
         })
     }
 
-    /// Loads the value's page into the cache if the admission policy allows. Returns the cached page, or else `source`.
+    /// Loads the value's page into the cache if the admission policy allows. Returns the cached page, or else
+    /// `source`.
     pub(super) fn admit(&self, pointer: &Pointer, source: Source) -> Source {
         let key @ (_, start) = page_key(pointer);
         if let Source::File { file, synced_len } = &source
@@ -139,8 +142,8 @@ impl Engine {
         source
     }
 
-    /// Reads a value from a file that is synced up to `synced_len`. If a short value misses the system's page cache, this reads its whole
-    /// extent, so that a cold store needs one disk read for hundreds of values.
+    /// Reads a value from a file that is synced up to `synced_len`. If a short value misses the system's page
+    /// cache, this reads its whole extent, so that a cold store needs one disk read for hundreds of values.
     fn read_warming(
         &self,
         file: &dyn File,

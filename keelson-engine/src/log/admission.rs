@@ -16,7 +16,8 @@ use crate::error::{Error, Result};
 
 /// Allowance for a new segment's header, frame headers and alignment.
 const OVERHEAD_BYTES: u64 = HEADER_PAGE + 512;
-/// Maximum bytes of future records that one space check admits in advance. If the pending bytes exceed this, they are the limit instead.
+/// Maximum bytes of future records that one space check admits in advance. If the pending bytes exceed this,
+/// they are the limit instead.
 const AHEAD_BYTES: u64 = 2 * GROWTH;
 
 impl Log {
@@ -25,11 +26,13 @@ impl Log {
         Ok(self.free_bytes()? >= GROWTH.min(self.options.segment_bytes.into()))
     }
 
-    /// Checks that the disk has room for a record with a body of `body_bytes`, in addition to the pending records. The caller must prevent
-    /// other appends until it has appended the record. The reserve counts as room only if `frees_space` is set.
+    /// Checks that the disk has room for a record with a body of `body_bytes`, in addition to the pending
+    /// records. The caller must prevent other appends until it has appended the record. The reserve counts as
+    /// room only if `frees_space` is set.
     ///
     /// # Errors
-    /// [`Error::Full`] if there is no room; [`Error::Io`] if the free space cannot be determined. Neither poisons the log.
+    /// [`Error::Full`] if there is no room; [`Error::Io`] if the free space cannot be determined. Neither
+    /// poisons the log.
     pub(crate) fn admit(&self, body_bytes: usize, frees_space: bool) -> Result<()> {
         let len = record_len(body_bytes);
         let (pending, headers, is_preallocated) = {
@@ -46,7 +49,8 @@ impl Log {
         }
         self.check_poison()?;
         let free = self.free_bytes()?;
-        // Room for more, with half as much again for headers, spares the records that follow their own checks.
+        // Room for more, with half as much again for headers, spares the records that follow their own
+        // checks.
         let ahead = pending.max((16 * pending).min(AHEAD_BYTES));
         if pending > 0
             && self.reserve.has_space(needed + headers + ahead + ahead / 2, free, Priority::Normal)?

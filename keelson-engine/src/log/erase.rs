@@ -4,7 +4,8 @@
 use super::Log;
 
 impl Log {
-    /// Ends the newest segment, and returns its uid. Until [`Log::resume_reuse`], later segments get blank files, and used files are deleted.
+    /// Ends the newest segment, and returns its uid. Until [`Log::resume_reuse`], later segments get blank
+    /// files, and used files are deleted.
     pub(crate) fn stop_reuse(&self) -> u32 {
         self.pool.stop_reuse();
         let mut state = self.state.lock();

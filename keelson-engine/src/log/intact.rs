@@ -14,11 +14,13 @@ use super::{GroupId, Log};
 use crate::disk::File;
 use crate::error::{Error, Result};
 
-/// Approximate limit on the total size of the entry bodies that one read returns, bytes. At least one body is returned, whatever its size.
+/// Approximate limit on the total size of the entry bodies that one read returns, bytes. At least one body is
+/// returned, whatever its size.
 const READ_BYTES_MAX: usize = 1 << 20;
 const PAGE: u64 = 4096;
 
-/// A read-only file wrapper that returns zeros for bad sectors, so that only the records in those sectors fail their checksums.
+/// A read-only file wrapper that returns zeros for bad sectors, so that only the records in those sectors
+/// fail their checksums.
 #[derive(Debug)]
 pub(super) struct Tolerant(pub(super) Arc<dyn File>);
 
@@ -81,14 +83,16 @@ impl<'a> IntactRecords<'a> {
             };
             let body = self.window.get(at + RECORD_HEAD as u64, head.body_len as usize)?;
             let body = body.filter(|body| crc32fast::hash(body) == head.body_crc);
-            // A head without its body may be left from a torn write, and its length would then skip later records.
+            // A head without its body may be left from a torn write, and its length would then skip later
+            // records.
             self.at += record_len(body.map_or(0, <[u8]>::len));
             return Ok(Some((at, head, body)));
         }
     }
 }
 
-/// Reads the bodies of the entries of `run` with indexes in `wanted`. Stops at the first corrupt entry, or after `READ_BYTES_MAX`.
+/// Reads the bodies of the entries of `run` with indexes in `wanted`. Stops at the first corrupt entry, or
+/// after `READ_BYTES_MAX`.
 pub(super) fn read_run(
     (file, incarnation): (&dyn File, u64),
     (group, run): (GroupId, &Run),
@@ -128,8 +132,9 @@ pub(super) fn read_unverified(
 }
 
 impl Log {
-    /// Reads the bodies of the entries in `wanted`, stopping at the first entry that is corrupt or not of `term`. May return fewer. Unlike
-    /// [`Log::entries`], it tolerates corruption that precedes those entries.
+    /// Reads the bodies of the entries in `wanted`, stopping at the first entry that is corrupt or not of
+    /// `term`. May return fewer. Unlike [`Log::entries`], it tolerates corruption that precedes those
+    /// entries.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -141,7 +146,8 @@ impl Log {
         }
     }
 
-    /// Reads entry bodies like [`Log::intact_entries`], but only from the file: a copy in memory would hide the file's corruption.
+    /// Reads entry bodies like [`Log::intact_entries`], but only from the file: a copy in memory would hide
+    /// the file's corruption.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -149,8 +155,8 @@ impl Log {
         self.read_in_run(group, (term, wanted.start), |file, run| read_run(file, run, wanted))
     }
 
-    /// The CRC-32 that an entry's body should have, and the stored body, which may be corrupt. `None` if the entry's header is missing or
-    /// corrupt.
+    /// The CRC-32 that an entry's body should have, and the stored body, which may be corrupt. `None` if the
+    /// entry's header is missing or corrupt.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -158,8 +164,8 @@ impl Log {
         self.read_in_run(group, (term, index), |file, run| read_unverified(file, run, index))
     }
 
-    /// Finds the entry `(term, index)`, and calls `read` with its segment file and the sequence of consecutive entries that contains it.
-    /// Returns `T::default()` if no file has the entry.
+    /// Finds the entry `(term, index)`, and calls `read` with its segment file and the sequence of
+    /// consecutive entries that contains it. Returns `T::default()` if no file has the entry.
     fn read_in_run<T: Default>(
         &self,
         group: GroupId,

@@ -21,12 +21,13 @@ use std::sync::Arc;
 pub(crate) struct HeldSegments(Vec<Arc<Segment>>);
 
 impl Log {
-    /// Clones the durable part of the log into `directory`, which is at `path`, and returns the log checkpoint with which to open it. Full
-    /// segments are added to `files`, and also to `unlinked` and `held` if they cannot be linked. The caller must keep segments from being
-    /// released meanwhile, and sync the directory afterwards.
+    /// Clones the durable part of the log into `directory`, which is at `path`, and returns the log
+    /// checkpoint with which to open it. Full segments are added to `files`, and also to `unlinked` and
+    /// `held` if they cannot be linked. The caller must keep segments from being released meanwhile, and sync
+    /// the directory afterwards.
     ///
-    /// Costs a sync or two and a link per full segment, plus a copy of the newest segment. To keep that short, first call
-    /// [`Log::end_segment`] and append a record.
+    /// Costs a sync or two and a link per full segment, plus a copy of the newest segment. To keep that
+    /// short, first call [`Log::end_segment`] and append a record.
     ///
     /// # Errors
     /// [`Error::Io`] and [`Error::Full`]; the error that poisoned the log, if any.
@@ -64,7 +65,8 @@ impl Log {
         Ok(checkpoint)
     }
 
-    /// Writes all pending segment footers, and returns the log checkpoint and the segments as of a moment when no footer is pending.
+    /// Writes all pending segment footers, and returns the log checkpoint and the segments as of a moment
+    /// when no footer is pending.
     fn with_all_footers(&self, preparation: &mut Preparation) -> Result<(LogCheckpoint, Arc<Segments>)> {
         loop {
             let footer = {

@@ -26,7 +26,8 @@ impl Log {
         self.state.lock().tail.evict(0, durable, &mut dropped);
     }
 
-    /// Rebuilds a corrupt segment header from the segment's first frame. Returns `false` if that frame is corrupt too. Durable on return.
+    /// Rebuilds a corrupt segment header from the segment's first frame. Returns `false` if that frame is
+    /// corrupt too. Durable on return.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the segment is gone; [`Error::Io`] and [`Error::Full`].
@@ -48,10 +49,12 @@ impl Log {
         self.rewrite(&segment, 0, &header[..SEAL_AT as usize]).map(|()| true)
     }
 
-    /// Rewrites the body of a durable entry; `false` if `body` does not match its checksum, or there is no such entry. Durable on return.
+    /// Rewrites the body of a durable entry; `false` if `body` does not match its checksum, or there is no
+    /// such entry. Durable on return.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if a header that leads to the entry is corrupt too; [`Error::Io`] and [`Error::Full`].
+    /// [`Error::Corrupt`] if a header that leads to the entry is corrupt too; [`Error::Io`] and
+    /// [`Error::Full`].
     pub fn mend_entry(&self, group: GroupId, index: u64, body: &[u8]) -> Result<bool> {
         let (segment, point) = {
             let state = self.state.lock();

@@ -20,8 +20,8 @@ use super::{GroupId, Log};
 pub(super) const SUMMARY_AT: u64 = 512;
 pub(super) const SUMMARY_BYTES_MAX: usize = 3584;
 const MAGIC: u32 = u32::from_le_bytes(*b"KSUM");
-/// Maximum number of terms per group whose first index the `LOG-END` summary records. With this limit, the summary has room for sixteen
-/// groups.
+/// Maximum number of terms per group whose first index the `LOG-END` summary records. With this limit, the
+/// summary has room for sixteen groups.
 const TERMS_MAX: usize = 4;
 
 /// The lowest known entry of a term. Every log with an entry of that term agrees on it.
@@ -54,7 +54,8 @@ pub struct GroupPosition {
 pub type Positions = BTreeMap<GroupId, GroupPosition>;
 
 impl GroupPosition {
-    /// Records that the entry `(term, index)` exists. `previous` is the term of the entry before it, if known.
+    /// Records that the entry `(term, index)` exists. `previous` is the term of the entry before it, if
+    /// known.
     pub(super) fn note_entry(&mut self, (term, index): (u64, u64), previous: Option<u64>) {
         let start = TermStart { first: index, previous: previous.filter(|previous| *previous < term) };
         let known = self.terms.entry(term).or_insert(start);
@@ -120,7 +121,8 @@ impl EndSummary {
 }
 
 impl Log {
-    /// The log state of each group that has not ended, including records that are not durable yet. Does no I/O.
+    /// The log state of each group that has not ended, including records that are not durable yet. Does no
+    /// I/O.
     #[must_use]
     pub fn positions(&self) -> Positions {
         self.state.lock().index.positions()

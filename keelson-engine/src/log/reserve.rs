@@ -69,7 +69,8 @@ impl Reserve {
         if is_small { self.small_bytes.load(Ordering::Relaxed).min(self.bytes_max) } else { self.bytes_max }
     }
 
-    /// Sets the reserve's size for a small or idle store. Rounds down, so that the file is not resized for each small change.
+    /// Sets the reserve's size for a small or idle store. Rounds down, so that the file is not resized for
+    /// each small change.
     pub(super) fn set_small_bytes(&self, bytes: u64) {
         self.small_bytes.store((bytes / SMALL_BYTES).max(1) * SMALL_BYTES, Ordering::Relaxed);
     }
@@ -124,7 +125,8 @@ impl Reserve {
         self.taken.lock().len >= self.wanted(is_small)
     }
 
-    /// Whether `free` bytes are at least twice the space that the reserve still lacks, so that filling it leaves room for other writers.
+    /// Whether `free` bytes are at least twice the space that the reserve still lacks, so that filling it
+    /// leaves room for other writers.
     pub(super) fn has_room(&self, is_small: bool, free: u64) -> bool {
         free >= 2 * self.wanted(is_small).saturating_sub(self.taken.lock().len)
     }
@@ -155,7 +157,8 @@ impl Reserve {
         Ok(taken.len < wanted)
     }
 
-    /// Releases the reserve, except the chunks that only the log may use. Returns whether anything was released.
+    /// Releases the reserve, except the chunks that only the log may use. Returns whether anything was
+    /// released.
     pub(super) fn release(&self) -> bool {
         self.shorten(|_, piece| PIECES_OF_LOG * piece)
     }
@@ -188,8 +191,8 @@ impl Taken {
     }
 }
 
-/// Allocates `len` bytes at the end of a file. Writes zeros only if the file system cannot preallocate, since such writes delay the log's
-/// syncs.
+/// Allocates `len` bytes at the end of a file. Writes zeros only if the file system cannot preallocate, since
+/// such writes delay the log's syncs.
 fn extend(file: &dyn File, offset: u64, len: u64) -> io::Result<()> {
     match file.allocate(offset, len) {
         Err(error) if error.kind() == ErrorKind::Unsupported => {

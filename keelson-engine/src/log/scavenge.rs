@@ -33,7 +33,8 @@ use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use crate::types::Pointer;
 
-/// Receives the group, the term and index, and the body of an intact entry. Returns whether it is a valid entry.
+/// Receives the group, the term and index, and the body of an intact entry. Returns whether it is a valid
+/// entry.
 pub type EntryVisitor<'a> = &'a mut dyn FnMut(GroupId, (u64, u64), &[u8]) -> bool;
 
 /// How the last segment that was read ends.
@@ -65,7 +66,8 @@ pub(crate) struct ScavengedLog {
     /// The state of each group according to normal recovery; `None` if the log does not open.
     recovered: Option<Positions>,
     groups: Positions,
-    /// For each group, the index of its first entry after the last lost record. From that entry on, `index` matches the log exactly.
+    /// For each group, the index of its first entry after the last lost record. From that entry on, `index`
+    /// matches the log exactly.
     exact_from: BTreeMap<GroupId, u64>,
     next_seq: u64,
     /// Sequence number of the last frame in which a record was lost.
@@ -81,7 +83,8 @@ pub(crate) struct ScavengedLog {
 }
 
 impl ScavengedLog {
-    /// Identifies the segments. `checkpoint` is the newest log checkpoint found; `is_current` says whether it is from an intact manifest.
+    /// Identifies the segments. `checkpoint` is the newest log checkpoint found; `is_current` says whether it
+    /// is from an intact manifest.
     pub(crate) fn open(
         disk: &dyn Disk,
         checkpoint: Option<&LogCheckpoint>,
@@ -170,7 +173,8 @@ impl ScavengedLog {
         Ok(true)
     }
 
-    /// The state of each group after the scan, and whether the list surely includes every group that had a record.
+    /// The state of each group after the scan, and whether the list surely includes every group that had a
+    /// record.
     pub(crate) fn positions(&self) -> (Positions, bool) {
         if let Some(recovered) = &self.recovered {
             return (recovered.clone(), true);
@@ -204,13 +208,14 @@ impl ScavengedLog {
         (groups, covers_gaps)
     }
 
-    /// The group's entries as sequences of consecutive indexes, in order: the term and index range of each. The entries' bodies may be
-    /// corrupt.
+    /// The group's entries as sequences of consecutive indexes, in order: the term and index range of each.
+    /// The entries' bodies may be corrupt.
     pub(crate) fn runs(&self, group: GroupId) -> Vec<(u64, Range<u64>)> {
         self.index.runs(group).map(|run| (run.term, run.first..run.last + 1)).collect()
     }
 
-    /// Reads entry bodies from the start of the index range `wanted`, for as long as the entries are intact and have `term`.
+    /// Reads entry bodies from the start of the index range `wanted`, for as long as the entries are intact
+    /// and have `term`.
     pub(crate) fn entries(&self, group: GroupId, term: u64, wanted: Range<u64>) -> Result<Vec<Bytes>> {
         let Some(run) = self.index.run(group, wanted.start).filter(|run| run.term == term) else {
             return Ok(Vec::new());
@@ -220,7 +225,8 @@ impl ScavengedLog {
             .map_err(|error| Error::io(&place.name, &error))
     }
 
-    /// The CRC-32 that an entry's body should have, and the stored body, which may be corrupt. `None` if its header is missing or corrupt.
+    /// The CRC-32 that an entry's body should have, and the stored body, which may be corrupt. `None` if its
+    /// header is missing or corrupt.
     pub(crate) fn unverified_entry(
         &self,
         group: GroupId,
@@ -238,7 +244,8 @@ impl ScavengedLog {
         Some(Arc::clone(&self.segments.get(&pointer.file.as_segment()?)?.place.file))
     }
 
-    /// Processes the records of `part`, which starts with the corrupt frame `next_seq` and contains no later frame header.
+    /// Processes the records of `part`, which starts with the corrupt frame `next_seq` and contains no later
+    /// frame header.
     fn corrupt_frames(
         &mut self,
         file: &dyn File,
@@ -323,8 +330,8 @@ pub(crate) fn unless_corrupt<T>(read: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Returns the file's length and the segment that it holds, if any. The segment is identified by its header, or else by its first intact
-/// frame header.
+/// Returns the file's length and the segment that it holds, if any. The segment is identified by its header,
+/// or else by its first intact frame header.
 fn identify(disk: &dyn Disk, slot: u32, name: &str) -> io::Result<(u64, Option<FoundFile>)> {
     let file: Arc<dyn File> = Arc::new(Tolerant(disk.open(name)?));
     let len = file.len()?;

@@ -27,7 +27,8 @@ impl Log {
         self.reserve.shrink()
     }
 
-    /// Returns the newest segment's durable size in bytes, and whether its file exceeds that by more than one growth step.
+    /// Returns the newest segment's durable size in bytes, and whether its file exceeds that by more than one
+    /// growth step.
     pub(crate) fn newest_usage(&self) -> Result<(u64, bool)> {
         let Some(segment) = self.state.lock().newest_segment().cloned() else { return Ok((0, false)) };
         let (file, name) = segment.readable()?;

@@ -22,7 +22,8 @@ pub(super) fn is_oversized(len: u64, used: u64) -> bool {
 }
 
 impl Log {
-    /// Examines up to `files_max` queued segment files, and truncates one that is oversized. Returns whether it did.
+    /// Examines up to `files_max` queued segment files, and truncates one that is oversized. Returns whether
+    /// it did.
     pub(super) fn trim_step(&self, preparation: &mut Preparation, files_max: usize) -> Result<bool> {
         let waiting = &mut preparation.untrimmed;
         for _ in 0..waiting.len().min(files_max) {

@@ -77,7 +77,8 @@ pub(crate) fn content(disk: &dyn Disk, checkpoint: Option<&LogCheckpoint>) -> Re
     Ok(content)
 }
 
-/// Verifies every frame, and adds errors to `found`. Calls `progress` with the bytes done, the total bytes and the current file.
+/// Verifies every frame, and adds errors to `found`. Calls `progress` with the bytes done, the total bytes
+/// and the current file.
 ///
 /// # Errors
 /// [`Error::Io`] if the directory cannot be read, [`Error::Refused`] for another format.
@@ -105,7 +106,8 @@ pub(crate) fn verify(
         let uid = segment.header.uid;
         let known = match live.get(at + 1).map(|next| next.header) {
             Some(next) if next.uid == uid + 1 => next.first_seq - 1,
-            // The segments in between were reclaimed, so this one was full; the checkpoint has its last frame.
+            // The segments in between were reclaimed, so this one was full; the checkpoint has its last
+            // frame.
             Some(_) => checkpoint.map_or(0, |checkpoint| checkpoint.last_seq(uid)),
             None => content.noted_seq,
         };

@@ -47,7 +47,8 @@ const PLACES: [u64; 2] = [0, 4096];
 /// Bytes reserved for each `LOG-END` record.
 const RECORD_BYTES: usize = 512;
 const MAGIC: u32 = u32::from_le_bytes(*b"KEOL");
-/// Maximum number of files for upcoming segments that a `LOG-END` record lists: the segment being started, and the planned ones.
+/// Maximum number of files for upcoming segments that a `LOG-END` record lists: the segment being started,
+/// and the planned ones.
 const COMING_MAX: usize = 8;
 
 /// A segment file that must exist.
@@ -109,7 +110,8 @@ impl Facts {
         out
     }
 
-    /// Decodes a record. Returns `None` if it is not intact, and the format version as the error if that is unsupported.
+    /// Decodes a record. Returns `None` if it is not intact, and the format version as the error if that is
+    /// unsupported.
     pub(super) fn decode(record: &[u8]) -> Option<std::result::Result<Self, u32>> {
         let mut at = record;
         if at.try_get_u32_le().ok()? != MAGIC {
@@ -149,13 +151,14 @@ pub(super) struct Found {
     pub(super) facts: Facts,
     /// The `LOG-END` record that the next write does not overwrite.
     kept: Facts,
-    /// Which of the two `LOG-END` record positions to write next. The record known to be synced is never overwritten.
+    /// Which of the two `LOG-END` record positions to write next. The record known to be synced is never
+    /// overwritten.
     next: usize,
 }
 
 impl Found {
-    /// Whether the log has not been opened since it was closed with `summary`. Both records must be intact, since a corrupt one may have
-    /// shown a later opening.
+    /// Whether the log has not been opened since it was closed with `summary`. Both records must be intact,
+    /// since a corrupt one may have shown a later opening.
     pub(super) fn is_closed_by(&self, summary: &EndSummary) -> bool {
         self.facts.generation == summary.closed_in && self.has_both_records()
     }
@@ -219,7 +222,8 @@ fn read_records(file: Arc<dyn File>) -> Result<Option<Found>> {
 /// Creates the file for a log without segments. The file and its name are durable on return.
 ///
 /// # Errors
-/// [`Error::Corrupt`] if an existing file lists segments, although the caller found none; [`Error::Io`] and [`Error::Full`].
+/// [`Error::Corrupt`] if an existing file lists segments, although the caller found none; [`Error::Io`] and
+/// [`Error::Full`].
 pub(super) fn create(disk: &dyn Disk) -> Result<()> {
     let failed = |error| Error::io(LOG_END, &error);
     let file = match read(disk)? {
@@ -269,7 +273,8 @@ pub(super) struct Witness {
     previous: Facts,
     /// Which of the two record positions the next write uses.
     next: usize,
-    /// Which of the two record positions holds `written`; `None` after a failed write or sync, when the file's content is unknown.
+    /// Which of the two record positions holds `written`; `None` after a failed write or sync, when the
+    /// file's content is unknown.
     written_at: Option<usize>,
     /// Sequence number of the frame as of which the summary of votes and last entries was last written.
     summary_seq: Option<u64>,
@@ -321,8 +326,9 @@ impl Witness {
         Ok(())
     }
 
-    /// Detects that an older copy has overwritten `LOG-END`: returns the file if an intact older record has replaced the record written
-    /// last. An unreadable record proves nothing: the copying may be in progress, and the next step checks again.
+    /// Detects that an older copy has overwritten `LOG-END`: returns the file if an intact older record has
+    /// replaced the record written last. An unreadable record proves nothing: the copying may be in progress,
+    /// and the next step checks again.
     fn older_copy(&self, disk: &dyn Disk) -> Option<Arc<dyn File>> {
         // By name, because a copy may replace the file instead of writing into it.
         let file = disk.open(LOG_END).ok()?;
@@ -341,8 +347,8 @@ impl Log {
     /// Locks `LOG-END` and checks that it was not overwritten; one small read.
     ///
     /// # Errors
-    /// [`Error::Io`] if an older copy has overwritten the file. The log is then poisoned, and its true end is recorded again, so that
-    /// a start rejects segments that end before it.
+    /// [`Error::Io`] if an older copy has overwritten the file. The log is then poisoned, and its true end is
+    /// recorded again, so that a start rejects segments that end before it.
     fn checked_witness(&self) -> Result<MutexGuard<'_, Witness>> {
         let mut witness = self.witness.lock();
         let Some(file) = witness.older_copy(&*self.disk) else { return Ok(witness) };
@@ -355,15 +361,16 @@ impl Log {
 
     /// The log's current state, as a `LOG-END` record.
     fn facts(&self) -> Facts {
-        // Read before the newest segment, so that a segment that starts in between is still listed as planned.
+        // Read before the newest segment, so that a segment that starts in between is still listed as
+        // planned.
         let coming = self.pool.coming();
         let (durable_seq, newest) = self.state.lock().newest();
         let coming = coming.into_iter().filter(|file| newest.is_none_or(|it| it.file.slot != file.slot));
         Facts { generation: 0, durable_seq, coming: coming.collect(), newest }
     }
 
-    /// Records and syncs how far the log is durable. Call it at a clean shutdown, once no record awaits a commit. Recovery can then
-    /// distinguish a corrupt tail from a torn write.
+    /// Records and syncs how far the log is durable. Call it at a clean shutdown, once no record awaits a
+    /// commit. Recovery can then distinguish a corrupt tail from a torn write.
     ///
     /// # Errors
     /// [`Error::Io`]; the error that poisoned the log, if any.
@@ -374,7 +381,8 @@ impl Log {
         witness.write(self.facts(), true)
     }
 
-    /// Durably records the end of the log, and that no frame follows until it is reopened. The caller must commit nothing afterwards.
+    /// Durably records the end of the log, and that no frame follows until it is reopened. The caller must
+    /// commit nothing afterwards.
     ///
     /// # Errors
     /// As [`Log::note_end`].
@@ -384,8 +392,8 @@ impl Log {
         self.note_end()
     }
 
-    /// Writes the groups' votes and last entries to `LOG-END`, without a sync. Skipped for a log without a vote, which has promised nothing
-    /// to peers.
+    /// Writes the groups' votes and last entries to `LOG-END`, without a sync. Skipped for a log without a
+    /// vote, which has promised nothing to peers.
     fn write_summary(&self, witness: &mut Witness) -> Result<()> {
         let (seq, groups) = {
             let state = self.state.lock();
@@ -407,7 +415,8 @@ impl Log {
         Ok(())
     }
 
-    /// Reads `LOG-END`, bypassing the page cache, and checks that the files that it lists exist. Returns all errors.
+    /// Reads `LOG-END`, bypassing the page cache, and checks that the files that it lists exist. Returns all
+    /// errors.
     pub(crate) fn verify_end(&self) -> Vec<Error> {
         let witness = self.witness.lock();
         if witness.written_at.is_none() {
@@ -443,8 +452,8 @@ impl Log {
         self.sync_dir()
     }
 
-    /// Records in `LOG-END` how far the log is durable, as a cheap background step. Syncs only if the record also lists new files for
-    /// upcoming segments. Writes nothing if the log is unchanged.
+    /// Records in `LOG-END` how far the log is durable, as a cheap background step. Syncs only if the record
+    /// also lists new files for upcoming segments. Writes nothing if the log is unchanged.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -503,7 +512,8 @@ impl Log {
         Ok(file)
     }
 
-    /// Takes a file that is queued for removal, once it is absent from every `LOG-END` record that recovery may read.
+    /// Takes a file that is queued for removal, once it is absent from every `LOG-END` record that recovery
+    /// may read.
     pub(super) fn take_condemned(&self) -> Result<Option<PoolFile>> {
         let mut witness = self.checked_witness()?;
         if let Some(file) = self.pool.take_condemned(|slot| !witness.names(slot)) {
@@ -516,7 +526,8 @@ impl Log {
         Ok(self.pool.take_condemned(|slot| !witness.names(slot)))
     }
 
-    /// Rewrites the `LOG-END` records if they list the sealed segment's file `slot`. Returns `true` if no record lists the file afterwards.
+    /// Rewrites the `LOG-END` records if they list the sealed segment's file `slot`. Returns `true` if no
+    /// record lists the file afterwards.
     pub(super) fn forget_file(&self, slot: u32) -> Result<bool> {
         let mut witness = self.checked_witness()?;
         if witness.names(slot) {

@@ -113,7 +113,8 @@ impl Mover {
         Ok(waiting)
     }
 
-    /// Reads the stored bytes of the values in `moving`. A corrupt value yields `None`, and its file is recorded as corrupt.
+    /// Reads the stored bytes of the values in `moving`. A corrupt value yields `None`, and its file is
+    /// recorded as corrupt.
     fn read(&mut self, moving: &[(usize, Pointer)]) -> Result<Vec<Option<Bytes>>> {
         let pointers: Vec<Pointer> = moving.iter().map(|(_, pointer)| *pointer).collect();
         let mut found = Vec::with_capacity(pointers.len());

@@ -40,7 +40,8 @@ impl RowWriter {
     /// Appends a version.
     ///
     /// # Errors
-    /// [`crate::Error::Full`] and [`crate::Error::Io`] from the disk. After an error, only [`RowWriter::abort`] may be called.
+    /// [`crate::Error::Full`] and [`crate::Error::Io`] from the disk. After an error, only
+    /// [`RowWriter::abort`] may be called.
     pub(super) fn add(
         &mut self,
         space: Space,

@@ -53,7 +53,8 @@ impl Digest {
         self.compacted
     }
 
-    /// Hashes about `versions` more versions. Returns the final hash once all versions are hashed, and `None` until then.
+    /// Hashes about `versions` more versions. Returns the final hash once all versions are hashed, and `None`
+    /// until then.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.

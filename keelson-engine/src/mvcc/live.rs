@@ -12,8 +12,8 @@ use crate::table::merged::MergedVisible;
 use crate::table::visible::Question;
 use crate::table::{Direction, KeyRange, Version};
 
-/// Number of consecutive tombstones after which a scan binary-searches for the next live key. Iterating over this many costs about as much
-/// as the search.
+/// Number of consecutive tombstones after which a scan binary-searches for the next live key. Iterating over
+/// this many costs about as much as the search.
 const TOMBSTONES_WALKED: u64 = 256;
 
 /// A range scan that returns only live keys, skipping tombstones.

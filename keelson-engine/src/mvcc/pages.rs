@@ -69,7 +69,8 @@ struct Walk {
 }
 
 impl HistoryPages {
-    /// Starts a read of the versions of user keys up to main revision `to` that survive a compaction at `compacted`.
+    /// Starts a read of the versions of user keys up to main revision `to` that survive a compaction at
+    /// `compacted`.
     pub(crate) fn new(view: &View, compacted: i64, to: i64, scratch: Scratch) -> Result<Self> {
         let walk = Walk {
             versions: everything(view, to)?,
@@ -104,11 +105,12 @@ impl HistoryPages {
         Ok(())
     }
 
-    /// Sorts or returns about `versions` more versions. Blocks on disk I/O. Must not be called again after an error.
+    /// Sorts or returns about `versions` more versions. Blocks on disk I/O. Must not be called again after an
+    /// error.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table or the sort file; [`crate::Error::Full`] if there is no space for
-    /// the sort file.
+    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table or the sort file;
+    /// [`crate::Error::Full`] if there is no space for the sort file.
     pub fn step(&mut self, versions: usize) -> Result<PageStep> {
         match &mut self.stage {
             Stage::Sorting(walk) => {

@@ -26,8 +26,8 @@ impl Run {
     /// Opens the run that `record` describes; two short reads.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if its length, header or trailer is wrong, [`Error::Refused`] if it has another format, [`Error::Io`] if it
-    /// cannot be read.
+    /// [`Error::Corrupt`] if its length, header or trailer is wrong, [`Error::Refused`] if it has another
+    /// format, [`Error::Io`] if it cannot be read.
     pub(crate) fn open(disk: &dyn Disk, record: RunRecord) -> Result<Self> {
         let name = file_name(record.uid);
         let file = match disk.open_sealed(&name) {

@@ -35,8 +35,8 @@ impl Runs {
         self.content.write().live.extend(by_uid);
     }
 
-    /// Releases and returns runs that the manifest no longer lists. Readers that hold such a run can still read it. The caller may remove a
-    /// run's file once it has the only reference to the run.
+    /// Releases and returns runs that the manifest no longer lists. Readers that hold such a run can still
+    /// read it. The caller may remove a run's file once it has the only reference to the run.
     pub(crate) fn give_up(&self, uids: &[u32]) -> Vec<Arc<Run>> {
         let runs: Vec<Arc<Run>> = {
             let mut content = self.content.write();

@@ -7,7 +7,8 @@ use crate::disk::Disk;
 use crate::encoding::envelope::{HEADER_LEN, TRAILER_LEN};
 use crate::error::{Error, Result};
 
-/// Reads the values of run `uid` without its manifest record; `None` unless the run is a single intact block of at most `BLOCK_BYTES`.
+/// Reads the values of run `uid` without its manifest record; `None` unless the run is a single intact block
+/// of at most `BLOCK_BYTES`.
 pub(crate) fn only_block(disk: &dyn Disk, uid: u32) -> Result<Option<Bytes>> {
     let name = file_name(uid);
     let failed = |source| Error::io(&name, &source);

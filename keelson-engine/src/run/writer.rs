@@ -58,7 +58,8 @@ impl RunWriter {
     /// Appends a value; returns its offset.
     ///
     /// # Errors
-    /// [`Error::Full`] and [`Error::Io`] from the disk. After an error, only [`RunWriter::abort`] may be called.
+    /// [`Error::Full`] and [`Error::Io`] from the disk. After an error, only [`RunWriter::abort`] may be
+    /// called.
     pub(crate) fn add(&mut self, value: &[u8]) -> Result<u32> {
         let offset = u32::try_from(self.len()).expect("a run is below 4 GiB");
         self.buffer.extend_from_slice(value);
@@ -73,10 +74,12 @@ impl RunWriter {
         Ok(offset)
     }
 
-    /// Writes the buffered values, the footer and the trailer, and syncs the file. Its name is durable only after a directory sync.
+    /// Writes the buffered values, the footer and the trailer, and syncs the file. Its name is durable only
+    /// after a directory sync.
     ///
     /// # Errors
-    /// [`Error::Full`] and [`Error::Io`] from the disk. After an error, only [`RunWriter::abort`] may be called.
+    /// [`Error::Full`] and [`Error::Io`] from the disk. After an error, only [`RunWriter::abort`] may be
+    /// called.
     pub(crate) fn finish(&mut self) -> Result<RunRecord> {
         if self.block_len > 0 {
             self.end_block();

@@ -11,8 +11,8 @@ use crate::types::Value;
 /// Maximum number of blocks that an estimate samples.
 const SAMPLES: u64 = 64;
 
-/// Estimates the percentage of table and value bytes that a compaction at `revision` makes obsolete. Tombstones after revision `held_above`
-/// cannot be dropped yet, and count as live.
+/// Estimates the percentage of table and value bytes that a compaction at `revision` makes obsolete.
+/// Tombstones after revision `held_above` cannot be dropped yet, and count as live.
 pub(crate) fn dead_percent(view: &View, revision: i64, held_above: i64) -> Result<u64> {
     let blocks = view.tables.iter().flat_map(|table| {
         let index = table.index();
@@ -31,8 +31,8 @@ pub(crate) fn dead_percent(view: &View, revision: i64, held_above: i64) -> Resul
     Ok(sum / SAMPLES)
 }
 
-/// Whether a sample of `table` has a tombstone at or below `revision` that shadows no version. Merges keep such tombstones for open
-/// transactions.
+/// Whether a sample of `table` has a tombstone at or below `revision` that shadows no version. Merges keep
+/// such tombstones for open transactions.
 pub(crate) fn has_leftover_tombstones(table: &Table, revision: i64) -> Result<bool> {
     let (index, mut interval) = (table.index(), Interval::default());
     let may_have = |at: &usize| {

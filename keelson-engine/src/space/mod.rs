@@ -27,12 +27,13 @@ const SEGMENT_LIVE_MAX: (u64, u64) = (3, 4);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Occupied {
     pub(crate) file: FileId,
-    /// The file's size, bytes. For a run only the values count: a rewritten run has a header and a footer too, so counting those would
-    /// rewrite a tiny run endlessly.
+    /// The file's size, bytes. For a run only the values count: a rewritten run has a header and a footer
+    /// too, so counting those would rewrite a tiny run endlessly.
     pub(crate) bytes: u64,
     /// Bytes of the file's values that the index still points to.
     pub(crate) live: u64,
-    /// The file's age, as the number of newer files. Old files change least, so emptying them has a lasting benefit.
+    /// The file's age, as the number of newer files. Old files change least, so emptying them has a lasting
+    /// benefit.
     pub(crate) age: u64,
 }
 
@@ -41,18 +42,20 @@ pub(crate) struct Occupied {
 pub(crate) struct Bounds {
     /// Bytes above the target that are not worth reclaiming; `None` to reclaim everything possible.
     pub(crate) slack: Option<u64>,
-    /// Maximum bytes of values to move, since they are written before any space is freed. At least one file is always allowed.
+    /// Maximum bytes of values to move, since they are written before any space is freed. At least one file
+    /// is always allowed.
     pub(crate) moved_max: u64,
     /// Size of a full run, bytes. Files under half this size are combined once there are too many files.
     pub(crate) run_bytes: u64,
-    /// Number of tables that point to values. Merging short files can yield one run per table, because each table is rewritten separately.
+    /// Number of tables that point to values. Merging short files can yield one run per table, because each
+    /// table is rewritten separately.
     pub(crate) tables: u64,
     /// Whether the store is idle. Runs are then garbage-collected at the same live fraction as segments.
     pub(crate) is_idle: bool,
 }
 
-/// Chooses the value files to garbage-collect now, if any. Ranks them by cost and benefit, as log-structured file systems do (Rosenblum and
-/// Ousterhout, 1992): dead share times age, per byte to move.
+/// Chooses the value files to garbage-collect now, if any. Ranks them by cost and benefit, as log-structured
+/// file systems do (Rosenblum and Ousterhout, 1992): dead share times age, per byte to move.
 pub(crate) fn victims(files: &[Occupied], bounds: Bounds) -> BTreeSet<FileId> {
     let live: u64 = files.iter().map(|file| file.live).sum();
     let mut taken: u64 = files.iter().map(|file| file.bytes).sum();
@@ -84,8 +87,8 @@ pub(crate) fn victims(files: &[Occupied], bounds: Bounds) -> BTreeSet<FileId> {
     if chosen.is_empty() { short_files(runs, bounds) } else { chosen }
 }
 
-/// Chooses files under half the size of a full run to combine, smallest first. Chooses none unless there are more than twice as many files
-/// as merging would leave, plus `SHORT_FILES_MAX`.
+/// Chooses files under half the size of a full run to combine, smallest first. Chooses none unless there are
+/// more than twice as many files as merging would leave, plus `SHORT_FILES_MAX`.
 fn short_files(files: Vec<&Occupied>, bounds: Bounds) -> BTreeSet<FileId> {
     let bytes: u64 = files.iter().map(|file| file.bytes).sum();
     let enough = 2 * (bytes / bounds.run_bytes.max(1) + bounds.tables) + SHORT_FILES_MAX;

@@ -1,9 +1,11 @@
-//! Selects small tables to merge. Frequent flushes of ascending keys yield tables that overlap no other, so no other merge rewrites them.
+//! Selects small tables to merge. Frequent flushes of ascending keys yield tables that overlap no other, so
+//! no other merge rewrites them.
 
 use crate::table::choice::Job;
 use crate::table::levels::{BOTTOM, Levels};
 
-/// Minimum number of adjacent small tables that are worth a merge. Together they must fill at most half a table.
+/// Minimum number of adjacent small tables that are worth a merge. Together they must fill at most half a
+/// table.
 const ADJACENT_MIN: usize = 8;
 
 /// A merge of adjacent small tables within their level, if one is due.

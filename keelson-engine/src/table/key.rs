@@ -1,7 +1,7 @@
 //! Key comparisons that avoid misses of the CPU's cache.
 //!
-//! Reading a key through a pointer usually misses the cache. So short keys are stored in place, and a search first
-//! compares *heads*: eight bytes of each key, as a number.
+//! Reading a key through a pointer usually misses the cache. So short keys are stored in place, and a search
+//! first compares *heads*: eight bytes of each key, as a number.
 
 use std::ops::Range;
 
@@ -36,8 +36,9 @@ pub(crate) fn common(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// Narrows a search for `key` among sorted keys to the positions that need a full comparison: earlier keys are smaller, and later keys are
-/// greater. All keys start with `prefix`, and `heads` has the next eight bytes of each.
+/// Narrows a search for `key` among sorted keys to the positions that need a full comparison: earlier keys
+/// are smaller, and later keys are greater. All keys start with `prefix`, and `heads` has the next eight
+/// bytes of each.
 #[inline]
 pub(crate) fn candidates(prefix: &[u8], heads: &[u64], key: &[u8]) -> Range<usize> {
     let shared = common(prefix, key);

@@ -79,8 +79,8 @@ impl Levels {
         }))
     }
 
-    /// For each of the sorted `keys`, whether the filter of any table admits it. For many keys this is faster than one lookup after the
-    /// other, because the cache misses overlap.
+    /// For each of the sorted `keys`, whether the filter of any table admits it. For many keys this is faster
+    /// than one lookup after the other, because the cache misses overlap.
     pub(crate) fn may_contain(&self, keys: &[(Space, &Bytes)]) -> Vec<bool> {
         let hashes: Vec<u64> = keys.iter().map(|(space, key)| hash(*space, key)).collect();
         let mut admitted = vec![false; keys.len()];

@@ -1,7 +1,7 @@
 //! Merges the visible versions of several sources into one scan.
 //!
-//! Sources are cut by time, so a key gets the version of the newest source that has it. A source advances only
-//! when the scan needs another key.
+//! Sources are cut by time, so a key gets the version of the newest source that has it. A source advances
+//! only when the scan needs another key.
 
 use std::cmp::Ordering;
 
@@ -91,8 +91,8 @@ impl MergedVisible {
         Ok(())
     }
 
-    /// Orders sources by their next key. On equal keys, sources that have not found a visible version yet come first, then the rest from
-    /// newest to oldest.
+    /// Orders sources by their next key. On equal keys, sources that have not found a visible version yet
+    /// come first, then the rest from newest to oldest.
     #[inline]
     fn order(&self, a: Queued, b: Queued) -> Ordering {
         a.head.cmp(&b.head).then_with(|| {

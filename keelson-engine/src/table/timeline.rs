@@ -6,8 +6,8 @@
 //! totals as they were before it, and goes on with the changes that follow. So the weight of any sequence of
 //! adjacent blocks at any revision costs one read, and a pass over one slice at most.
 //!
-//! Only creations and deletions above the table's compaction revision are recorded, at about five bytes each. A
-//! table without any has no timeline.
+//! Only creations and deletions above the table's compaction revision are recorded, at about five bytes each.
+//! A table without any has no timeline.
 //!
 //! LAYOUT of a slice (`varint` is LEB128, `zigzag` a varint of the zig-zag form)
 //! ```text
@@ -25,8 +25,8 @@ use bytes::BufMut;
 use crate::batch::{put_varint, zigzag};
 use crate::encoding::fields::{Fields, Reason};
 
-/// Number of changes that a timeline slice holds per block of the table. The slice's 4-byte total for each block then costs two bytes per
-/// change.
+/// Number of changes that a timeline slice holds per block of the table. The slice's 4-byte total for each
+/// block then costs two bytes per change.
 const CHANGES_PER_BLOCK: usize = 2;
 /// Minimum changes per slice, so that a small table has few slices. Lower in tests, to produce many.
 const CHANGES_MIN: usize = if cfg!(test) { 4 } else { 1024 };
@@ -67,7 +67,8 @@ impl Builder {
         }
     }
 
-    /// Returns the encoded timeline slices, each with the revision of its first change. Leaves the builder empty.
+    /// Returns the encoded timeline slices, each with the revision of its first change. Leaves the builder
+    /// empty.
     pub(super) fn finish(&mut self) -> impl Iterator<Item = (i64, Vec<u8>)> + use<> {
         let (mut weights, mut changes) = (std::mem::take(&mut self.base), std::mem::take(&mut self.changes));
         // The sort is stable, so the changes of one revision stay in block order.
@@ -85,8 +86,9 @@ impl Builder {
     }
 }
 
-/// The net change in key count (weight) in `blocks` up to revision `main`, in a table with `n_blocks` blocks. `slice` starts at revision
-/// `first`. It must be the last slice that starts at or below `main`, or the table's first slice if none does.
+/// The net change in key count (weight) in `blocks` up to revision `main`, in a table with `n_blocks` blocks.
+/// `slice` starts at revision `first`. It must be the last slice that starts at or below `main`, or the
+/// table's first slice if none does.
 pub(super) fn weight(
     (first, slice): (i64, &[u8]),
     n_blocks: usize,
@@ -119,7 +121,8 @@ pub(super) fn weight(
     Ok(sum)
 }
 
-/// Encodes a timeline slice. `weights` has each block's weight before the slice, and is updated with the slice's `changes`.
+/// Encodes a timeline slice. `weights` has each block's weight before the slice, and is updated with the
+/// slice's `changes`.
 fn encode(weights: &mut [i32], changes: &[Change]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(TOTAL_BYTES * (weights.len() + changes.len()));
     let mut total = 0;

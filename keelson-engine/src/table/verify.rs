@@ -8,7 +8,8 @@ use super::reader::Table;
 use super::timeline;
 use crate::error::{Error, Result};
 
-/// An incremental verification of a table's blocks and timeline. The file's other sections were verified when the table was opened.
+/// An incremental verification of a table's blocks and timeline. The file's other sections were verified when
+/// the table was opened.
 #[derive(Debug)]
 pub(crate) struct Verification {
     table: Arc<Table>,

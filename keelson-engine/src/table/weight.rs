@@ -13,8 +13,8 @@ use crate::error::Result;
 use crate::types::Space;
 
 impl Table {
-    /// The net change in the key count of `range` (the sum of weights) from this table's versions at or below revision `main`. `main` must
-    /// not be below the table's compaction revision.
+    /// The net change in the key count of `range` (the sum of weights) from this table's versions at or below
+    /// revision `main`. `main` must not be below the table's compaction revision.
     ///
     /// # Errors
     /// As [`Table::block`].
@@ -28,8 +28,8 @@ impl Table {
         Ok(self.weight_of_blocks(from..to, main)? - before_start + before_end)
     }
 
-    /// Locates the first entry at or after `key`, or the end of the key space if `key` is `None`. Returns the index of its block, and the
-    /// sum of the weights of that block's earlier entries at revision `main`.
+    /// Locates the first entry at or after `key`, or the end of the key space if `key` is `None`. Returns the
+    /// index of its block, and the sum of the weights of that block's earlier entries at revision `main`.
     fn bound(&self, space: Space, key: Option<&[u8]>, main: i64) -> Result<(usize, i64)> {
         let (footer, blocks) = (self.footer(), &self.index().blocks);
         let is_below =

@@ -48,7 +48,8 @@ pub struct Parsed {
     pub issuer: Name,
     /// The name of the entity that the certificate identifies.
     pub subject: Name,
-    /// The first second of the certificate's validity, since the epoch. Both ends of the period are inclusive.
+    /// The first second of the certificate's validity, since the epoch. Both ends of the period are
+    /// inclusive.
     pub(super) not_before: i64,
     /// The last second of the certificate's validity, since the epoch.
     pub not_after: i64,
@@ -82,7 +83,8 @@ pub struct AltNames {
     pub(super) uris: Vec<String>,
 }
 
-/// A certificate's extensions other than its subject alternative names. The default describes a certificate without extensions.
+/// A certificate's extensions other than its subject alternative names. The default describes a certificate
+/// without extensions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Extensions {
     /// The CA flag of the basic constraints extension; `None` if that extension is absent.
@@ -318,8 +320,8 @@ fn check_encoding(bytes: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// Whether an extension has the tags that Go expects; x509-parser skips what it does not expect. `number` is the last arc of its
-/// identifier.
+/// Whether an extension has the tags that Go expects; x509-parser skips what it does not expect. `number` is
+/// the last arc of its identifier.
 fn has_expected_shape(number: u8, value: &[u8]) -> Option<bool> {
     type Fields<'a> = &'a [(u8, &'a [u8])];
     let each = |is_expected: fn(Fields<'_>) -> bool| {

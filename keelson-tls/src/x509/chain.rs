@@ -52,8 +52,8 @@ impl Roots {
         self.certificates.is_empty()
     }
 
-    /// The CA names for a certificate request, by which a client chooses its certificate. Empty, which allows any CA, if they do not fit in
-    /// the request.
+    /// The CA names for a certificate request, by which a client chooses its certificate. Empty, which allows
+    /// any CA, if they do not fit in the request.
     pub fn hints(&self) -> Vec<DistinguishedName> {
         let subjects = self.certificates.iter().map(|root| &root.subject.der);
         if subjects.clone().map(|subject| subject.len() + 2).sum::<usize>() > HINT_BYTES_MAX {
@@ -100,8 +100,8 @@ impl Roots {
         self.find_path(&copies, usage, now)
     }
 
-    /// Succeeds if some path from the leaf to a root passes both webpki and [`check_path`]. `copies` has the normalized certificates, leaf
-    /// first.
+    /// Succeeds if some path from the leaf to a root passes both webpki and [`check_path`]. `copies` has the
+    /// normalized certificates, leaf first.
     fn find_path(&self, copies: &[Normalized<'_>], usage: Usage, now: UnixTime) -> Result<(), Rejection> {
         let rejection = Mutex::new(None);
         let verifiers = KeyType::ALL.map(|key_type| Verifier { key_type, copies, rejection: &rejection });
@@ -211,7 +211,8 @@ fn not_a_ca(issuer: &str) -> Rejection {
 }
 
 fn wrong_host(leaf: &Parsed, host: &ServerName<'_>) -> Rejection {
-    /// Maximum number of names in an error message, since the remote side controls how many its certificate has.
+    /// Maximum number of names in an error message, since the remote side controls how many its certificate
+    /// has.
     const NAMES_MAX: usize = 20;
     let ips = leaf.names.ips.iter().map(ToString::to_string);
     let names: Vec<String> = leaf

@@ -36,7 +36,8 @@ impl Constraints {
         self.permitted.iter().chain(&self.excluded).any(|(tag, _)| !matches!(*tag, DNS | EMAIL | IP | URI))
     }
 
-    /// Encodes a name constraints extension with only the constraints that webpki checks: DNS names and IP addresses.
+    /// Encodes a name constraints extension with only the constraints that webpki checks: DNS names and IP
+    /// addresses.
     pub(super) fn for_webpki(&self) -> Vec<u8> {
         let list = |tag, subtrees: &[Subtree]| {
             let kept = subtrees.iter().filter(|(tag, _)| matches!(*tag, DNS | IP));
@@ -47,7 +48,8 @@ impl Constraints {
         der::write(SEQUENCE, &[&list(0xa0, &self.permitted), &list(0xa1, &self.excluded)])
     }
 
-    /// Checks the names of a certificate below the CA against the rules that webpki omits, mainly the email and URI constraints.
+    /// Checks the names of a certificate below the CA against the rules that webpki omits, mainly the email
+    /// and URI constraints.
     ///
     /// # Errors
     /// The name that is not permitted.
@@ -78,8 +80,8 @@ impl Constraints {
         Ok(())
     }
 
-    /// Whether the constraints allow a name of type `tag` in `domain`. `is_same` compares the name with a constraint that is a full email
-    /// address.
+    /// Whether the constraints allow a name of type `tag` in `domain`. `is_same` compares the name with a
+    /// constraint that is a full email address.
     fn allows(&self, tag: u8, domain: &str, is_same: impl Fn((&str, &str)) -> bool) -> bool {
         let covers = |subtree: &str| match syntax::mailbox(subtree).filter(|_| tag == EMAIL) {
             Some(mailbox) => is_same(mailbox),
@@ -102,7 +104,8 @@ fn of_form(subtrees: &[Subtree], form: u8) -> impl Iterator<Item = &str> {
     values.map(|(_, value)| str::from_utf8(value).expect("checked when it was parsed"))
 }
 
-/// Whether `domain` matches the constraint `subtree`. `a.b` covers itself and what is below it, `.a.b` only what is below it.
+/// Whether `domain` matches the constraint `subtree`. `a.b` covers itself and what is below it, `.a.b` only
+/// what is below it.
 fn is_within(domain: &str, subtree: &str) -> bool {
     let (domain, subtree) = (domain.to_ascii_lowercase(), subtree.to_ascii_lowercase());
     let Some(before) = domain.strip_suffix(&subtree) else { return false };

@@ -51,7 +51,8 @@ pub(super) fn sequence(bytes: &[u8]) -> Option<Vec<(u8, &[u8])>> {
     }
 }
 
-/// Whether `bytes` is valid DER at every level. Context-specific primitives are valid only if `has_implicit_tags`.
+/// Whether `bytes` is valid DER at every level. Context-specific primitives are valid only if
+/// `has_implicit_tags`.
 pub(super) fn is_valid(bytes: &[u8], has_implicit_tags: bool) -> bool {
     fn walk(bytes: &[u8], has_implicit_tags: bool, depth: usize) -> bool {
         let Some(found) = elements(bytes).filter(|_| depth < DEPTH_MAX) else { return false };

@@ -34,7 +34,8 @@ pub(super) struct Normalized<'a> {
 }
 
 impl<'a> Normalized<'a> {
-    /// Builds the normalized copy of `original`. `position` is its index in the presented chain; the leaf is at 0.
+    /// Builds the normalized copy of `original`. `position` is its index in the presented chain; the leaf is
+    /// at 0.
     pub(super) fn new(original: &'a Parsed, position: usize) -> Normalized<'a> {
         let algorithm = der::write(SEQUENCE, &[PLACEHOLDER.as_ref()]);
         let signed = der::write(
@@ -55,7 +56,8 @@ impl<'a> Normalized<'a> {
     }
 }
 
-/// webpki's signature verifier for one key type. It verifies the original certificate's signature in place of the normalized copy's.
+/// webpki's signature verifier for one key type. It verifies the original certificate's signature in place of
+/// the normalized copy's.
 pub(super) struct Verifier<'a> {
     pub(super) key_type: KeyType,
     pub(super) copies: &'a [Normalized<'a>],
@@ -125,8 +127,8 @@ fn extensions(original: &Parsed, is_leaf: bool) -> Vec<u8> {
     all
 }
 
-/// Encodes Unix seconds as a GeneralizedTime. Clamps them, since webpki supports no time before 1970, and jiff none on
-/// the last day of 9999.
+/// Encodes Unix seconds as a GeneralizedTime. Clamps them, since webpki supports no time before 1970, and
+/// jiff none on the last day of 9999.
 fn time(seconds: i64) -> Vec<u8> {
     let time = jiff::Timestamp::from_second(seconds.max(0)).unwrap_or(jiff::Timestamp::MAX);
     der::write(GENERALIZED_TIME, &[time.strftime("%Y%m%d%H%M%SZ").to_string().as_bytes()])

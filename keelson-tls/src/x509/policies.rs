@@ -17,15 +17,15 @@ pub(super) struct Policies {
     pub(super) asserted: BTreeSet<Policy>,
     /// Policy mappings, from the issuer's policy to the subject's.
     pub(super) mappings: Vec<(Policy, Policy)>,
-    /// The number of certificates that may follow before `requireExplicitPolicy` applies. `inhibit_mapping` and `inhibit_any` are counted
-    /// in the same way.
+    /// The number of certificates that may follow before `requireExplicitPolicy` applies. `inhibit_mapping`
+    /// and `inhibit_any` are counted in the same way.
     pub(super) require_explicit: Option<u32>,
     pub(super) inhibit_mapping: Option<u32>,
     pub(super) inhibit_any: Option<u32>,
 }
 
-/// Whether a certification path passes policy validation. `intermediates` run from the root's child towards the leaf, each with a flag for
-/// whether it is self-issued.
+/// Whether a certification path passes policy validation. `intermediates` run from the root's child towards
+/// the leaf, each with a flag for whether it is self-issued.
 pub(super) fn are_valid<'a>(
     intermediates: impl Iterator<Item = (&'a Policies, bool)>,
     leaf: &'a Policies,
@@ -55,8 +55,8 @@ pub(super) fn are_valid<'a>(
 }
 
 impl Policies {
-    /// The policies that remain valid after this certificate: those that it asserts and `expected` permits. With `allows_any`, asserting
-    /// `anyPolicy` keeps all of `expected`.
+    /// The policies that remain valid after this certificate: those that it asserts and `expected` permits.
+    /// With `allows_any`, asserting `anyPolicy` keeps all of `expected`.
     fn valid<'a>(&'a self, expected: &BTreeSet<&'a [u8]>, allows_any: bool) -> BTreeSet<&'a [u8]> {
         let named = self.asserted.iter().map(Vec::as_slice).filter(|policy| *policy != ANY);
         let mut valid: BTreeSet<_> =

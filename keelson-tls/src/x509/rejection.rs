@@ -26,7 +26,8 @@ impl Rejection {
         Rejection::new(format!("tls: failed to verify certificate: x509: {reason}"), remedy)
     }
 
-    /// A rejection because no trusted CA issued the certificate. `detail` says why a candidate issuer was not accepted.
+    /// A rejection because no trusted CA issued the certificate. `detail` says why a candidate issuer was not
+    /// accepted.
     pub(super) fn unknown_authority(detail: Option<String>, remedy: &'static str) -> Rejection {
         let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
         Rejection::x509(format!("certificate signed by unknown authority{detail}"), remedy)

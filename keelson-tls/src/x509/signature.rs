@@ -1,5 +1,6 @@
-//! Parses public keys, and verifies signatures with the algorithms that Go accepts: RSA (PKCS #1 v1.5 and PSS), ECDSA on the four
-//! NIST curves, each with SHA-256, SHA-384 or SHA-512, and Ed25519. SHA-1 and MD5 are rejected.
+//! Parses public keys, and verifies signatures with the algorithms that Go accepts: RSA (PKCS #1 v1.5 and
+//! PSS), ECDSA on the four NIST curves, each with SHA-256, SHA-384 or SHA-512, and Ed25519. SHA-1 and MD5 are
+//! rejected.
 //!
 //! ring verifies the combinations that it has, RustCrypto the rest.
 
@@ -28,7 +29,8 @@ pub const SCHEMES: [SignatureScheme; 10] = [
     SignatureScheme::RSA_PKCS1_SHA512,
 ];
 
-/// Supported RSA key sizes for signature verification, bits. Go has the same minimum; only a root may exceed 8192 bits.
+/// Supported RSA key sizes for signature verification, bits. Go has the same minimum; only a root may exceed
+/// 8192 bits.
 const RSA_BITS: RangeInclusive<usize> = 1024..=16384;
 /// Smallest RSA key that is not weak.
 const RSA_STRONG_BITS: usize = 2048;
@@ -168,8 +170,8 @@ impl PublicKey {
         Some(format!("its RSA key has {bits} bits, fewer than {RSA_STRONG_BITS}"))
     }
 
-    /// Whether `signature` is a valid handshake signature of `message` under this key. TLS 1.3 has no PKCS #1 v1.5, and ties each scheme to
-    /// one curve.
+    /// Whether `signature` is a valid handshake signature of `message` under this key. TLS 1.3 has no PKCS #1
+    /// v1.5, and ties each scheme to one curve.
     pub fn verify_handshake(
         &self,
         scheme: SignatureScheme,

@@ -1,6 +1,7 @@
 //! Parses and validates the names in certificates: subject attributes, host names, URIs and email addresses.
 
-/// The text of an attribute in a subject or issuer. `None` if its type is not a string that Go reads, or it is invalid.
+/// The text of an attribute in a subject or issuer. `None` if its type is not a string that Go reads, or it
+/// is invalid.
 pub(super) fn text(tag: u8, bytes: &[u8]) -> Option<String> {
     let is_printable = |byte: &u8| byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(byte);
     let latin1 = || bytes.iter().copied().map(char::from).collect();

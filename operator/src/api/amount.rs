@@ -127,7 +127,8 @@ impl Share {
         }
     }
 
-    /// This share of `total`, rounded down. A nonzero percentage yields at least 1, since small pools could otherwise never be drained.
+    /// This share of `total`, rounded down. A nonzero percentage yields at least 1, since small pools could
+    /// otherwise never be drained.
     #[must_use]
     pub fn at_least_one(self, total: u32) -> u32 {
         match self {

@@ -28,12 +28,12 @@ pub use policy::{
 };
 pub use selector::{Expression, Labels, Relation, Selector};
 
-/// Node annotation with the time at which its drain is due, as `TIME` or `TIME/BOOT`: an RFC 3339 time, and a prefix of the boot ID to
-/// which it applies. Users may set it.
+/// Node annotation with the time at which its drain is due, as `TIME` or `TIME/BOOT`: an RFC 3339 time, and a
+/// prefix of the boot ID to which it applies. Users may set it.
 pub const EXPIRES_AT: &str = "ops.keelson.dev/expires-at";
 
-/// Node annotation with the start of the node's age, as `TIME/BOOT`. Set if the node was restarted during a drain, or came back as a new
-/// machine under its old name.
+/// Node annotation with the start of the node's age, as `TIME/BOOT`. Set if the node was restarted during a
+/// drain, or came back as a new machine under its old name.
 pub const SINCE: &str = "ops.keelson.dev/since";
 
 /// Opt-out annotation. If it is `true`, a pod must not be evicted, and policies must not drain a node.

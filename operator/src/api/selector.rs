@@ -58,8 +58,8 @@ impl Selector {
             && self.match_expressions.iter().all(|expression| expression.holds(labels))
     }
 
-    /// Whether a node with these labels is selected. A control plane node is selected only if the selector names its label: it runs static
-    /// pods, none of which would block the termination of its machine.
+    /// Whether a node with these labels is selected. A control plane node is selected only if the selector
+    /// names its label: it runs static pods, none of which would block the termination of its machine.
     #[must_use]
     pub fn means_node(&self, labels: &Labels) -> bool {
         let asks_for = |key| {
@@ -82,7 +82,8 @@ impl Expression {
     }
 }
 
-/// Converts a Kubernetes label selector. A requirement with an unknown operator, which the API server would reject, matches nothing.
+/// Converts a Kubernetes label selector. A requirement with an unknown operator, which the API server would
+/// reject, matches nothing.
 impl From<LabelSelector> for Selector {
     fn from(given: LabelSelector) -> Self {
         let match_expressions = given.match_expressions.unwrap_or_default().into_iter().map(|requirement| {

@@ -34,7 +34,8 @@ const IS_SAFE_TO_EVICT: &str = "hint:safe-to-evict";
 const TOLERATES_CORDON: &str = "hint:tolerates-cordon";
 
 impl Pod {
-    /// Adds the eviction hints from the pod's annotations and tolerations. `started` is the pod's `status.startTime`.
+    /// Adds the eviction hints from the pod's annotations and tolerations. `started` is the pod's
+    /// `status.startTime`.
     pub(super) fn with_hints(
         mut self,
         annotations: &Labels,

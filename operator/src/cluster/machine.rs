@@ -15,11 +15,13 @@ pub(crate) const MACHINE: &str = "ops.keelson.dev/machine";
 /// The key of `status.nodeInfo.systemUUID` in [`Node::annotations`]. Kubernetes rejects keys with a colon.
 pub(super) const SYSTEM_UUID: &str = "hint:system-uuid";
 
-/// Node annotation with the GKE instance ID. Compute Engine's provider ID has only the instance's name, which a recreated instance keeps.
+/// Node annotation with the GKE instance ID. Compute Engine's provider ID has only the instance's name, which
+/// a recreated instance keeps.
 const GKE_INSTANCE_ID: &str = "container.googleapis.com/instance_id";
 
 impl Node {
-    /// The system UUID, GKE instance ID and provider ID, comma-separated. Each is empty until the node reports it.
+    /// The system UUID, GKE instance ID and provider ID, comma-separated. Each is empty until the node
+    /// reports it.
     pub(crate) fn machine_ids(&self) -> String {
         let [uuid, instance] =
             [SYSTEM_UUID, GKE_INSTANCE_ID].map(|key| self.annotations.get(key).map_or("", String::as_str));
@@ -35,8 +37,8 @@ impl Node {
         })
     }
 
-    /// The time from which the machine's age counts: [`SINCE`], or else the node's creation. `None` if the node has a new machine whose
-    /// start is not recorded yet.
+    /// The time from which the machine's age counts: [`SINCE`], or else the node's creation. `None` if the
+    /// node has a new machine whose start is not recorded yet.
     pub(crate) fn started(&self) -> Option<Timestamp> {
         let recorded = self.annotations.get(SINCE).and_then(|since| since.split('/').next()?.parse().ok());
         recorded.max(self.created).filter(|_| !self.has_new_machine())

@@ -12,10 +12,12 @@ use crate::api::{Cause, CauseKind, DO_NOT_DISRUPT};
 pub(crate) const EXCLUDE_FROM_LOAD_BALANCERS: &str =
     "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// Prefix of the value that the operator gives the `EXCLUDE_FROM_LOAD_BALANCERS` label. The Unix time of the exclusion follows it.
+/// Prefix of the value that the operator gives the `EXCLUDE_FROM_LOAD_BALANCERS` label. The Unix time of the
+/// exclusion follows it.
 pub(crate) const EXCLUDED_BY_US: &str = "keelson-operator-";
 
-/// Annotation that lists, comma-separated, the drain-requesting taints that a node kept across a restart. They refer to the previous boot.
+/// Annotation that lists, comma-separated, the drain-requesting taints that a node kept across a restart.
+/// They refer to the previous boot.
 pub(crate) const STALE_NOTICES: &str = "ops.keelson.dev/stale-notices";
 
 const GKE_TERMINATION: &str = "cloud.google.com/impending-node-termination";
@@ -30,7 +32,8 @@ pub(crate) struct Notice {
     pub(crate) kind: CauseKind,
     /// Seconds from the taint to the machine's termination, if known.
     pub(crate) seconds: Option<i64>,
-    /// Whether the provider must not terminate the machine, because it will return from maintenance or a lifecycle hook will terminate it.
+    /// Whether the provider must not terminate the machine, because it will return from maintenance or a
+    /// lifecycle hook will terminate it.
     pub(crate) keeps_machine: bool,
 }
 
@@ -78,7 +81,8 @@ const CLAIMS: [&str; 7] = [
 /// Label that is `ONGOING` while GKE stops a node's workloads.
 const GKE_MAINTENANCE: &str = "cloud.google.com/active-node-maintenance";
 
-/// Taint that keeps new pods off a spot instance at elevated risk of interruption. No termination is scheduled.
+/// Taint that keeps new pods off a spot instance at elevated risk of interruption. No termination is
+/// scheduled.
 const REBALANCE: &str = "aws-node-termination-handler/rebalance-recommendation";
 
 /// Annotations that exempt a node from voluntary disruption, if `true`.

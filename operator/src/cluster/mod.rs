@@ -96,7 +96,8 @@ pub struct Pod {
     /// The pod's UID, which distinguishes pods that have the same name at different times.
     pub uid: String,
     pub created: Option<Timestamp>,
-    /// The pod's labels, plus internal hints under keys that begin with `hint:`, which no valid selector matches.
+    /// The pod's labels, plus internal hints under keys that begin with `hint:`, which no valid selector
+    /// matches.
     pub labels: Labels,
     /// The pod's node; `None` until it is scheduled.
     pub node: Option<String>,
@@ -151,7 +152,8 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Whether it is a DaemonSet. Its pods are never evicted, since they would be recreated on the same node at once.
+    /// Whether it is a DaemonSet. Its pods are never evicted, since they would be recreated on the same node
+    /// at once.
     #[must_use]
     pub fn is_daemon_set(&self) -> bool {
         self.kind == "DaemonSet" && self.api_version == "apps/v1"

@@ -20,13 +20,14 @@ fn created(meta: &ObjectMeta) -> Option<Timestamp> {
     meta.creation_timestamp.as_ref().map(|Time(at)| *at)
 }
 
-/// Moves the namespace out of `meta`. Returns `default` if there is none: a manifest may leave the namespace to be chosen when it is
-/// applied.
+/// Moves the namespace out of `meta`. Returns `default` if there is none: a manifest may leave the namespace
+/// to be chosen when it is applied.
 fn namespace(meta: &mut ObjectMeta) -> String {
     meta.namespace.take().unwrap_or_else(|| "default".to_owned())
 }
 
-/// Converts an optional count, with `unless_given` as the default. A negative one, which the API server never admits, becomes 0.
+/// Converts an optional count, with `unless_given` as the default. A negative one, which the API server never
+/// admits, becomes 0.
 fn count(number: Option<i32>, unless_given: u32) -> u32 {
     number.map_or(unless_given, |number| u32::try_from(number).unwrap_or(0))
 }
@@ -132,8 +133,8 @@ impl From<VolumeAttachment> for Attachment {
     }
 }
 
-/// Parses a PDB's `minAvailable` or `maxUnavailable`. A value that the API server would reject yields `unreadable`, which should be the
-/// strictest limit, so that nothing is evicted by mistake.
+/// Parses a PDB's `minAvailable` or `maxUnavailable`. A value that the API server would reject yields
+/// `unreadable`, which should be the strictest limit, so that nothing is evicted by mistake.
 fn share(given: IntOrString, unreadable: Share) -> Share {
     match given {
         IntOrString::Int(number) => u32::try_from(number).map_or(unreadable, Share::Count),

@@ -21,7 +21,8 @@ pub(crate) struct Placement {
     tolerations: Vec<Toleration>,
 }
 
-/// Stores a pod's scheduling constraints in its `PLACEMENT` hint label, if the pod is a replica of the operator.
+/// Stores a pod's scheduling constraints in its `PLACEMENT` hint label, if the pod is a replica of the
+/// operator.
 pub(super) fn with_hint(mut labels: Labels, spec: &PodSpec) -> Labels {
     if labels.get("app.kubernetes.io/name").is_some_and(|name| name == "keelson-operator") {
         let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
@@ -67,7 +68,8 @@ pub(super) fn tolerates(toleration: &Toleration, key: &str, value: &str, effect:
             || toleration.value.as_deref().unwrap_or_default() == value)
 }
 
-/// Whether `node` matches a node affinity term. An empty term matches no node. The only field that Kubernetes allows is `metadata.name`.
+/// Whether `node` matches a node affinity term. An empty term matches no node. The only field that Kubernetes
+/// allows is `metadata.name`.
 fn matches(term: &NodeSelectorTerm, node: &Node) -> bool {
     let labels = term.match_expressions.iter().flatten().map(|it| holds(it, node.labels.get(&it.key)));
     let fields = term.match_fields.iter().flatten().map(|it| holds(it, Some(&node.name)));

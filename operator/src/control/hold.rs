@@ -16,15 +16,15 @@ use crate::plan::Plan;
 use crate::steer::Change;
 
 impl Controller {
-    /// The time until the next check, if voluntary work is on hold because the API server's error budget is exhausted or the cache is
-    /// stale.
+    /// The time until the next check, if voluntary work is on hold because the API server's error budget is
+    /// exhausted or the cache is stale.
     pub(super) fn hold(&self) -> Option<Duration> {
         let pause = self.errors.borrow_mut().pause(&Scope::ApiServer, Instant::now());
         pause.or(self.store.stale().map(|_| PAUSE))
     }
 
-    /// Lists the objects again, and checks that the API server still has exactly those that a plan was based on. A stalled watch is not
-    /// detected at once, and a user who pauses a policy expects no further drain.
+    /// Lists the objects again, and checks that the API server still has exactly those that a plan was based
+    /// on. A stalled watch is not detected at once, and a user who pauses a policy expects no further drain.
     pub(super) async fn confirm<T: Kept>(&self, planned: &[T]) -> Result<(), Trouble> {
         self.start_request(&Scope::ApiServer);
         // The watch reports unreadable objects.
@@ -40,8 +40,9 @@ impl Controller {
         }
     }
 
-    /// Whether `key` is reconciled even while voluntary work is on hold. That applies to involuntary drains, and to the cluster-wide
-    /// reconciliation, which detects termination notices and defers its non-urgent changes itself.
+    /// Whether `key` is reconciled even while voluntary work is on hold. That applies to involuntary drains,
+    /// and to the cluster-wide reconciliation, which detects termination notices and defers its non-urgent
+    /// changes itself.
     pub(super) fn has_deadline(&self, key: &Key) -> bool {
         let Key::Drain(name) = key else { return true };
         self.store
@@ -57,7 +58,8 @@ pub(super) fn is_involuntary(causes: &[Cause]) -> bool {
     causes.iter().any(|cause| cause.kind == CauseKind::Interruption || cause.gone_at.is_some())
 }
 
-/// Whether the change admits a drain that has reached its latest start time, or adds an involuntary cause to a drain.
+/// Whether the change admits a drain that has reached its latest start time, or adds an involuntary cause to
+/// a drain.
 pub(super) fn is_urgent(change: &Change, plan: &Plan) -> bool {
     match change {
         Change::Admit(admission) => plan
@@ -69,8 +71,8 @@ pub(super) fn is_urgent(change: &Change, plan: &Plan) -> bool {
     }
 }
 
-/// The maximum backoff after a failed request to the API server. It is short for work with a deadline, since a termination notice may give
-/// only 30 s.
+/// The maximum backoff after a failed request to the API server. It is short for work with a deadline, since
+/// a termination notice may give only 30 s.
 pub(super) fn retry_max(has_deadline: bool) -> Duration {
     if has_deadline { Duration::from_secs(2) } else { PAUSE }
 }

@@ -23,7 +23,8 @@ pub(super) trait Kept: Clone + PartialEq + 'static {
     fn keep(object: Self::Object) -> Result<Self, Box<Odd>>;
     /// Namespace and name.
     fn id(&self) -> (&str, &str);
-    /// The object's resource version, which grows with each change; 0 for kinds that the operator does not write.
+    /// The object's resource version, which grows with each change; 0 for kinds that the operator does not
+    /// write.
     fn version(&self) -> u64 {
         0
     }
@@ -45,8 +46,9 @@ pub(super) struct Odd {
     pub(super) reason: String,
 }
 
-/// One of the operator's custom resources, or the error from parsing it. Another version's CRD may have admitted content that this version
-/// does not know, and one such object must not hide all others of its kind.
+/// One of the operator's custom resources, or the error from parsing it. Another version's CRD may have
+/// admitted content that this version does not know, and one such object must not hide all others of its
+/// kind.
 #[derive(Debug, Clone)]
 pub(super) struct Given<K>(Result<K, Box<Odd>>);
 
@@ -91,7 +93,8 @@ impl<K: Resource<DynamicType = ()>> Resource for Given<K> {
     }
 }
 
-/// Parses a resource version. A non-numeric one, which only an unusual API server returns, counts as the newest.
+/// Parses a resource version. A non-numeric one, which only an unusual API server returns, counts as the
+/// newest.
 pub(super) fn number(version: &str) -> u64 {
     version.parse().unwrap_or(u64::MAX)
 }
@@ -139,8 +142,8 @@ impl Kept for Pod {
     fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
         &mut cluster.pods
     }
-    /// Keeps the cached deletion timestamp, since a deletion is final. An eviction sets a condition before it deletes the pod, and that
-    /// watch event can arrive after the eviction's response.
+    /// Keeps the cached deletion timestamp, since a deletion is final. An eviction sets a condition before it
+    /// deletes the pod, and that watch event can arrive after the eviction's response.
     fn inherit(&mut self, stored: &Self) {
         if self.uid == stored.uid {
             self.gone_by = self.gone_by.or(stored.gone_by);
@@ -165,7 +168,8 @@ impl Kept for Pdb {
     fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
         &mut cluster.pdbs
     }
-    /// Requeues the cluster-wide reconciliation and every drain that still has pods, since pods that this PDB blocked may be evictable now.
+    /// Requeues the cluster-wide reconciliation and every drain that still has pods, since pods that this PDB
+    /// blocked may be evictable now.
     fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
         let held = cluster.drains.iter().filter(|drain| {
             drain
@@ -229,8 +233,8 @@ kept_whole!(NodeMigration, migrations, |migration, cluster| {
 });
 kept_whole!(NodeDrain, drains, |drain, _| vec![Key::Drain(drain.name_any()), Key::All]);
 
-/// The keys to reconcile when a policy or migration changes. A spec edit also requeues the running drains, which read the spec; a status
-/// update does not.
+/// The keys to reconcile when a policy or migration changes. A spec edit also requeues the running drains,
+/// which read the spec; a status update does not.
 fn on_edit(metadata: &ObjectMeta, observed_generation: Option<i64>, cluster: &Cluster) -> Vec<Key> {
     let is_edited = metadata.generation != observed_generation;
     let running = cluster.drains.iter().filter(|drain| {

@@ -48,8 +48,8 @@ use crate::report::Report;
 use crate::steer::Limits;
 use store::Store;
 
-/// Maximum number of drains that are reconciled concurrently. A slow webhook or provider occupies one worker for each drain that it
-/// affects.
+/// Maximum number of drains that are reconciled concurrently. A slow webhook or provider occupies one worker
+/// for each drain that it affects.
 const WORKERS: usize = 64;
 
 /// Delay between a change and the cluster-wide reconciliation, so that several changes are batched.
@@ -58,7 +58,8 @@ const GATHER: Duration = Duration::from_secs(1);
 /// Maximum interval between cluster-wide reconciliations.
 const RESYNC: Duration = Duration::from_secs(300);
 
-/// A replica is unready once its cache of any resource kind has been stale this long. Recovery from a single failed watch takes less.
+/// A replica is unready once its cache of any resource kind has been stale this long. Recovery from a single
+/// failed watch takes less.
 const STALE_MAX: Duration = Duration::from_secs(10);
 
 /// A unit of work in the queue.
@@ -157,7 +158,8 @@ impl Controller {
         }
     }
 
-    /// Declares which providers are configured, so that a pool whose policy names another one is halted before any node is drained.
+    /// Declares which providers are configured, so that a pool whose policy names another one is halted
+    /// before any node is drained.
     #[must_use]
     pub fn with_provider_names(self, names: impl IntoIterator<Item = String>) -> Self {
         Self { provider_names: Some(names.into_iter().collect()), ..self }
@@ -199,8 +201,8 @@ impl Controller {
         })
     }
 
-    /// How long a reconciliation has been running without any worker making progress. Every request has a timeout, so this is normally
-    /// short.
+    /// How long a reconciliation has been running without any worker making progress. Every request has a
+    /// timeout, so this is normally short.
     pub fn stands_still(&self) -> Duration {
         self.queue.metrics().longest_running_processor.min(self.worked_at.get().elapsed())
     }
@@ -315,14 +317,16 @@ impl Controller {
         }
     }
 
-    /// The current time, truncated to seconds like the API server's times: a pod created after a lock must not look older than the lock.
+    /// The current time, truncated to seconds like the API server's times: a pod created after a lock must
+    /// not look older than the lock.
     fn now(&self) -> Timestamp {
         let seconds = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Floor);
         (self.clock)().round(seconds).expect("a second is a unit of time")
     }
 }
 
-/// A guard that marks a work queue key as done on drop, so that other workers can take the key if its worker is cancelled.
+/// A guard that marks a work queue key as done on drop, so that other workers can take the key if its worker
+/// is cancelled.
 struct Done<'a> {
     queue: &'a Queue<Key>,
     key: &'a Key,
@@ -334,7 +338,8 @@ impl Drop for Done<'_> {
     }
 }
 
-/// The delay until the next cluster-wide reconciliation. Never zero: a change stays due until it is written, which may fail or be skipped.
+/// The delay until the next cluster-wide reconciliation. Never zero: a change stays due until it is written,
+/// which may fail or be skipped.
 fn pause(look_again: Option<Timestamp>, now: Timestamp) -> Duration {
     until(look_again, now).unwrap_or(RESYNC).clamp(GATHER, RESYNC)
 }

@@ -24,7 +24,8 @@ use crate::steer::{Stepped, Wait, order};
 /// Maximum number of concurrent eviction and deletion requests per drain.
 const IN_FLIGHT: usize = 16;
 
-/// A draining node is excluded from load balancers this long before the provider terminates its machine, even if it still has pods.
+/// A draining node is excluded from load balancers this long before the provider terminates its machine, even
+/// if it still has pods.
 const ENDS_SOON: SignedDuration = SignedDuration::from_secs(120);
 
 /// A drain's current state and its next step.
@@ -124,7 +125,8 @@ impl Controller {
         if lacks(&order).is_some()
             || self.attempts.borrow().get(name).is_some_and(Attempts::has_provider_error)
         {
-            // The provider in the status may have been renamed since, or be the wrong one: the policy has the current name.
+            // The provider in the status may have been renamed since, or be the wrong one: the policy has the
+            // current name.
             let status = drain.status.clone().map(|status| NodeDrainStatus { provider: None, ..status });
             let current = self::order(&NodeDrain { status, ..drain.clone() }, &cluster, self.limits, now);
             if current.machine_ends != MachineEnds::ByHand {
@@ -220,7 +222,8 @@ impl Controller {
         let Some(action) =
             step.actions.iter().find(|action| !matches!(action, Action::Evict(_) | Action::Delete(..)))
         else {
-            // Not at the lock already: with `externalTrafficPolicy: Local` that would cut off pods that still serve.
+            // Not at the lock already: with `externalTrafficPolicy: Local` that would cut off pods that still
+            // serve.
             let (phase, now) = (step.progress.phase, self.now());
             let ends_soon = phase == Phase::Draining
                 && order.gone_at.is_some_and(|at| at.duration_since(now) <= ENDS_SOON);

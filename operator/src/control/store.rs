@@ -88,8 +88,8 @@ impl Store {
         of_objects.max(self.kind::<T, _>(|kind| kind.version)).unwrap_or(0)
     }
 
-    /// Replaces a kind's cached objects with a list response. `known` is [`Self::newest`] from before the request; an older list means that
-    /// the cluster was restored from a backup.
+    /// Replaces a kind's cached objects with a list response. `known` is [`Self::newest`] from before the
+    /// request; an older list means that the cluster was restored from a backup.
     pub(super) fn replace<T: Kept>(&self, list: Listed<T>, known: u64) -> Vec<Key> {
         let (mut objects, version) = (list.objects, number(&list.version));
         let is_restored = version < known;
@@ -128,7 +128,8 @@ impl Store {
         self.put_at(new.version(), new)
     }
 
-    /// Caches an object's state at resource version `version`, unless the cache already covers that version. Returns the keys to reconcile.
+    /// Caches an object's state at resource version `version`, unless the cache already covers that version.
+    /// Returns the keys to reconcile.
     pub(super) fn put_at<T: Kept>(&self, version: u64, new: T) -> Vec<Key> {
         if self.covers::<T>(version) { Vec::new() } else { self.insert(new) }
     }
@@ -156,7 +157,8 @@ impl Store {
         new.wakes(&cluster)
     }
 
-    /// Removes a deleted object from the cache, unless the cached one is newer than `version`. Returns the keys to reconcile.
+    /// Removes a deleted object from the cache, unless the cached one is newer than `version`. Returns the
+    /// keys to reconcile.
     fn remove<T: Kept>(&self, gone: &ObjectMeta, version: u64) -> Vec<Key> {
         let mut cluster = self.cluster.borrow_mut();
         let all = T::all(&mut cluster);

@@ -25,13 +25,14 @@ pub(super) struct Target {
     boot: String,
     /// When the drain locked the node during the boot that `boot` identifies.
     pub(super) since: Timestamp,
-    /// The idempotency key: the drain's UID for its first target, and derived from the UID and the boot ID for later ones.
+    /// The idempotency key: the drain's UID for its first target, and derived from the UID and the boot ID
+    /// for later ones.
     pub(super) key: String,
 }
 
 impl Controller {
-    /// Identifies the machine that a drain terminates: its boot ID, and the idempotency key. `None` if these had to be stored on the drain
-    /// first; that write requeues the drain.
+    /// Identifies the machine that a drain terminates: its boot ID, and the idempotency key. `None` if these
+    /// had to be stored on the drain first; that write requeues the drain.
     pub(super) async fn target(
         &self,
         drain: &NodeDrain,

@@ -30,7 +30,8 @@ impl Controller {
         unsupported.collect()
     }
 
-    /// Sends one termination request to the provider. If it fails, returns the delay until the next reconciliation.
+    /// Sends one termination request to the provider. If it fails, returns the delay until the next
+    /// reconciliation.
     pub(super) async fn turn_off(
         &self,
         drain: &NodeDrain,
@@ -82,7 +83,8 @@ impl Controller {
         Ok(None)
     }
 
-    /// Rolls back a drain whose termination the provider rejected, so that its node stops counting against the budget.
+    /// Rolls back a drain whose termination the provider rejected, so that its node stops counting against
+    /// the budget.
     async fn undo(&self, drain: &NodeDrain, message: String) -> Work {
         let (mut status, now) = (drain.status.clone().unwrap_or_default(), self.now());
         Condition::set(

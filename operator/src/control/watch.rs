@@ -21,12 +21,14 @@ use super::kinds::{Kept, number};
 use super::store::{Listed, Store};
 use crate::error::with_sources;
 
-/// Objects per page of a list request. A page is held with all its fields, so this sets peak memory: about 80 kB per ordinary pod.
+/// Objects per page of a list request. A page is held with all its fields, so this sets peak memory: about 80
+/// kB per ordinary pod.
 const PAGE: u32 = 50;
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The duration of one watch request. The first watch after a failure only catches up, and lasts `CATCH_UP_SECONDS`.
+/// The duration of one watch request. The first watch after a failure only catches up, and lasts
+/// `CATCH_UP_SECONDS`.
 const WATCH_SECONDS: u32 = 20;
 const CATCH_UP_SECONDS: u32 = 2;
 
@@ -37,8 +39,8 @@ const WATCH_MARGIN: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// Keeps the cache of one resource kind current; never returns. Calls `wake` with the work queue keys that a change affects, and `fail`
-/// with each error.
+/// Keeps the cache of one resource kind current; never returns. Calls `wake` with the work queue keys that a
+/// change affects, and `fail` with each error.
 pub(super) async fn follow<T: Kept>(
     client: &Client,
     store: &Store,
@@ -89,8 +91,8 @@ pub(super) async fn refresh<T: Kept>(
     Ok(version)
 }
 
-/// Lists all objects of a kind, and reduces each page to the cached fields. Objects that cannot be parsed are reported to `fail` and
-/// skipped.
+/// Lists all objects of a kind, and reduces each page to the cached fields. Objects that cannot be parsed are
+/// reported to `fail` and skipped.
 pub(super) async fn list<T: Kept>(client: &Client, fail: &impl Fn(&str)) -> Result<Listed<T>, String> {
     let api = Api::<T::Object>::all(client.clone());
     let (mut objects, mut params) = (Vec::new(), ListParams::default().limit(PAGE));
@@ -204,7 +206,8 @@ mod tests {
         json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code, "reason": "R", "message": "m" })
     }
 
-    /// Follows a server with these responses; `None`, and any request after them, hangs. Returns the requests and the nodes.
+    /// Follows a server with these responses; `None`, and any request after them, hangs. Returns the requests
+    /// and the nodes.
     async fn follow_script(responses: Vec<Option<(u16, Value)>>) -> (String, String) {
         let script = Arc::new(Mutex::new((VecDeque::from(responses), Vec::new())));
         let shared = Arc::clone(&script);

@@ -21,7 +21,8 @@ pub const TAINT: &str = "ops.keelson.dev/draining";
 pub struct Lock {
     /// Name of the drain.
     pub by: String,
-    /// UID of the node that was locked. A new machine may inherit an old one's Node object, including its annotations.
+    /// UID of the node that was locked. A new machine may inherit an old one's Node object, including its
+    /// annotations.
     pub uid: String,
     /// The node's boot ID when it was locked.
     pub boot: String,
@@ -32,8 +33,8 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Whether the lock belongs to a manual drain without a [`NodeDrain`](crate::api::NodeDrain). Only such drains have a space in their
-    /// name.
+    /// Whether the lock belongs to a manual drain without a [`NodeDrain`](crate::api::NodeDrain). Only such
+    /// drains have a space in their name.
     #[must_use]
     pub fn is_by_hand(&self) -> bool {
         self.by.contains(' ')

@@ -59,8 +59,8 @@ const WITHDRAWN: &str = "is no longer to be drained: the request or notice was w
 pub enum Action {
     /// Cordon, taint and annotate the node, if it is unchanged since it was read.
     Lock(Lock),
-    /// Revert the lock, if the node is unchanged since it was read. If the machine has restarted, its age counts from the `since` given
-    /// here.
+    /// Revert the lock, if the node is unchanged since it was read. If the machine has restarted, its age
+    /// counts from the `since` given here.
     Unlock(Lock),
     /// Request the pod's eviction. A rejection is a normal outcome.
     Evict(PodId),
@@ -86,8 +86,8 @@ pub struct Step {
     pub progress: Progress,
     /// The actions to execute afterwards, in any order.
     pub actions: Vec<Action>,
-    /// Whether to request termination from the provider. Repeat the request until it reports that the machine is gone, then call
-    /// [`after_termination`].
+    /// Whether to request termination from the provider. Repeat the request until it reports that the machine
+    /// is gone, then call [`after_termination`].
     pub turn_off: bool,
     /// The latest time for the next step, if the node and its pods do not change before.
     pub look_again: Option<Timestamp>,
@@ -123,7 +123,8 @@ pub fn step(order: &Order, progress: Progress, cluster: &Cluster, now: Timestamp
     step_after(order, progress, cluster, &Refusals::default(), now)
 }
 
-/// Computes the next step of a drain like [`step`], taking earlier rejected evictions and deletions into account.
+/// Computes the next step of a drain like [`step`], taking earlier rejected evictions and deletions into
+/// account.
 pub(crate) fn step_after(
     order: &Order,
     progress: Progress,
@@ -235,7 +236,8 @@ impl Running<'_> {
         Step { look_again, reason: Some(reason), ..self.to(self.progress.phase) }
     }
 
-    /// Locks the node, unless a pod would block the drain. In that case the drain returns to `Pending`, and another can be admitted.
+    /// Locks the node, unless a pod would block the drain. In that case the drain returns to `Pending`, and
+    /// another can be admitted.
     fn begin(&self) -> Step {
         let pods = self.pods(None);
         let held: Vec<PodPlan> = pods
@@ -266,8 +268,8 @@ impl Running<'_> {
         Progress { pods_left, moved_at, ..progress }
     }
 
-    /// Computes the next step once no pod is left. The drain first waits for volumes to detach: if the machine vanished before that, they
-    /// would be unusable elsewhere for minutes.
+    /// Computes the next step once no pod is left. The drain first waits for volumes to detach: if the
+    /// machine vanished before that, they would be unusable elsewhere for minutes.
     fn emptied(&self, held: Vec<PodPlan>) -> Step {
         let progress = self.count(self.progress, 0);
         let since = progress.since.filter(|_| progress.phase == Phase::Detaching).unwrap_or(self.now);

@@ -14,8 +14,8 @@ const AT_ONCE: usize = 8;
 /// Time allowed beyond a pod's grace period for the request, the kubelet and the watch.
 const SLACK: SignedDuration = SignedDuration::from_secs(10);
 
-/// Maximum time for a cordon to reach the scheduler, even with a slow write and skewed clocks. A pod that arrives later has bypassed the
-/// cordon.
+/// Maximum time for a cordon to reach the scheduler, even with a slow write and skewed clocks. A pod that
+/// arrives later has bypassed the cordon.
 const CORDON_TAKES: SignedDuration = SignedDuration::from_secs(60);
 
 /// A pod that is to leave the node.
@@ -33,7 +33,8 @@ impl Leaving<'_> {
         self.pod.gone_by.is_some() && self.plan.fate == Fate::Goes
     }
 
-    /// The pod's predicted outcome, updated if the API server rejected a request for it, or if it bypassed the cordon.
+    /// The pod's predicted outcome, updated if the API server rejected a request for it, or if it bypassed
+    /// the cordon.
     fn explained(&self) -> PodPlan {
         let (fate, reason) = (self.plan.fate, self.plan.reason.as_deref().unwrap_or_default());
         let (fate, reason) = match self.refusal.filter(|_| self.pod.gone_by.is_none()) {
@@ -106,7 +107,8 @@ impl<'a> Running<'a> {
             match self.deletion_at(leaving, deadline) {
                 Some(at) if at <= self.now => {
                     let left = u32::try_from(deadline.duration_since(self.now).as_secs()).unwrap_or(0);
-                    // At least one second: with no grace period, the Pod is removed while its containers may still run.
+                    // At least one second: with no grace period, the Pod is removed while its containers may
+                    // still run.
                     actions.push(Action::Delete(id(leaving.pod), left.min(leaving.pod.grace).max(1)));
                 }
                 later => {
@@ -124,7 +126,8 @@ impl<'a> Running<'a> {
         pods.iter().any(|leaving| leaving.plan.fate.is_tried(&self.order.drain))
     }
 
-    /// Force-deletes the pods that no kubelet will confirm as terminated. Only for a machine that is confirmed gone.
+    /// Force-deletes the pods that no kubelet will confirm as terminated. Only for a machine that is
+    /// confirmed gone.
     pub(super) fn force_deletions(&self) -> Vec<Action> {
         if self.order.overdue != Overdue::Force {
             return Vec::new();
@@ -141,7 +144,8 @@ impl<'a> Running<'a> {
             .collect()
     }
 
-    /// Decides whether the drain stops waiting for a pod. If so, returns the pod's outcome and the reason to report.
+    /// Decides whether the drain stops waiting for a pod. If so, returns the pod's outcome and the reason to
+    /// report.
     fn leave_behind(&self, leaving: &Leaving<'_>, deadline: Timestamp) -> Option<PodPlan> {
         let Leaving { pod, plan, .. } = leaving;
         let is_late = self.now >= deadline && !matches!(self.order.overdue, Overdue::Undo { .. });
@@ -184,7 +188,8 @@ impl<'a> Running<'a> {
         Some(refused.map_or(at, |refusal| refusal.retry_at.max(at)))
     }
 
-    /// The evictions to request now. Pods in `lastNamespaces` wait for all other pods, unless the machine would terminate first.
+    /// The evictions to request now. Pods in `lastNamespaces` wait for all other pods, unless the machine
+    /// would terminate first.
     fn evictions(&self, pods: &[&Leaving<'_>], lock: &Lock, deadline: Timestamp) -> Vec<Action> {
         let is_last = |pod: &Pod| self.order.drain.last_namespaces.contains(&pod.namespace);
         let only_last = pods.iter().all(|leaving| is_last(leaving.pod));
@@ -192,7 +197,8 @@ impl<'a> Running<'a> {
         let mut slots = at_once(pods, deadline.duration_since(self.now)).saturating_sub(ending);
         let mut actions = Vec::new();
         for Leaving { pod, plan, refusal, .. } in pods.iter().copied() {
-            // One that arrived after the lock may be pinned to the node, and would be re-created as fast as it is evicted.
+            // One that arrived after the lock may be pinned to the node, and would be re-created as fast as
+            // it is evicted.
             let is_new =
                 pod.created.is_some_and(|created| created > lock.since && self.now < created + SLACK);
             if pod.gone_by.is_some() || is_new || refusal.is_some_and(|refusal| self.now < refusal.retry_at) {
@@ -219,7 +225,8 @@ impl<'a> Running<'a> {
     }
 }
 
-/// How many pods must terminate at once for all to be gone in half of `time_left`, if each uses its whole grace period.
+/// How many pods must terminate at once for all to be gone in half of `time_left`, if each uses its whole
+/// grace period.
 fn at_once(pods: &[&Leaving<'_>], time_left: SignedDuration) -> usize {
     let seconds: u64 = pods.iter().map(|leaving| (grace(leaving.pod) + SLACK).as_secs().unsigned_abs()).sum();
     let needed = (2 * seconds).div_ceil(time_left.as_secs().max(1).unsigned_abs());

@@ -16,7 +16,8 @@ use crate::eviction::Fate;
 use crate::text::word;
 use crate::window::{self, Opening};
 
-/// An interrupted node ignores the budgets from this long before its termination, or from `deadline.after` before it if that is longer.
+/// An interrupted node ignores the budgets from this long before its termination, or from `deadline.after`
+/// before it if that is longer.
 const IMMINENT: SignedDuration = SignedDuration::from_hours(1);
 
 /// A node ignores the budgets for at most this long before its `lifetime` ends.
@@ -28,17 +29,18 @@ pub(super) struct Candidate<'a> {
     pub(super) policy: Option<&'a NodePolicy>,
     /// The node's unfinished drain.
     pub(super) drain: Option<&'a NodeDrain>,
-    /// Whether a PDB allows no eviction of one of the node's pods, so that the drain is only tried for `tryBlocked`. Set by the caller,
-    /// which has the pods.
+    /// Whether a PDB allows no eviction of one of the node's pods, so that the drain is only tried for
+    /// `tryBlocked`. Set by the caller, which has the pods.
     pub(super) needs_trial: bool,
     by_hand: bool,
     causes: Vec<Cause>,
-    /// Explanations of why other causes do not apply, such as a stalled migration, conflicting policies or an earlier finished drain.
+    /// Explanations of why other causes do not apply, such as a stalled migration, conflicting policies or an
+    /// earlier finished drain.
     notes: Vec<String>,
 }
 
-/// The sort key among due nodes: interruptions first, then manual drains, trials last, and otherwise by the policy's precedence, then by
-/// name.
+/// The sort key among due nodes: interruptions first, then manual drains, trials last, and otherwise by the
+/// policy's precedence, then by name.
 pub(super) type Place<'a> = ([bool; 3], Vec<Rank<'a>>, &'a str);
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +51,8 @@ pub(super) enum Rank<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    /// Finds the node's policy and its causes for a drain. `stalled` has the migrations that start no more drains, with the reason.
+    /// Finds the node's policy and its causes for a drain. `stalled` has the migrations that start no more
+    /// drains, with the reason.
     pub(super) fn new(
         node: &'a Node,
         cluster: &'a Cluster,
@@ -82,7 +85,8 @@ impl<'a> Candidate<'a> {
             let standing = drain.spec.causes.iter().filter(|cause| !node.has_withdrawn(cause));
             causes.extend(standing.filter_map(|cause| given(drain, cause, now)));
         }
-        // Prefer a cause already recorded in a drain: its termination time is fixed, so the time left counts down.
+        // Prefer a cause already recorded in a drain: its termination time is fixed, so the time left counts
+        // down.
         let is_given = |new: &Cause| causes.iter().any(|old| (old.kind, &old.by) == (new.kind, &new.by));
         let new: Vec<Cause> = by_taints(node, now).filter(|cause| !is_given(cause)).collect();
         causes.extend(new);
@@ -111,7 +115,8 @@ impl<'a> Candidate<'a> {
         Self { node, policy, drain, needs_trial: false, by_hand, causes, notes }
     }
 
-    /// Decides when the node would be drained, assuming that its pods and the budgets allow it. Also returns the reasons.
+    /// Decides when the node would be drained, assuming that its pods and the budgets allow it. Also returns
+    /// the reasons.
     pub(super) fn turn(&self, now: Timestamp) -> (Turn, Vec<String>) {
         if let Some(status) = self.drain.and_then(|drain| drain.status.as_ref())
             && status.progress.phase.is_running()
@@ -216,7 +221,8 @@ impl<'a> Candidate<'a> {
             .then_some(progress.since? + deadline.undo_backoff.duration())
     }
 
-    /// Whether a drain is explicitly requested now, so that windows do not apply. The backoff after a rollback still does.
+    /// Whether a drain is explicitly requested now, so that windows do not apply. The backoff after a
+    /// rollback still does.
     pub(super) fn is_asked_for(&self, now: Timestamp) -> bool {
         let pauses = self.pauses_until().is_some_and(|again| again > now);
         self.by_hand || self.causes.iter().any(|cause| !cause.kind.is_by_policy()) && !pauses
@@ -227,8 +233,8 @@ impl<'a> Candidate<'a> {
         self.at_latest().is_some_and(|latest| latest <= now)
     }
 
-    /// The time from which the drain ignores budgets: the machine terminates so soon that waiting would only deny its
-    /// pods a graceful shutdown.
+    /// The time from which the drain ignores budgets: the machine terminates so soon that waiting would only
+    /// deny its pods a graceful shutdown.
     pub(super) fn urgent_at(&self) -> Option<Timestamp> {
         let after = self.deadline().after.duration();
         let times = self.causes.iter().filter_map(|cause| match (cause.kind, cause.gone_at) {
@@ -306,7 +312,8 @@ impl<'a> Candidate<'a> {
         own.or(self.policy.map(|policy| policy.spec.deadline)).unwrap_or_default()
     }
 
-    /// The current budget of the node's pool, which has `pool_size` nodes. If several windows are open, the strictest limit applies.
+    /// The current budget of the node's pool, which has `pool_size` nodes. If several windows are open, the
+    /// strictest limit applies.
     pub(super) fn budget(&self, pool_size: u32, now: Timestamp) -> Budget {
         let Some(policy) = self.policy else {
             return Budget::default();
@@ -327,7 +334,8 @@ impl<'a> Candidate<'a> {
     }
 }
 
-/// Converts an explicitly requested cause of a drain. Causes from policies and migrations are re-evaluated instead.
+/// Converts an explicitly requested cause of a drain. Causes from policies and migrations are re-evaluated
+/// instead.
 fn given(drain: &NodeDrain, cause: &api::Cause, now: Timestamp) -> Option<Cause> {
     let name = drain.metadata.name.clone().unwrap_or_default();
     let by = cause.by.clone().unwrap_or(name);

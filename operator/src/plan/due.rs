@@ -96,7 +96,8 @@ fn made(migration: &NodeMigration, now: Timestamp) -> Timestamp {
     migration.metadata.creation_timestamp.as_ref().map_or(now, |made| made.0)
 }
 
-/// Whether the migration has completed: at some time all its nodes met the requirements. Nodes that join later are ignored.
+/// Whether the migration has completed: at some time all its nodes met the requirements. Nodes that join
+/// later are ignored.
 pub(crate) fn is_over(migration: &NodeMigration) -> bool {
     let generation = migration.metadata.generation.unwrap_or_default();
     migration.status.as_ref().is_some_and(|status| {
@@ -132,15 +133,16 @@ fn by_lifetime(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause
         }
     };
     let at = at_latest.map_or(at, |latest| at.min(latest));
-    // A machine that outlives its stated lifetime has no known termination time, so its evictions need not be hurried.
+    // A machine that outlives its stated lifetime has no known termination time, so its evictions need not be
+    // hurried.
     let gone_at = gone_at.filter(|gone_at| *gone_at > now);
     Some(Cause { kind: CauseKind::Deadline, by: name(policy), at, at_latest, gone_at, reason })
 }
 
 /// Picks the time at which a preemptible machine is drained, before its provider terminates it.
 ///
-/// If that time has passed when the node is first seen, another is picked within the remaining time. So applying a policy to a long-running
-/// cluster does not drain all its nodes at once.
+/// If that time has passed when the node is first seen, another is picked within the remaining time. So
+/// applying a policy to a long-running cluster does not drain all its nodes at once.
 fn draw(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Timestamp> {
     let (since, ages) = (node.started()?, drain_ages(&policy.spec)?);
     let (first, latest) = (since + ages.earliest, since + ages.latest);
@@ -158,8 +160,9 @@ fn for_this_boot(node: &Node, annotation: &str) -> Option<Timestamp> {
     node.boot_id.starts_with(boot).then(|| time.parse().ok())?
 }
 
-/// The annotations to update on a preemptible node: its machine's IDs, its drain time, and the start of a new machine. An empty value
-/// removes the annotation. Recorded IDs are kept current even after the node has left its policy.
+/// The annotations to update on a preemptible node: its machine's IDs, its drain time, and the start of a new
+/// machine. An empty value removes the annotation. Recorded IDs are kept current even after the node has left
+/// its policy.
 pub(crate) fn annotations(
     node: &Node,
     policy: Option<&NodePolicy>,

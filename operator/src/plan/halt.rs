@@ -42,7 +42,8 @@ pub(crate) fn halted(
     if u32::try_from(failed).unwrap_or(u32::MAX) > allowed {
         return Some(format!("failed drains: {failed}, and {allowed} are allowed; delete them to go on"));
     }
-    // Only running and recent drains count: pods that became unschedulable before them, or long after, have another cause.
+    // Only running and recent drains count: pods that became unschedulable before them, or long after, have
+    // another cause.
     let recent = now - policy.spec.settle.duration();
     let first = ours
         .iter()

@@ -8,7 +8,8 @@ use jiff::SignedDuration;
 
 use crate::api::{Lifetime, NodePolicySpec};
 
-/// The range of ages at which a preemptible node's drain may start. Invariant: `0 <= earliest <= latest <= lifetime.max`.
+/// The range of ages at which a preemptible node's drain may start. Invariant:
+/// `0 <= earliest <= latest <= lifetime.max`.
 pub(crate) struct DrainAges {
     pub(crate) earliest: SignedDuration,
     pub(crate) latest: SignedDuration,

@@ -37,7 +37,8 @@ pub struct Question {
     pub by_hand: Vec<String>,
     /// Maximum number of unavailable nodes in the whole cluster.
     pub max_unavailable: Share,
-    /// Whether pods may be deleted at a forced deadline. Pods that cannot be evicted then do not block such a drain.
+    /// Whether pods may be deleted at a forced deadline. Pods that cannot be evicted then do not block such a
+    /// drain.
     pub may_force: bool,
 }
 
@@ -108,9 +109,10 @@ pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
     plan_with(cluster, question, &BTreeSet::new(), &BTreeMap::new()).0
 }
 
-/// Computes the [`plan`], taking the operator's providers into account: `unconfigured` has the providers that it lacks, and `unsupported`
-/// the nodes that their provider cannot terminate, with the reason. Also returns the next time at which a backoff ends, a node becomes
-/// urgent, or a window changes the budget of a queued node.
+/// Computes the [`plan`], taking the operator's providers into account: `unconfigured` has the providers that
+/// it lacks, and `unsupported` the nodes that their provider cannot terminate, with the reason. Also returns
+/// the next time at which a backoff ends, a node becomes urgent, or a window changes the budget of a queued
+/// node.
 pub(crate) fn plan_with(
     cluster: &Cluster,
     question: &Question,
@@ -266,7 +268,8 @@ pub(crate) fn plan_with(
     (Plan { at: now, nodes }, look_again)
 }
 
-/// Checks the `maxUnavailable` of the node's migrations, unless it has another cause. A percentage is of the nodes that a migration selects.
+/// Checks the `maxUnavailable` of the node's migrations, unless it has another cause. A percentage is of the
+/// nodes that a migration selects.
 fn migration_has_room(
     cluster: &Cluster,
     all: &[Candidate<'_>],

@@ -22,7 +22,8 @@ pub(crate) fn expected_by(cluster: &Cluster, status: &NodeDrainStatus) -> Option
     Some(status.progress.since? + settle.duration())
 }
 
-/// The message that reports a missing replacement node; `None` unless the drain is past its `settle` period and must keep waiting for one.
+/// The message that reports a missing replacement node; `None` unless the drain is past its `settle` period
+/// and must keep waiting for one.
 pub(crate) fn missing(cluster: &Cluster, drain: &NodeDrain, now: Timestamp) -> Option<String> {
     let status = drain.status.as_ref().filter(|status| status.progress.phase == Phase::Settling)?;
     (expected_by(cluster, status)? <= now && is_required(cluster, drain, status)).then(|| {
@@ -50,7 +51,8 @@ fn is_required(cluster: &Cluster, drain: &NodeDrain, status: &NodeDrainStatus) -
     let causes = &drain.spec.causes;
     let is_voluntary =
         causes.iter().any(|cause| cause.kind.is_by_policy()) && !causes.iter().any(ends_anyway);
-    // A node that has returned under its name counts against the budget itself, and may need a drain of its own.
+    // A node that has returned under its name counts against the budget itself, and may need a drain of its
+    // own.
     is_voluntary && !may_shrink && cluster.nodes.iter().all(|node| node.name != drain.spec.node)
 }
 

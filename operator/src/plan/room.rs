@@ -59,7 +59,8 @@ impl<'a> Room<'a> {
 
     /// Counts a node's drain against the budgets, if they have room for it.
     ///
-    /// With `must_go`, for a machine that is about to be terminated, the budgets may be exceeded by `overBudget`.
+    /// With `must_go`, for a machine that is about to be terminated, the budgets may be exceeded by
+    /// `overBudget`.
     ///
     /// # Errors
     /// A description of the exhausted budget.

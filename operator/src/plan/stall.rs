@@ -11,14 +11,15 @@ use crate::api::{CauseKind, NodeDrain, NodeDrainStatus, NodeMigration, Phase};
 use crate::cluster::{Cluster, Node};
 use crate::desired::Opinion;
 
-/// The condition type of a migration that stopped because its replacement nodes did not meet the requirements. Such replacements are
-/// counted from the condition's last transition to `False`.
+/// The condition type of a migration that stopped because its replacement nodes did not meet the
+/// requirements. Such replacements are counted from the condition's last transition to `False`.
 pub(crate) const STALLED: &str = "Stalled";
 
 /// Consecutive ineffective replacements that stop a migration.
 const INEFFECTIVE_MAX: usize = 3;
 
-/// Whether the spec has changed since the status was written. Counting then restarts: earlier replacements were for another spec.
+/// Whether the spec has changed since the status was written. Counting then restarts: earlier replacements
+/// were for another spec.
 pub(crate) fn is_edited(migration: &NodeMigration) -> bool {
     let generation = migration.metadata.generation.unwrap_or_default();
     migration.status.as_ref().is_some_and(|status| status.observed_generation != generation)
@@ -84,8 +85,8 @@ pub(crate) fn stalled(cluster: &Cluster, migration: &NodeMigration, now: Timesta
     })
 }
 
-/// Finds a replacement that took longer than `settle` to join: the newest node that the migration selects, among those created after the
-/// drain began.
+/// Finds a replacement that took longer than `settle` to join: the newest node that the migration selects,
+/// among those created after the drain began.
 fn late_replacement<'a>(
     cluster: &'a Cluster,
     migration: &NodeMigration,

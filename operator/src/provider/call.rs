@@ -1,4 +1,5 @@
-//! HTTP requests to providers and to their credential sources, with limits on time and size. Redirects are not followed.
+//! HTTP requests to providers and to their credential sources, with limits on time and size. Redirects are
+//! not followed.
 
 use std::path::Path;
 use std::time::Duration;

@@ -24,7 +24,8 @@ const UNDER_WAY: i32 = 3;
 /// The program is killed after this time, and run again later.
 const LASTS: Duration = Duration::from_secs(60);
 
-/// How long standard error is still read after a failure. A leftover child may keep the pipe open indefinitely.
+/// How long standard error is still read after a failure. A leftover child may keep the pipe open
+/// indefinitely.
 const STDERR_GRACE: Duration = Duration::from_secs(1);
 
 /// Number of trailing bytes of standard error that are kept.

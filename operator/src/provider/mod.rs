@@ -50,7 +50,8 @@ pub struct Request {
     /// The machine's zone, if the node reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// When the node was cordoned for this machine. A machine with the same name that was created later is a different one.
+    /// When the node was cordoned for this machine. A machine with the same name that was created later is a
+    /// different one.
     pub since: String,
     /// Whether the machine should be replaced. Otherwise its group should shrink.
     pub replace: bool,
@@ -135,7 +136,8 @@ impl std::fmt::Debug for Providers {
 }
 
 impl Providers {
-    /// Builds the configured providers. `client` is used for nodes, and `environment` is the only source of credentials and proxy settings.
+    /// Builds the configured providers. `client` is used for nodes, and `environment` is the only source of
+    /// credentials and proxy settings.
     ///
     /// # Errors
     /// A description of the first invalid provider configuration.
@@ -190,8 +192,8 @@ impl Providers {
         }
     }
 
-    /// Sends a termination request to the named provider. Unlike [`Self::ask`], it also returns warnings, and distinguishes transient
-    /// failures from rejections.
+    /// Sends a termination request to the named provider. Unlike [`Self::ask`], it also returns warnings, and
+    /// distinguishes transient failures from rejections.
     pub(crate) async fn terminate(
         &self,
         name: &str,

@@ -45,8 +45,8 @@ struct Condition {
     target: String,
 }
 
-/// The migration that Clusterman's `migrate` command creates from these arguments. `condition` is trait, operator and target; a
-/// NodeMigration's trait names are accepted too.
+/// The migration that Clusterman's `migrate` command creates from these arguments. `condition` is trait,
+/// operator and target; a NodeMigration's trait names are accepted too.
 ///
 /// # Errors
 /// A description of an invalid argument, including one that the API server would reject later.

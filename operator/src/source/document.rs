@@ -1,5 +1,6 @@
-//! Parses manifest files into untyped documents, as `kubectl` does. It accepts UTF-8 or UTF-16, and concatenated JSON values or
-//! YAML 1.1 with its merge keys, booleans (`yes`, `off`) and numbers (`0644`, `1_000`). It knows nothing of Kubernetes kinds.
+//! Parses manifest files into untyped documents, as `kubectl` does. It accepts UTF-8 or UTF-16, and
+//! concatenated JSON values or YAML 1.1 with its merge keys, booleans (`yes`, `off`) and numbers (`0644`,
+//! `1_000`). It knows nothing of Kubernetes kinds.
 
 use std::io::{self, Read};
 
@@ -52,8 +53,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Value>, (usize, String)> {
 
 /// Deserializes a document as `T`.
 ///
-/// The parser implements YAML 1.2, where `yes` and `0644` are strings. If `T` expects a boolean or a number instead, they are interpreted
-/// as in YAML 1.1.
+/// The parser implements YAML 1.2, where `yes` and `0644` are strings. If `T` expects a boolean or a number
+/// instead, they are interpreted as in YAML 1.1.
 ///
 /// # Errors
 /// The field that is wrong, and why.
@@ -121,8 +122,8 @@ fn apply_merges(value: &mut Value) {
     }
 }
 
-/// A hint about the first copy-and-paste artifact in `text`: a code fence, a no-break space or a tab indent. The parser's errors do not
-/// reveal these.
+/// A hint about the first copy-and-paste artifact in `text`: a code fence, a no-break space or a tab indent.
+/// The parser's errors do not reveal these.
 fn pasted_text_hint(text: &str) -> Option<String> {
     text.lines().zip(1..).find_map(|(line, number)| {
         let line = line.split('#').next().unwrap_or_default();

@@ -29,8 +29,8 @@ const KINDS: [(&str, &str); 10] = [
 /// Reads files, directories (recursively), and `-` for standard input.
 ///
 /// # Errors
-/// [`Error::File`], and [`Error::Manifest`] if an object of a kind that matters cannot be understood, or a path has no
-/// Kubernetes object at all.
+/// [`Error::File`], and [`Error::Manifest`] if an object of a kind that matters cannot be understood, or a
+/// path has no Kubernetes object at all.
 pub fn read(paths: &[PathBuf]) -> Result<Cluster, Error> {
     let mut cluster = Cluster::default();
     for path in paths {
@@ -56,7 +56,8 @@ fn file(path: &Path, source: std::io::Error) -> Error {
     Error::File { path: path.to_owned(), source }
 }
 
-/// Adds the objects of a file or directory to `cluster`. Returns the number of Kubernetes objects found, of any kind.
+/// Adds the objects of a file or directory to `cluster`. Returns the number of Kubernetes objects found, of
+/// any kind.
 #[expect(clippy::disallowed_methods, reason = "manifests are no part of the store")]
 fn add_path(cluster: &mut Cluster, path: &Path) -> Result<usize, Error> {
     if !path.is_dir() {
@@ -87,7 +88,8 @@ pub fn add_text(cluster: &mut Cluster, path: &Path, text: &str) -> Result<(), Er
     add_documents(cluster, path, text).map(drop)
 }
 
-/// Adds the objects in `text` to `cluster`. Returns the number of Kubernetes objects found, of any kind; a list counts as one.
+/// Adds the objects in `text` to `cluster`. Returns the number of Kubernetes objects found, of any kind; a
+/// list counts as one.
 fn add_documents(cluster: &mut Cluster, path: &Path, text: &str) -> Result<usize, Error> {
     let documents = document::parse(text).map_err(|(number, reason)| Error::Manifest {
         path: path.to_owned(),

@@ -34,7 +34,8 @@ pub async fn connect(context: Option<&str>) -> Result<Client, Error> {
             Config::from_kubeconfig(&options).await.map_err(|error| unknown(&error))?
         }
     };
-    // kube sends loopback through the proxy too, and reads NO_PROXY more narrowly than kubectl. A `proxy-url` stays as it is.
+    // kube sends loopback through the proxy too, and reads NO_PROXY more narrowly than kubectl. A `proxy-url`
+    // stays as it is.
     let from_environment = proxy::configured(&process_environment).and_then(|url| url.parse().ok());
     if config.proxy_url.is_some() && config.proxy_url == from_environment {
         let proxy = Proxy::from_environment(&process_environment).map_err(Error::Configuration)?;

@@ -12,7 +12,8 @@ use crate::cluster::{Cluster, Node};
 
 const REGISTERED: &str = "NodeRegistered";
 
-/// A node that has joined the cluster, and so may be a drained node's replacement. It may have been removed since.
+/// A node that has joined the cluster, and so may be a drained node's replacement. It may have been removed
+/// since.
 pub(super) struct Arrival<'a> {
     pub(super) name: &'a str,
     pub(super) created: Timestamp,
@@ -68,8 +69,9 @@ pub(super) fn all<'a>(cluster: &'a Cluster) -> Vec<Arrival<'a>> {
     all
 }
 
-/// Whether the node `name` is the replacement for a finished drain. A node that returns under the drained node's name can end the drain
-/// without `replacedBy`. Comparing `created` with the drain's times rules out other nodes with the same name.
+/// Whether the node `name` is the replacement for a finished drain. A node that returns under the drained
+/// node's name can end the drain without `replacedBy`. Comparing `created` with the drain's times rules out
+/// other nodes with the same name.
 fn is_replaced_by(drain: &NodeDrain, name: &str, created: Timestamp) -> bool {
     drain.status.as_ref().is_some_and(|NodeDrainStatus { progress, replaced_by, .. }| {
         let is_named = match replaced_by {

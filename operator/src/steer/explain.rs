@@ -91,7 +91,8 @@ pub(crate) struct Stepped<'a> {
     pub(crate) step: &'a Step,
     pub(crate) cluster: &'a Cluster,
     pub(crate) limits: Limits,
-    /// An obstacle that only the controller knows, such as a provider's error. It overrides any other reason for waiting.
+    /// An obstacle that only the controller knows, such as a provider's error. It overrides any other reason
+    /// for waiting.
     pub(crate) obstacle: Option<Wait>,
 }
 

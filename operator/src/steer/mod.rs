@@ -45,7 +45,8 @@ pub struct Limits {
     pub max_unavailable: Share,
     /// Whether pods may be deleted at a forced deadline.
     pub may_force: bool,
-    /// Number of consecutive errors from the API server, or from one provider, after which requests to it pause.
+    /// Number of consecutive errors from the API server, or from one provider, after which requests to it
+    /// pause.
     pub errors: u32,
 }
 
@@ -54,7 +55,8 @@ pub struct Limits {
 pub enum Change {
     /// Admits a node's drain.
     Admit(Box<Admission>),
-    /// Updates an existing drain's causes, after a new cause has appeared or the machine's termination time has changed.
+    /// Updates an existing drain's causes, after a new cause has appeared or the machine's termination time
+    /// has changed.
     AddCauses {
         /// The drain's name.
         drain: String,
@@ -114,7 +116,8 @@ pub struct Admission {
     pub node: String,
     /// The causes of the drain.
     pub causes: Vec<Cause>,
-    /// The drain's status, written as the last step of the admission. Once it is stored, the node counts as unavailable.
+    /// The drain's status, written as the last step of the admission. Once it is stored, the node counts as
+    /// unavailable.
     pub status: NodeDrainStatus,
 }
 
@@ -125,8 +128,8 @@ pub struct Steering {
     pub plan: Plan,
     /// The changes, to be written in order.
     pub changes: Vec<Change>,
-    /// When to evaluate the drains again: the next time at which something becomes due, such as a drain, the end of a backoff or
-    /// `settle` period, or a change of budget.
+    /// When to evaluate the drains again: the next time at which something becomes due, such as a drain, the
+    /// end of a backoff or `settle` period, or a change of budget.
     pub look_again: Option<Timestamp>,
 }
 
@@ -136,8 +139,8 @@ pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
     steer_with(cluster, limits, &BTreeSet::new(), &BTreeMap::new(), now)
 }
 
-/// Evaluates all drains like [`steer`], taking into account that the operator lacks the `unconfigured` providers and cannot terminate the
-/// `unsupported` nodes.
+/// Evaluates all drains like [`steer`], taking into account that the operator lacks the `unconfigured`
+/// providers and cannot terminate the `unsupported` nodes.
 pub(crate) fn steer_with(
     cluster: &Cluster,
     limits: Limits,
@@ -264,7 +267,8 @@ fn admit(
     }
 }
 
-/// Adds new causes to an existing drain, so that an imminent termination is not delayed by the rules for the drain's original cause.
+/// Adds new causes to an existing drain, so that an imminent termination is not delayed by the rules for the
+/// drain's original cause.
 fn add_causes(drain: &NodeDrain, causes: &[Cause]) -> Option<Change> {
     let is_known = |new: &&Cause| {
         let is_same = |old: &Cause| old.kind == new.kind && (old.by.is_none() || old.by == new.by);
@@ -290,8 +294,8 @@ fn is_undone(cluster: &Cluster, drain: &NodeDrain) -> bool {
     })
 }
 
-/// Whether a node's lock is orphaned: the drain that took it is not running. A manual drain's lock is left to its user, unless the machine
-/// has rebooted or been replaced.
+/// Whether a node's lock is orphaned: the drain that took it is not running. A manual drain's lock is left to
+/// its user, unless the machine has rebooted or been replaced.
 fn is_orphan(cluster: &Cluster, node: &Node, lock: &Lock) -> bool {
     let runs =
         |drain: &NodeDrain| phase(drain).is_running() && drain.metadata.name.as_ref() == Some(&lock.by);
@@ -299,7 +303,8 @@ fn is_orphan(cluster: &Cluster, node: &Node, lock: &Lock) -> bool {
     !cluster.drains.iter().any(runs) && (is_new || !lock.is_by_hand())
 }
 
-/// Breaks a possible deadlock: if several drains have all been blocked for long, the newest voluntary one is rolled back.
+/// Breaks a possible deadlock: if several drains have all been blocked for long, the newest voluntary one is
+/// rolled back.
 fn give_way(cluster: &Cluster, now: Timestamp) -> Option<Change> {
     let draining: Vec<(&NodeDrain, &NodeDrainStatus)> = cluster
         .drains

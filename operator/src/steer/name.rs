@@ -20,8 +20,8 @@ pub(super) fn unused(cluster: &Cluster, node: &Node, causes: &[Cause]) -> String
     name
 }
 
-/// Generates a drain's name. It depends only on the machine, its boot and the first cause, so that concurrent creators
-/// produce a single NodeDrain.
+/// Generates a drain's name. It depends only on the machine, its boot and the first cause, so that concurrent
+/// creators produce a single NodeDrain.
 fn name(node: &Node, causes: &[Cause]) -> String {
     let mut hash = Xxh3::new();
     let cause = causes.first();

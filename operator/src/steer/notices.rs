@@ -29,8 +29,8 @@ fn changed(drain: &NodeDrain, causes: Vec<Cause>) -> Option<Change> {
         .then(|| Change::AddCauses { drain: name_of(drain), causes })
 }
 
-/// Updates a cause's termination time from the node's taints. Causes cannot be removed from a drain, so a withdrawn cause only loses its
-/// termination time. It gets a new time if the taint returns.
+/// Updates a cause's termination time from the node's taints. Causes cannot be removed from a drain, so a
+/// withdrawn cause only loses its termination time. It gets a new time if the taint returns.
 fn refreshed(cause: &Cause, node: &Node, now: Timestamp) -> Cause {
     let gone_at = if node.has_withdrawn(cause) {
         None
@@ -41,7 +41,8 @@ fn refreshed(cause: &Cause, node: &Node, now: Timestamp) -> Cause {
     Cause { gone_at, ..cause.clone() }
 }
 
-/// Drops removed taints from the node's list of stale notices, so that the next taint with the same key counts as a new notice.
+/// Drops removed taints from the node's list of stale notices, so that the next taint with the same key
+/// counts as a new notice.
 fn prune_stale(node: &Node) -> Option<Change> {
     let (kept, gone): (Vec<&str>, Vec<&str>) = node.stale_notices().partition(|taint| node.has_taint(taint));
     let annotations = vec![(STALE_NOTICES, kept.join(","))];

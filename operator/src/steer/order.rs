@@ -50,8 +50,8 @@ pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestam
     }
 }
 
-/// The taint or label, if any, that forbids terminating the node's machine, because another tool is removing the machine or the drain is
-/// only for maintenance.
+/// The taint or label, if any, that forbids terminating the node's machine, because another tool is removing
+/// the machine or the drain is only for maintenance.
 pub(super) fn kept_for_others(drain: &NodeDrain, node: &Node) -> Option<&'static str> {
     let standing = drain.spec.causes.iter().filter(|cause| !node.has_withdrawn(cause));
     let taints: Option<Vec<&'static str>> = standing
@@ -60,7 +60,8 @@ pub(super) fn kept_for_others(drain: &NodeDrain, node: &Node) -> Option<&'static
     node.claim().or_else(|| taints?.first().copied())
 }
 
-/// The policy that governs a drain: the policy named `noted`, whose budget the drain uses, or else the only policy that selects `node`.
+/// The policy that governs a drain: the policy named `noted`, whose budget the drain uses, or else the only
+/// policy that selects `node`.
 fn policy<'a>(cluster: &'a Cluster, noted: Option<&str>, node: Option<&Node>) -> Option<&'a NodePolicy> {
     let noted = noted.and_then(|name| {
         cluster.policies.iter().find(|policy| policy.metadata.name.as_deref() == Some(name))

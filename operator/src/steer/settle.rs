@@ -33,7 +33,8 @@ pub(super) fn next(cluster: &Cluster, now: Timestamp) -> Option<Timestamp> {
     ends.filter(|ends| *ends > now).min()
 }
 
-/// The finished drains that must be kept, because a waiting drain would otherwise count their replacements a second time.
+/// The finished drains that must be kept, because a waiting drain would otherwise count their replacements a
+/// second time.
 pub(super) fn needed(cluster: &Cluster) -> BTreeSet<String> {
     let arrivals = LazyCell::new(|| arrivals::all(cluster));
     let nodes = settling(cluster).into_iter().flat_map(|(_, waiting)| candidates(&arrivals, waiting));
@@ -83,8 +84,9 @@ pub(super) fn settled(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
     changes
 }
 
-/// The time after which a drain's replacement must have been created: normally the drain's start. If an earlier drain was matched to a node
-/// created after that time, the earlier drain's start applies, since replacements become ready in any order.
+/// The time after which a drain's replacement must have been created: normally the drain's start. If an
+/// earlier drain was matched to a node created after that time, the earlier drain's start applies, since
+/// replacements become ready in any order.
 fn joined_after(arrivals: &[Arrival<'_>], waiting: &NodeDrainStatus) -> Option<Timestamp> {
     let mut after = waiting.progress.begun_at?;
     for node in arrivals.iter().rev() {

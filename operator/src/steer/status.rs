@@ -95,7 +95,8 @@ pub(super) fn policies(
     changes.collect()
 }
 
-/// Finds a drain that counts against the budget of `policy` until a user intervenes. Returns its node's name and its `Waiting` condition.
+/// Finds a drain that counts against the budget of `policy` until a user intervenes. Returns its node's name
+/// and its `Waiting` condition.
 fn held_by_machine<'a>(cluster: &'a Cluster, policy: &str) -> Option<(&'a str, &'a Condition)> {
     cluster.drains.iter().find_map(|drain| {
         let status = drain.status.as_ref().filter(|status| status.policy.as_deref() == Some(policy))?;
@@ -108,7 +109,8 @@ fn held_by_machine<'a>(cluster: &'a Cluster, policy: &str) -> Option<(&'a str, &
     })
 }
 
-/// Returns a warning if a machine is predicted, possibly days ahead, to be terminated before the budget lets its drain start.
+/// Returns a warning if a machine is predicted, possibly days ahead, to be terminated before the budget lets
+/// its drain start.
 fn late<'a>(
     cluster: &Cluster,
     policy: &NodePolicy,

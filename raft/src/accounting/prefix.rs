@@ -6,8 +6,8 @@ use crate::types::activity::Query;
 /// The default of kube-apiserver's `--etcd-prefix`.
 const REGISTRY: &[u8] = b"/registry/";
 
-/// The prefix under which an activity report lists `key`. The result never includes the key's last path segment. `key` must start with the
-/// query's prefix.
+/// The prefix under which an activity report lists `key`. The result never includes the key's last path
+/// segment. `key` must start with the query's prefix.
 pub(super) fn row_of<'a>(key: &'a [u8], query: &Query) -> &'a [u8] {
     let after = query.prefix.len();
     match query.depth {
@@ -17,7 +17,8 @@ pub(super) fn row_of<'a>(key: &'a [u8], query: &Query) -> &'a [u8] {
     }
 }
 
-/// The Kubernetes resource that `key` belongs to, as kubectl names it, such as `pods` or `widgets.example.com`.
+/// The Kubernetes resource that `key` belongs to, as kubectl names it, such as `pods` or
+/// `widgets.example.com`.
 pub(super) fn resource_of(key: &[u8]) -> Option<String> {
     let name = String::from_utf8(resource(key)?.name()).ok()?;
     let is_name =
@@ -34,8 +35,8 @@ fn resource(key: &[u8]) -> Option<Resource<'_>> {
     Resource::of_key(key.strip_prefix(REGISTRY)?).map(|(resource, _)| resource)
 }
 
-/// The first `after` bytes of `key`, and up to `count` segments that end with a slash. A slash right after those bytes does not end a
-/// segment.
+/// The first `after` bytes of `key`, and up to `count` segments that end with a slash. A slash right after
+/// those bytes does not end a segment.
 fn directories(key: &[u8], after: usize, count: usize) -> &[u8] {
     let slashes = (after + 1..key.len()).filter(|at| key[*at] == b'/');
     let without = after + usize::from(key.get(after) == Some(&b'/'));

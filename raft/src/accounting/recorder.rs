@@ -30,8 +30,8 @@ const STRIDE_MAX: u32 = 1 << 20;
 pub(crate) struct Recorder {
     pub(crate) origins: Arc<Origins>,
     wall_clock: fn() -> u64,
-    /// The sampling stride: on average, one of every `stride` small requests is sampled. A power of two, changed only under the lock of
-    /// `pace`.
+    /// The sampling stride: on average, one of every `stride` small requests is sampled. A power of two,
+    /// changed only under the lock of `pace`.
     stride: AtomicU32,
     pace: Mutex<Pace>,
     window: Mutex<Window>,
@@ -47,7 +47,8 @@ struct Pace {
     sampled: u32,
 }
 
-/// One shard's SplitMix64 random number generator. The tasks of a shard never run concurrently, so its update need not be atomic.
+/// One shard's SplitMix64 random number generator. The tasks of a shard never run concurrently, so its update
+/// need not be atomic.
 #[derive(Debug)]
 pub(crate) struct Dice(AtomicU64);
 
@@ -77,7 +78,8 @@ impl Recorder {
         }
     }
 
-    /// Decides whether to sample a new request. Returns the number of requests that the sample represents, or `None` to skip the request.
+    /// Decides whether to sample a new request. Returns the number of requests that the sample represents, or
+    /// `None` to skip the request.
     #[inline]
     pub(crate) fn sample(&self, dice: &Dice, is_costly: bool) -> Option<u32> {
         if is_costly {
@@ -107,7 +109,8 @@ impl Recorder {
         self.stride.store(stride.next_power_of_two(), Ordering::Relaxed);
     }
 
-    /// Builds this member's part of an activity report. Sums a few thousand samples at most, without holding a lock.
+    /// Builds this member's part of an activity report. Sums a few thousand samples at most, without holding
+    /// a lock.
     pub(crate) fn part(&self, query: &Query, id: u64, name: &str) -> Part {
         let contents = self.window.lock().contents();
         Part::new(&contents, query, id, name, self.stride.load(Ordering::Relaxed))
@@ -126,7 +129,8 @@ impl Recorder {
         self.window.lock().add(Arc::new(record), weight.into());
     }
 
-    /// Counts a sample, and returns its `weight`. Doubles the stride if the load has risen too much to wait for the next tick.
+    /// Counts a sample, and returns its `weight`. Doubles the stride if the load has risen too much to wait
+    /// for the next tick.
     #[cold]
     fn count_sample(&self, weight: u32) -> u32 {
         let mut pace = self.pace.lock();

@@ -22,8 +22,8 @@ use crate::types::activity::{
     Rates, Report, SlowRequest, Sort, WatcherLag, printable,
 };
 
-/// Maximum number of rows that a member sends per report table. It exceeds the number shown, since a row may rank high only in the sum over
-/// all members.
+/// Maximum number of rows that a member sends per report table. It exceeds the number shown, since a row may
+/// rank high only in the sum over all members.
 const PART_ROWS: usize = 2 * ROWS_MAX as usize;
 /// Maximum time between two members' events with the same text for them to count as one event.
 const SAME_EVENT_MS: u64 = 5000;

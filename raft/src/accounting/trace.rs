@@ -90,7 +90,8 @@ impl Trace {
         });
     }
 
-    /// Records the name of the request's gRPC status code, `OK` for success. If this is never called, the request counts as `Canceled`.
+    /// Records the name of the request's gRPC status code, `OK` for success. If this is never called, the
+    /// request counts as `Canceled`.
     pub fn set_outcome(&self, outcome: &'static str) {
         self.update(|running| running.record.outcome = outcome);
     }

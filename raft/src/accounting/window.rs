@@ -109,7 +109,8 @@ impl Tick {
 }
 
 impl Sample {
-    /// Randomly decides whether the sample is kept at `threshold`, and scales its weight up to compensate for dropped samples.
+    /// Randomly decides whether the sample is kept at `threshold`, and scales its weight up to compensate for
+    /// dropped samples.
     fn survives(&mut self, threshold: f64, random: &mut SmallRng) -> bool {
         let probability = self.weight * (1.0 + self.record.bytes as f64 / BYTES_PER_REQUEST) / threshold;
         if probability >= 1.0 {

@@ -18,8 +18,8 @@ const STEP_KEYS: usize = 512;
 /// Interval of the checks of soft limits, and the pause after a failed read.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Counts the keys of every uncounted prefix in `usage`; never returns. It must run on the home shard, so that no entry
-/// is applied during a step.
+/// Counts the keys of every uncounted prefix in `usage`; never returns. It must run on the home shard, so
+/// that no entry is applied during a step.
 pub(crate) async fn keep_counted(engine: &Engine, usage: &Usage, pacer: &Pacer) {
     let mut exceeded = BTreeSet::new();
     loop {
@@ -57,8 +57,8 @@ pub(crate) async fn measure(engine: &Engine, quota: &Quota, pacer: &Pacer) -> Re
     Ok(total.usage_of(quota.clone(), true))
 }
 
-/// Measures up to `STEP_KEYS` keys under `prefix`, starting at `from`. Returns their size, and the key at which to continue if there may be
-/// more.
+/// Measures up to `STEP_KEYS` keys under `prefix`, starting at `from`. Returns their size, and the key at
+/// which to continue if there may be more.
 fn step(engine: &Engine, prefix: &str, from: Bytes) -> Result<(Size, Option<Bytes>)> {
     let mut found = Vec::with_capacity(STEP_KEYS);
     engine.scan(
@@ -75,7 +75,8 @@ fn step(engine: &Engine, prefix: &str, from: Bytes) -> Result<(Size, Option<Byte
     Ok((size, found.last().filter(|_| found.len() == STEP_KEYS).map(|last| after(&last.key))))
 }
 
-/// Logs each prefix that has crossed a soft limit. `exceeded` has the prefixes that are already logged as exceeding one.
+/// Logs each prefix that has crossed a soft limit. `exceeded` has the prefixes that are already logged as
+/// exceeding one.
 fn log_soft_limits(usage: &Usage, exceeded: &mut BTreeSet<String>) {
     let before = std::mem::take(exceeded);
     for used in usage.report() {

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::types::policy::{Class, WEIGHT_MAX};
 
-/// Limits the idle children that a node keeps to remember their excess usage: they are pruned once all children outnumber twice the busy
-/// children by more than this.
+/// Limits the idle children that a node keeps to remember their excess usage: they are pruned once all
+/// children outnumber twice the busy children by more than this.
 const DEBTORS_MAX: usize = 1024;
 
 /// The class, source and connection that an item belongs to.
@@ -91,8 +91,8 @@ impl<T> FairQueue<T> {
         self.0.charge(&flow.path(), cost);
     }
 
-    /// Evicts an item of `class`: picks the source with the highest queued cost, then its connection with the highest queued cost, and
-    /// removes that connection's newest item.
+    /// Evicts an item of `class`: picks the source with the highest queued cost, then its connection with the
+    /// highest queued cost, and removes that connection's newest item.
     pub(super) fn evict(&mut self, class: Class) -> Option<T> {
         self.0.evict_from(class as u64).map(|(_, item)| item)
     }
@@ -195,7 +195,8 @@ mod tests {
         Flow { class, weight, source, connection }
     }
 
-    /// Each flow keeps `depth` items of its cost queued. Returns each one's percentage of the cost that was served.
+    /// Each flow keeps `depth` items of its cost queued. Returns each one's percentage of the cost that was
+    /// served.
     fn shares(flows: &[(Flow, u64)], depth: usize) -> Vec<u64> {
         let (mut queue, mut served) = (FairQueue::default(), vec![0; flows.len()]);
         for (index, (flow, cost)) in flows.iter().enumerate() {

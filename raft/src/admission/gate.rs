@@ -20,8 +20,8 @@ use crate::types::{Command, Counters, Error, Result};
 /// Marks the source IDs of users, so that they cannot collide with those of hosts.
 const USER_SOURCE: u64 = 1 << 63;
 
-/// The fraction of a busy shard's time that lagging watchers get. Reading a change costs less than writing it, so half is enough to catch
-/// up.
+/// The fraction of a busy shard's time that lagging watchers get. Reading a change costs less than writing
+/// it, so half is enough to catch up.
 const WATCH_SHARE: f64 = 0.5;
 
 /// The sender of a request.
@@ -32,8 +32,8 @@ pub(crate) struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// The sender for requests that another member makes on behalf of its clients. Within a class, that member gets the same share as one
-    /// local host or user.
+    /// The sender for requests that another member makes on behalf of its clients. Within a class, that
+    /// member gets the same share as one local host or user.
     pub(crate) fn peer(member: u64) -> Self {
         Sender { caller: &Caller::Member, client: Client { host: member, connection: member } }
     }
@@ -62,7 +62,8 @@ impl Gate {
         }
     }
 
-    /// Waits until a command may be sent to its evaluator. The permit, if there is one, must be held until the response.
+    /// Waits until a command may be sent to its evaluator. The permit, if there is one, must be held until
+    /// the response.
     ///
     /// # Errors
     /// [`Error::TooManyRequests`] if the command is shed.
@@ -85,7 +86,8 @@ impl Gate {
             lanes.note_heartbeat();
         }
         let counters = self.stats.of(flow.class);
-        // Renewals are polled by their response stream, so a client that stops reading would never return their permits.
+        // Renewals are polled by their response stream, so a client that stops reading would never return
+        // their permits.
         let mut permit = (!matches!(command, Command::LeaseRenew(_)))
             .then(|| self.window.enter(flow, profile.cost, sizes));
         // Boxed, so that the future of a write that need not wait stays small.
@@ -124,8 +126,8 @@ impl Gate {
         self.pacer_in(&lanes.long_reads, flow)
     }
 
-    /// The pacer for the lagging watchers of a stream. The policy's rules classify only a replay (`is_replay`); a live watch is always in
-    /// class `default`.
+    /// The pacer for the lagging watchers of a stream. The policy's rules classify only a replay
+    /// (`is_replay`); a live watch is always in class `default`.
     pub(crate) fn watch_pacer(&self, is_replay: bool, sender: Sender<'_>, lanes: &Lanes) -> Pacer {
         let policy = self.applied.policy();
         let mut flow = flow_of(&policy, &Profile::without_keys(Method::Watch), sender);
@@ -197,8 +199,8 @@ impl Gate {
         Ok(flow)
     }
 
-    /// Takes a token from each matching rate limit. Keys that the caller has no permission for do not count, or any
-    /// user could empty the bucket of any prefix.
+    /// Takes a token from each matching rate limit. Keys that the caller has no permission for do not count,
+    /// or any user could empty the bucket of any prefix.
     fn take_tokens(&self, policy: &Policy, profile: &Profile<'_>, caller: &Caller) -> bool {
         let auth = self.applied.auth().read();
         let is_permitted = |(key, range_end): &Keys<'_>| {
@@ -210,8 +212,8 @@ impl Gate {
         self.buckets.take(&policy.rate_limits, &keys, user_of(caller))
     }
 
-    /// Whether the caller is subject to rate limits. The member's own health checks are not. Nor are requests that
-    /// authentication will reject, or any client could empty a bucket.
+    /// Whether the caller is subject to rate limits. The member's own health checks are not. Nor are requests
+    /// that authentication will reject, or any client could empty a bucket.
     fn spends_tokens(&self, caller: &Caller) -> bool {
         match caller {
             Caller::User { .. } => true,

@@ -1,13 +1,14 @@
-//! Enforces the memory budget for requests that are being received or await their response. Only a member with a memory limit has one.
+//! Enforces the memory budget for requests that are being received or await their response. Only a member
+//! with a memory limit has one.
 //!
-//! A request that does not fit is rejected. It cannot wait unread: its frames would fill the HTTP/2 connection's window, and stall the
-//! requests that were admitted.
+//! A request that does not fit is rejected. It cannot wait unread: its frames would fill the HTTP/2
+//! connection's window, and stall the requests that were admitted.
 //!
-//! Class `system` may fill the whole budget. Other requests may fill 15/16 of it if their connection uses at most 256 KiB, and otherwise
-//! 14/16.
+//! Class `system` may fill the whole budget. Other requests may fill 15/16 of it if their connection uses at
+//! most 256 KiB, and otherwise 14/16.
 //!
-//! A request's class is unknown until it is decoded. Until then a small request is charged as `system`, and a large one as `default`. It
-//! is then checked again with its actual class.
+//! A request's class is unknown until it is decoded. Until then a small request is charged as `system`, and a
+//! large one as `default`. It is then checked again with its actual class.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::types::{Error, Result};
 
 /// A connection that holds at most this many bytes may use part of the memory budget's reserve.
 const LIGHT_CONNECTION_BYTES: usize = 256 * 1024;
-/// A request up to this size is charged to class `system` while it is received, since it may be a heartbeat. The size covers one HTTP/2
-/// frame, which is decoded at once, and a request's overhead.
+/// A request up to this size is charged to class `system` while it is received, since it may be a heartbeat.
+/// The size covers one HTTP/2 frame, which is decoded at once, and a request's overhead.
 const SMALL_REQUEST_BYTES: usize = 24 * 1024;
 
 /// Stands for the connection in a charge of the member itself.
@@ -43,7 +44,8 @@ struct Used {
     by_connection: BTreeMap<u64, usize>,
 }
 
-/// One request's use of the member's memory budget, until it is dropped. See [`crate::Store::limit_request_memory`].
+/// One request's use of the member's memory budget, until it is dropped. See
+/// [`crate::Store::limit_request_memory`].
 #[derive(Debug)]
 pub struct MemoryCharge {
     memory: Arc<Memory>,
@@ -60,8 +62,8 @@ impl Memory {
         MemoryCharge { memory: Arc::clone(self), connection, bytes: 0.into() }
     }
 
-    /// Charges `bytes` for work that the member can do without, if they fit into the first half of the budget.
-    /// The other half stays free for requests, which would be rejected.
+    /// Charges `bytes` for work that the member can do without, if they fit into the first half of the
+    /// budget. The other half stays free for requests, which would be rejected.
     pub(super) fn charge_spare(self: &Arc<Self>, bytes: usize) -> Result<MemoryCharge> {
         let mut used = self.used.lock();
         if used.bytes.saturating_add(bytes) > self.bytes_max / 2 {
@@ -72,7 +74,8 @@ impl Memory {
         Ok(MemoryCharge { memory: Arc::clone(self), connection: NO_CONNECTION, bytes: bytes.into() })
     }
 
-    /// Reserves `bytes` more of the budget for a request of `class`. With 0, it only checks that the request may keep its memory.
+    /// Reserves `bytes` more of the budget for a request of `class`. With 0, it only checks that the request
+    /// may keep its memory.
     pub(super) fn take(&self, class: Class, connection: u64, bytes: usize) -> Result<()> {
         let mut used = self.used.lock();
         let held = used.by_connection.get(&connection).copied().unwrap_or(0).saturating_add(bytes);

@@ -23,7 +23,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const TIMER_SLACK: Duration = Duration::from_millis(2);
 /// The average scheduling delay, not counting `TIMER_SLACK`, at which a shard counts as short of CPU.
 const DELAY_MAX: Duration = Duration::from_micros(500);
-/// The lateness up to which long reads keep their full share. Beyond it, the share falls with the square of the lateness.
+/// The lateness up to which long reads keep their full share. Beyond it, the share falls with the square of
+/// the lateness.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(25);
 /// The minimum fraction of their share that long reads keep, so that they finish.
 const SHARE_FACTOR_MIN: f64 = 0.0625;
@@ -39,14 +40,15 @@ pub(crate) struct Pressure {
 }
 
 impl Pressure {
-    /// Reports a live watcher that is behind. Catching up from the log costs far more than staying live, so long reads drop to their
-    /// minimum share.
+    /// Reports a live watcher that is behind. Catching up from the log costs far more than staying live, so
+    /// long reads drop to their minimum share.
     pub(crate) fn note_late_watcher(&self) {
         self.note_late(Duration::MAX);
     }
 
-    /// Reports that writes, heartbeats or live watches are late, and by how much. If a shard is also short of CPU, long reads are then
-    /// throttled; their share shrinks further once `lateness` exceeds `LATENESS_TOLERATED`.
+    /// Reports that writes, heartbeats or live watches are late, and by how much. If a shard is also short of
+    /// CPU, long reads are then throttled; their share shrinks further once `lateness` exceeds
+    /// `LATENESS_TOLERATED`.
     pub(super) fn note_late(&self, lateness: Duration) {
         let now = Instant::now();
         if lateness > LATENESS_TOLERATED {

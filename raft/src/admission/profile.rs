@@ -7,7 +7,8 @@ use crate::types::policy::{Class, Keys, Method, Policy};
 use crate::types::request::{Compare, CompareTarget, Range, Txn, TxnOp, TxnOpAnswer};
 use crate::types::{Command, Response, Write};
 
-/// The fixed cost of an operation, or of a key that it deletes or returns, in addition to its bytes. etcd's quota uses the same overhead.
+/// The fixed cost of an operation, or of a key that it deletes or returns, in addition to its bytes. etcd's
+/// quota uses the same overhead.
 const OPERATION_COST: u64 = 256;
 
 /// The method, keys and cost of a request.
@@ -59,7 +60,8 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// The profile of `command`; `None` for administrative commands, which have no class and are never delayed.
+    /// The profile of `command`; `None` for administrative commands, which have no class and are never
+    /// delayed.
     pub(crate) fn of_command(command: &'a Command) -> Option<Self> {
         match command {
             Command::Write(write) => Some(Profile::of_write(write)),
@@ -126,8 +128,8 @@ pub(super) fn user_of(caller: &Caller) -> Option<&str> {
     if let Caller::User { name, .. } = caller { Some(name) } else { None }
 }
 
-/// Appends to `keys` the keys of the compares and both branches of `txn`, including nested transactions. Returns the total bytes of their
-/// values, since the request holds them all in memory.
+/// Appends to `keys` the keys of the compares and both branches of `txn`, including nested transactions.
+/// Returns the total bytes of their values, since the request holds them all in memory.
 fn collect_keys<'a>(txn: &'a Txn, keys: &mut Vec<Keys<'a>>) -> usize {
     keys.extend(txn.compare.iter().map(|compare| (&compare.key[..], &compare.range_end[..])));
     let compared = |compare: &Compare| match &compare.target {

@@ -19,8 +19,8 @@ struct Bucket {
 }
 
 impl Buckets {
-    /// Takes one token from the bucket of each limit that matches a request. If any of these buckets is empty, takes no tokens and returns
-    /// `false`.
+    /// Takes one token from the bucket of each limit that matches a request. If any of these buckets is
+    /// empty, takes no tokens and returns `false`.
     pub(super) fn take(&self, limits: &[RateLimit], keys: &[Keys<'_>], user: Option<&str>) -> bool {
         let matching: Vec<usize> =
             (0..limits.len()).filter(|index| limits[*index].matches(keys, user)).collect();

@@ -37,7 +37,8 @@ use crate::types::policy::Class;
 const SLICE_US: i64 = 500;
 const LONG_READS: Terms =
     Terms { share_factor: Pressure::share_factor, credit_us_max: 4_000, is_always_shared: false };
-/// The scheduling parameters for watch catch-up. A watcher must outrun the writes even if it is polled only every 40 ms.
+/// The scheduling parameters for watch catch-up. A watcher must outrun the writes even if it is polled only
+/// every 40 ms.
 const WATCHES: Terms = Terms { share_factor: |_| 1.0, credit_us_max: 20_000, is_always_shared: true };
 /// Maximum overrun, in microseconds, that a lane carries over and repays in later rounds.
 const DEBT_US_MAX: i64 = 4_000;
@@ -90,13 +91,14 @@ pub(super) struct Turns {
 
 #[derive(Default)]
 struct State {
-    /// Microseconds of this round's slice that are spent or granted to steps. Negative if saved credit extends the slice.
+    /// Microseconds of this round's slice that are spent or granted to steps. Negative if saved credit
+    /// extends the slice.
     used_us: i64,
     /// The largest CPU share of any step queued since the queue was last empty.
     share: f64,
     queue: FairQueue<oneshot::Sender<()>>,
-    /// The waiting reader that is closest to catching up, with its number of remaining revisions and the channel that grants its turn. It
-    /// bypasses the queue, and becomes the next `favorite`.
+    /// The waiting reader that is closest to catching up, with its number of remaining revisions and the
+    /// channel that grants its turn. It bypasses the queue, and becomes the next `favorite`.
     nearest: Option<(i64, Weak<Reader>, oneshot::Sender<()>)>,
     /// The reader that need not queue in this round.
     favorite: Weak<Reader>,
@@ -204,8 +206,8 @@ impl Turns {
         self.state.lock().queue.load(class).0 >= WAITING_MAX
     }
 
-    /// Starts a round: credits the lane with its CPU share of the elapsed time `passed`, and grants turns to waiting steps until the
-    /// round's time slice is used up.
+    /// Starts a round: credits the lane with its CPU share of the elapsed time `passed`, and grants turns to
+    /// waiting steps until the round's time slice is used up.
     fn start_round(&self, passed: Duration, credit_us_max: i64) -> Round {
         let mut state = self.state.lock();
         let earned_us = (passed.as_micros() as f64 * state.share).ceil() as i64;
@@ -286,8 +288,9 @@ impl Pacer {
         self.turn_with(None).await
     }
 
-    /// Waits until the next step may run. `left` is the number of revisions that the reader still has to read, if known; the waiting reader
-    /// with the fewest bypasses the queue, and becomes the next `favorite`. Cancel safe.
+    /// Waits until the next step may run. `left` is the number of revisions that the reader still has to
+    /// read, if known; the waiting reader with the fewest bypasses the queue, and becomes the next
+    /// `favorite`. Cancel safe.
     pub(crate) async fn turn_with(&self, left: Option<i64>) -> Turn {
         let Reader { turns, stats, flow, share, estimate_us } = &*self.0;
         let estimate_us = estimate_us.load(Ordering::Relaxed);

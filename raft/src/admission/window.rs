@@ -25,15 +25,17 @@ use crate::types::policy::Class;
 
 /// Maximum number of queued writes per class, however small they are.
 const WAITING_MAX: usize = 32_768;
-/// The size of the common write window divided by this gives the size of the separate window for class `system`.
+/// The size of the common write window divided by this gives the size of the separate window for class
+/// `system`.
 const FIRST_CLASS_DIVISOR: u64 = 2;
-/// The cost below which a write counts as small. Larger batches save CPU time for small writes; for large writes they only delay
-/// heartbeats.
+/// The cost below which a write counts as small. Larger batches save CPU time for small writes; for large
+/// writes they only delay heartbeats.
 const SMALL_WRITE_BYTES: u64 = 32 << 10;
-/// How long heartbeats count as late after a backlog. The throttle clears each backlog, but under overload another soon follows.
+/// How long heartbeats count as late after a backlog. The throttle clears each backlog, but under overload
+/// another soon follows.
 const BACKLOG_MEMORY: Duration = Duration::from_secs(5);
-/// Multiplies the weights of `system` and `default` while heartbeats are late. The queue shares out bytes, but a small write, such as an
-/// event, takes nearly the CPU time of a large one.
+/// Multiplies the weights of `system` and `default` while heartbeats are late. The queue shares out bytes,
+/// but a small write, such as an event, takes nearly the CPU time of a large one.
 const SHORTAGE_WEIGHT_FACTOR: u32 = 32;
 
 /// The sizes of the write window and its queue, in bytes, from the policy.
@@ -106,7 +108,8 @@ impl State {
 }
 
 impl Window {
-    /// Throttles other writes if a backlog of this `age` makes heartbeats late. See [`crate::Store::note_heartbeat_backlog`].
+    /// Throttles other writes if a backlog of this `age` makes heartbeats late. See
+    /// [`crate::Store::note_heartbeat_backlog`].
     pub(super) fn note_heartbeat_backlog(&self, age: Duration) {
         let mut state = self.state.lock();
         if age > LATE {
@@ -165,7 +168,8 @@ impl Permit<'_> {
         matches!(self.place, Place::Queued(_))
     }
 
-    /// Waits until the write is admitted. Returns `false` if it is shed, or if `timeout` passes without any other write succeeding.
+    /// Waits until the write is admitted. Returns `false` if it is shed, or if `timeout` passes without any
+    /// other write succeeding.
     pub(super) async fn wait(&mut self, timeout: Duration, counters: &ClassCounters) -> bool {
         let Place::Queued(admitted) = &mut self.place else { return true };
         let _wait = counters.start_wait();
@@ -201,7 +205,8 @@ impl Drop for Permit<'_> {
                 return;
             }
         }
-        // A rejection, or a write that changes nothing, is quicker than any commit, so it says nothing about the window.
+        // A rejection, or a write that changes nothing, is quicker than any commit, so it says nothing about
+        // the window.
         let latency = self.is_committed.then(|| self.admitted_at.elapsed());
         let mut state = self.window.state.lock();
         match self.place {

@@ -18,28 +18,33 @@
 
 use std::time::Duration;
 
-/// The minimum target for write latency. The write window does not shrink for congestion while writes are at least this fast.
+/// The minimum target for write latency. The write window does not shrink for congestion while writes are at
+/// least this fast.
 const TARGET: Duration = Duration::from_millis(10);
 /// A write counts as late if its latency exceeds twice the base latency by more than this.
 pub(super) const LATE: Duration = Duration::from_millis(20);
 /// Unless it is throttled, the write window never shrinks below its configured size divided by this.
 const FLOOR_DIVISOR: u64 = 8;
-/// The lower bound on the adaptive size of the write window, in bytes. It equals the smallest size that a policy may configure.
+/// The lower bound on the adaptive size of the write window, in bytes. It equals the smallest size that a
+/// policy may configure.
 const FLOOR_BYTES: u64 = 64 << 10;
-/// The size of the write window while heartbeats are late. It fits a few writes, so that other clients still progress.
+/// The size of the write window while heartbeats are late. It fits a few writes, so that other clients still
+/// progress.
 const THROTTLED_BYTES: u64 = 16 << 10;
-/// Bytes that may bypass the throttle for each 1 ms time slice of a connection with a heartbeat backlog. Writing them takes about a quarter
-/// of that time, which matches the default class weights.
+/// Bytes that may bypass the throttle for each 1 ms time slice of a connection with a heartbeat backlog.
+/// Writing them takes about a quarter of that time, which matches the default class weights.
 const SLICE_ALLOWANCE_BYTES: i64 = 8 << 10;
 /// Maximum number of bytes that writes can save up as an allowance to bypass the throttle.
 const ALLOWANCE_BYTES_MAX: i64 = 64 << 10;
-/// After a heartbeat backlog has cleared, each completed write raises the throttled window size by its cost divided by this.
+/// After a heartbeat backlog has cleared, each completed write raises the throttled window size by its cost
+/// divided by this.
 const THROTTLE_GROWTH_DIVISOR: u64 = 4;
 /// The base latency from which commits count as slow.
 const SLOW: Duration = Duration::from_millis(40);
 /// The most latency that a larger window may add to slow commits.
 const SLOW_SLACK_MAX: Duration = Duration::from_millis(250);
-/// With slow commits, the window may grow to `queue_bytes` divided by this, so that a full queue drains in this many commits.
+/// With slow commits, the window may grow to `queue_bytes` divided by this, so that a full queue drains in
+/// this many commits.
 const COMMITS_PER_QUEUE: u64 = 32;
 /// The window never exceeds this multiple of its configured size.
 const GROWTH_MAX: u64 = 16;
@@ -54,7 +59,8 @@ pub(super) struct WindowSize {
     bytes: u64,
     /// A temporary limit on the window, below `bytes`. It is set when heartbeats are late.
     throttle: Option<u64>,
-    /// Number of bytes that may still be admitted beyond the throttle. Negative after a write that exceeded the remaining allowance.
+    /// Number of bytes that may still be admitted beyond the throttle. Negative after a write that exceeded
+    /// the remaining allowance.
     allowance: i64,
     /// The latency of a write that waits behind no other.
     base: Option<Duration>,
@@ -81,7 +87,8 @@ impl WindowSize {
         self.throttle = Some(THROTTLED_BYTES);
     }
 
-    /// Raises the allowance of writes beyond the throttle. Called for each time slice that a connection with a heartbeat backlog gets.
+    /// Raises the allowance of writes beyond the throttle. Called for each time slice that a connection with
+    /// a heartbeat backlog gets.
     pub(super) fn note_slice(&mut self) {
         self.allowance = ALLOWANCE_BYTES_MAX.min(self.allowance + SLICE_ALLOWANCE_BYTES);
     }
@@ -107,13 +114,14 @@ impl WindowSize {
         self.base.map_or(Duration::ZERO, |base| latency.saturating_sub(base * 2))
     }
 
-    /// Grows a reduced window by `cost`, up to its configured size. Called instead of `observe` for a write that was slow for lack of CPU,
-    /// which a smaller window would not help.
+    /// Grows a reduced window by `cost`, up to its configured size. Called instead of `observe` for a write
+    /// that was slow for lack of CPU, which a smaller window would not help.
     pub(super) fn restore(&mut self, cost: u64) {
         self.bytes = self.configured.clamp(self.bytes, self.bytes + cost);
     }
 
-    /// Adapts the window size to the `latency` of a committed write. `is_congested` says whether other writes are waiting for the window.
+    /// Adapts the window size to the `latency` of a committed write. `is_congested` says whether other writes
+    /// are waiting for the window.
     pub(super) fn observe(&mut self, cost: u64, latency: Duration, is_congested: bool) {
         let base = self.base.insert(self.base.map_or(latency, |base| base.min(latency)));
         let floor = (self.configured / FLOOR_DIVISOR).max(FLOOR_BYTES).min(self.configured);
@@ -130,8 +138,8 @@ impl WindowSize {
         } else if self.bytes > floor {
             self.bytes = self.bytes.saturating_sub(cost / 4);
         } else {
-            // The smallest window does not help, so the disk or the network has become slower. A write that fills the window is the only
-            // sample of its commit, and counts for more.
+            // The smallest window does not help, so the disk or the network has become slower. A write that
+            // fills the window is the only sample of its commit, and counts for more.
             *base += latency.saturating_sub(*base) / if cost >= floor { 2 } else { 16 };
         }
         self.bytes = self.bytes.clamp(floor, ceiling);
@@ -144,7 +152,8 @@ mod tests {
 
     const CEILING: u64 = 2 << 20;
 
-    /// Floods a store whose writes take `delay_ms`, or longer if the window is more than it commits meanwhile. Returns the last latency.
+    /// Floods a store whose writes take `delay_ms`, or longer if the window is more than it commits
+    /// meanwhile. Returns the last latency.
     fn flood(size: &mut WindowSize, delay_ms: u64, bytes_per_ms: u64) -> u64 {
         let mut latency_ms = 0;
         for _ in 0..2_000 {

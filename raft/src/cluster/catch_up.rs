@@ -36,8 +36,9 @@ pub(crate) struct CatchUp<'a> {
 }
 
 impl CatchUp<'_> {
-    /// Waits until this member has applied every write acknowledged before the call, unless there is no quorum. Takes at most the request
-    /// timeout plus two election timeouts. Returns whether the member has caught up.
+    /// Waits until this member has applied every write acknowledged before the call, unless there is no
+    /// quorum. Takes at most the request timeout plus two election timeouts. Returns whether the member has
+    /// caught up.
     ///
     /// # Errors
     /// [`Error::Timeout`] or [`Error::DiskFull`] if this member stays behind a quorum; [`Error::Stopped`].
@@ -65,7 +66,8 @@ impl CatchUp<'_> {
         Ok(false)
     }
 
-    /// Waits until there is no leader, and too many of the home group's voters refuse connections to elect one.
+    /// Waits until there is no leader, and too many of the home group's voters refuse connections to elect
+    /// one.
     async fn until_quorum_is_down(&self) {
         let (home, start) = (&self.groups.home, Instant::now());
         let may_be_up =
@@ -78,7 +80,8 @@ impl CatchUp<'_> {
         }
     }
 
-    /// Whether a majority of each of this member's groups responds, and some responding voter has applied more than this member.
+    /// Whether a majority of each of this member's groups responds, and some responding voter has applied
+    /// more than this member.
     async fn is_behind_quorum(&self) -> bool {
         let me = self.groups.home.member();
         let mut groups: Vec<_> = self.groups.all().iter().map(|group| group.configuration().voters).collect();

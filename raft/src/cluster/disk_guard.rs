@@ -25,7 +25,8 @@ use crate::replica::{AppliedState, Availability, Participation};
 use crate::transport::{Lane, Links, kinds};
 use crate::types::{FormatVersion, codec};
 
-/// Maximum lag, in entries, at which a suspended member is expected to be able to catch up within its reserved disk space.
+/// Maximum lag, in entries, at which a suspended member is expected to be able to catch up within its
+/// reserved disk space.
 const LAG_ENTRIES_MAX: u64 = 1000;
 /// Pause between two checks of a hand-over in progress.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -188,8 +189,8 @@ impl DiskGuard {
         availability.set_participation(participation);
     }
 
-    /// Hands over leadership, and suspends replication once this member leads no group. If it still leads a group, the next disk check
-    /// retries.
+    /// Hands over leadership, and suspends replication once this member leads no group. If it still leads a
+    /// group, the next disk check retries.
     async fn withdraw(&self) {
         if !self.availability.participation().is_withdrawn() {
             tracing::error!(

@@ -27,8 +27,8 @@ use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
 
 const EVENTS_MAX: usize = ROWS_MAX as usize;
-/// Maximum number of range changes listed individually per tick. More are summarized in one event, so that they do not displace all other
-/// events.
+/// Maximum number of range changes listed individually per tick. More are summarized in one event, so that
+/// they do not displace all other events.
 const RANGE_EVENTS_MAX: usize = 5;
 
 /// The recent cluster events that this member has observed.

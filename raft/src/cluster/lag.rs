@@ -25,7 +25,8 @@ use crate::consensus::GroupSet;
 use crate::types::HOME;
 use crate::types::sets::FIRST_SET;
 
-/// The minimum interval between lag checks, even with a shorter election timeout: a brief lag is not worth moving the clients.
+/// The minimum interval between lag checks, even with a shorter election timeout: a brief lag is not worth
+/// moving the clients.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Compares this member's applied index with those of the other voters.
@@ -41,8 +42,8 @@ impl<'a> LagMonitor<'a> {
         LagMonitor { groups, probe, interval: election.max(INTERVAL_MIN) }
     }
 
-    /// Waits until this member suspends replication, or lags by two check intervals. A leader gets a third interval to transfer its
-    /// leadership, since until then the majority cannot serve without it.
+    /// Waits until this member suspends replication, or lags by two check intervals. A leader gets a third
+    /// interval to transfer its leadership, since until then the majority cannot serve without it.
     pub(crate) async fn until_left_behind(&self) {
         let lags = async {
             loop {
@@ -65,7 +66,8 @@ impl<'a> LagMonitor<'a> {
         }
     }
 
-    /// Waits until the member replicates, and either lags by less than half an interval or is needed for a majority.
+    /// Waits until the member replicates, and either lags by less than half an interval or is needed for a
+    /// majority.
     pub(crate) async fn until_back(&self) {
         let availability = &self.probe.availability;
         loop {

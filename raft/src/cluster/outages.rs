@@ -67,8 +67,8 @@ impl OutageMonitor {
         }
     }
 
-    /// Adds the elapsed time to each unanswered probe, and aborts the probes of groups that no longer exist. Returns the suspected groups
-    /// that have no probe yet.
+    /// Adds the elapsed time to each unanswered probe, and aborts the probes of groups that no longer exist.
+    /// Returns the suspected groups that have no probe yet.
     fn check(&mut self, interval: Duration) -> BTreeSet<GroupId> {
         let ToGroups { remote, groups, .. } = &self.to_groups;
         let mut suspects = std::mem::take(&mut *remote.outages.suspects.lock());

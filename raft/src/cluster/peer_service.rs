@@ -70,7 +70,8 @@ impl PeerService {
         admitted.inspect_err(report).ok()
     }
 
-    /// Serves a peer connection until it closes. Must be called on `shard`; `lanes` are that shard's schedulers for long reads.
+    /// Serves a peer connection until it closes. Must be called on `shard`; `lanes` are that shard's
+    /// schedulers for long reads.
     pub(crate) async fn serve(&self, connection: Admitted, shard: usize, lanes: &Lanes) {
         let respond = async |from, kind, request: Bytes| {
             // An empty response tells the peer that its request had no effect.
@@ -85,7 +86,8 @@ impl PeerService {
         }
     }
 
-    /// Dispatches one peer request by its `kind`. Each forwarded write allocates and copies this future, so the larger handlers are boxed.
+    /// Dispatches one peer request by its `kind`. Each forwarded write allocates and copies this future, so
+    /// the larger handlers are boxed.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the request is malformed.
@@ -173,8 +175,9 @@ impl PeerService {
         })
     }
 
-    /// Serves another set's read at a revision, once this member has applied an entry of the sender's term. Until then this member may have
-    /// diverged, and hold different data at that revision. The second argument of `serve` says whether the read is for a client.
+    /// Serves another set's read at a revision, once this member has applied an entry of the sender's term.
+    /// Until then this member may have diverged, and hold different data at that revision. The second
+    /// argument of `serve` says whether the read is for a client.
     async fn for_other_set<R: DeserializeOwned, T: Serialize, F: Future<Output = Option<T>>>(
         &self,
         request: &[u8],
@@ -201,7 +204,8 @@ impl PeerService {
             || self.probe.fitness.lock().lags
     }
 
-    /// Encodes a response and the home log index that `member` must apply before using it, and records that `member` awaits that index.
+    /// Encodes a response and the home log index that `member` must apply before using it, and records that
+    /// `member` awaits that index.
     fn respond_at(&self, member: u64, response: (impl Serialize, u64)) -> Bytes {
         self.raft.awaited.raise(member, response.1);
         codec::encode(&response)

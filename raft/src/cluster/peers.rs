@@ -37,8 +37,8 @@ impl Peers {
         Peers { member, applied, memberships, versions, met, announced_urls: Mutex::default() }
     }
 
-    /// Creates the links to the other members. Call it on the home shard; each connection runs there, or on its group's
-    /// shard. The store fails if a peer rejects this member as removed or wiped.
+    /// Creates the links to the other members. Call it on the home shard; each connection runs there, or on
+    /// its group's shard. The store fails if a peer rejects this member as removed or wiped.
     pub(crate) fn links(
         self: &Arc<Self>,
         config: &StoreConfig,
@@ -77,8 +77,8 @@ impl Peers {
         let _ = self.applied.subscribe_members().wait_for(is_excluded).await;
     }
 
-    /// A member's peer URLs, even if it was removed: those in the log first, then those that it announced. Empty for a peer of the
-    /// old cluster, whose response could stop this member as removed.
+    /// A member's peer URLs, even if it was removed: those in the log first, then those that it announced.
+    /// Empty for a peer of the old cluster, whose response could stop this member as removed.
     fn urls(&self, id: u64) -> Vec<String> {
         if self.is_in_old_cluster(id) {
             return Vec::new();
@@ -111,9 +111,9 @@ impl Peers {
         }
     }
 
-    /// Whether a peer belongs to the cluster that this member left by forcing a new one. The two logs have forked, so the peer's raft
-    /// messages must not arrive, even before its removal is committed. Until a member is added, unknown peers count too: they joined
-    /// the old cluster while this member was down.
+    /// Whether a peer belongs to the cluster that this member left by forcing a new one. The two logs have
+    /// forked, so the peer's raft messages must not arrive, even before its removal is committed. Until a
+    /// member is added, unknown peers count too: they joined the old cluster while this member was down.
     fn is_in_old_cluster(&self, id: u64) -> bool {
         let Some(old) = self.applied.members_before_force.get() else { return false };
         id != self.member && (old.contains(&id) || self.applied.member_ids().is_subset(old))

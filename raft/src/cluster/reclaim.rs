@@ -23,7 +23,8 @@ const FLOOR_WAIT: Duration = Duration::from_secs(2);
 const IDLE_STEPS: u64 = 4;
 /// With fewer sealed segments than this, a backup always seals the newest segment, however short.
 const SHORT_SEGMENTS_MAX: usize = 32;
-/// With `SHORT_SEGMENTS_MAX` or more sealed segments, a backup seals the newest segment only if it has this many bytes per sealed segment.
+/// With `SHORT_SEGMENTS_MAX` or more sealed segments, a backup seals the newest segment only if it has this
+/// many bytes per sealed segment.
 const BYTES_PER_SEGMENT: u64 = 1024;
 
 /// Flushes or defragments this member's storage.
@@ -40,8 +41,8 @@ pub(crate) struct Reclaimer<'a> {
 }
 
 impl Reclaimer<'_> {
-    /// Frees all unused space and erases compacted values, and returns when both are done. `erased` tracks the compaction revision of the
-    /// last complete erasure.
+    /// Frees all unused space and erases compacted values, and returns when both are done. `erased` tracks
+    /// the compaction revision of the last complete erasure.
     ///
     /// # Errors
     /// As [`Reclaimer::flush`].
@@ -66,8 +67,8 @@ impl Reclaimer<'_> {
         Ok(())
     }
 
-    /// Flushes, and waits until maintenance is idle and `holders` returns a result. Returns that result: the reasons, if any, why compacted
-    /// values are still on disk.
+    /// Flushes, and waits until maintenance is idle and `holders` returns a result. Returns that result: the
+    /// reasons, if any, why compacted values are still on disk.
     async fn free_space(&self, holders: impl Fn() -> Option<BTreeSet<Holder>>) -> Result<BTreeSet<Holder>> {
         let _saving = self.engine.save_space();
         let mut idle_steps = self.flushes.idle_steps.subscribe();
@@ -137,8 +138,9 @@ impl Reclaimer<'_> {
         Some(humantime::format_rfc3339_seconds(time).to_string())
     }
 
-    /// Whether a backup should seal the newest segment. Each backup lists all sealed segments, and copies the unsealed segment again. This
-    /// rule balances the two costs, so that without compaction both grow only with the square root of the log's length.
+    /// Whether a backup should seal the newest segment. Each backup lists all sealed segments, and copies the
+    /// unsealed segment again. This rule balances the two costs, so that without compaction both grow only
+    /// with the square root of the log's length.
     pub(crate) fn is_segment_worth_ending(&self) -> bool {
         let log = self.engine.log();
         let sealed = log.sealed();
@@ -155,8 +157,8 @@ impl Reclaimer<'_> {
         }
     }
 
-    /// Flushes all applied entries to the tables, and returns the raft index of the last flushed entry. This needs no quorum. If there is a
-    /// leader, it also seals the log's newest segment.
+    /// Flushes all applied entries to the tables, and returns the raft index of the last flushed entry. This
+    /// needs no quorum. If there is a leader, it also seals the log's newest segment.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the store has stopped.
@@ -167,8 +169,8 @@ impl Reclaimer<'_> {
         self.flush_applied().await
     }
 
-    /// Flushes all applied entries without proposing the entry that ends the segment, for a member that could not apply that entry. Returns
-    /// the raft index of the last flushed entry.
+    /// Flushes all applied entries without proposing the entry that ends the segment, for a member that could
+    /// not apply that entry. Returns the raft index of the last flushed entry.
     pub(crate) async fn flush_applied(&self) -> Result<u64> {
         let mut flushed = self.flushes.flushed.subscribe();
         let applied = self.applied.index();

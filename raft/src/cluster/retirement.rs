@@ -45,7 +45,8 @@ impl GroupRetirer {
                 Err(_) => self.check_left_behind(&group, &progress).await,
             }
         };
-        // The evaluator ends with its queue and its raft. It drops the replies of waiting requests, so their routers retry.
+        // The evaluator ends with its queue and its raft. It drops the replies of waiting requests, so their
+        // routers retry.
         self.queues.remove(id);
         group.shutdown().await;
         self.groups.others.remove(id);
@@ -58,7 +59,8 @@ impl GroupRetirer {
         self.engine.log().end_group(id);
     }
 
-    /// Triggers a rebuild of this member's store if it waits for entries of a group that its peers have retired.
+    /// Triggers a rebuild of this member's store if it waits for entries of a group that its peers have
+    /// retired.
     async fn check_left_behind(&self, group: &Group, progress: &GroupProgress) {
         let Some(awaited) = *progress.awaited.lock() else { return };
         let id = group.id();
@@ -87,7 +89,8 @@ impl GroupRetirer {
     }
 }
 
-/// Notifies a newly opened engine of the groups in its log that have ended, according to the state of its last flush.
+/// Notifies a newly opened engine of the groups in its log that have ended, according to the state of its
+/// last flush.
 pub(crate) fn end_retired_groups(engine: &Engine, flushed: &HomeState) {
     let ended = |group: &GroupId| flushed.has_ended(*group);
     for group in engine.log().groups().into_iter().filter(ended) {

@@ -7,8 +7,8 @@ use crate::state::Placement;
 use crate::types::activity::{KEY_BYTES_MAX, printable};
 use crate::types::sets::SetId;
 
-/// Maximum number of moves listed individually per tick and step. More are summarized in one event, so that they do not displace all other
-/// events.
+/// Maximum number of moves listed individually per tick and step. More are summarized in one event, so that
+/// they do not displace all other events.
 const MOVES_MAX: usize = 5;
 
 /// The kind and text of each replica set event between the placements `old` and `new`.

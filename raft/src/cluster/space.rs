@@ -26,8 +26,9 @@ use crate::types::request::{Alarm, AlarmKind};
 
 /// Interval between checks of this member's space.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long the cause of a NOSPACE alarm must stay absent before the alarm is cleared, so that monitoring sees the alarm and it does not
-/// flap. This is a duration rather than a number of checks, since a stalled process or a slow commit delays the checks.
+/// How long the cause of a NOSPACE alarm must stay absent before the alarm is cleared, so that monitoring
+/// sees the alarm and it does not flap. This is a duration rather than a number of checks, since a stalled
+/// process or a slow commit delays the checks.
 const CLEAR_AFTER: Duration = Duration::from_secs(5);
 
 /// Raises and clears this member's NOSPACE alarm.
@@ -46,7 +47,8 @@ impl SpaceMonitor {
         // Held while space is freed early.
         let mut saving: Option<Saving> = None;
         let mut ended_at = 0;
-        // An alarm from before the start need not wait, or a member that keeps restarting would block all writes.
+        // An alarm from before the start need not wait, or a member that keeps restarting would block all
+        // writes.
         let mut clear_at = self.is_alarm_on().then(Instant::now);
         let mut inactive = BTreeMap::new();
         loop {
@@ -68,7 +70,8 @@ impl SpaceMonitor {
                 }
                 if !is_set_full {
                     saving = None;
-                    // Only an entry starts a flush. A compaction during the last one would otherwise free nothing until the next write.
+                    // Only an entry starts a flush. A compaction during the last one would otherwise free
+                    // nothing until the next write.
                     if self.engine.wants_flush() && self.groups.home.status().leader != 0 {
                         let _ = self.router.submit(Command::Mark, HOME_SHARD).await;
                     }
@@ -77,9 +80,9 @@ impl SpaceMonitor {
             }
             if saving.is_none() {
                 saving = Some(self.engine.save_space());
-                // Class `system` keeps writing, so no compaction is at the newest revision, and the later history pins
-                // its segment. That must not be the segment with the data to be freed. A full disk has no such writes,
-                // and no segment to spare.
+                // Class `system` keeps writing, so no compaction is at the newest revision, and the later
+                // history pins its segment. That must not be the segment with the data to be freed. A full
+                // disk has no such writes, and no segment to spare.
                 if !self.engine.is_short_of_space() {
                     self.engine.end_early();
                     // If it fails, the space is freed by a later compaction.
@@ -106,22 +109,24 @@ impl SpaceMonitor {
         }
     }
 
-    /// Raises this member's NOSPACE alarm, unless it is already active. If that fails, the caller's next check retries.
+    /// Raises this member's NOSPACE alarm, unless it is already active. If that fails, the caller's next
+    /// check retries.
     pub(super) async fn raise_alarm(&self) {
         if !self.is_alarm_on() {
             let _ = self.router.submit(Command::Short(self.config.member.id), HOME_SHARD).await;
         }
     }
 
-    /// Clears this member's alarm if only its full disk caused it, since the cluster continues without the member. If
-    /// that fails, the leader clears it later.
+    /// Clears this member's alarm if only its full disk caused it, since the cluster continues without the
+    /// member. If that fails, the leader clears it later.
     pub(super) async fn withdraw_alarm(&self) {
         if self.has_quota_left() && self.clear_alarm().await {
             tracing::info!("a majority of members has free space; cleared NOSPACE alarm");
         }
     }
 
-    /// Clears this member's NOSPACE alarm, unless an operator raised it or automatic clearing is disabled. Returns whether it was cleared.
+    /// Clears this member's NOSPACE alarm, unless an operator raised it or automatic clearing is disabled.
+    /// Returns whether it was cleared.
     async fn clear_alarm(&self) -> bool {
         let me = self.config.member.id;
         self.applied.out_of_space().contains(&me)
@@ -136,8 +141,9 @@ impl SpaceMonitor {
             .is_ok()
     }
 
-    /// On a leader with free space, clears the alarms of members that are down: they write nothing, and a member that returns without space
-    /// raises its alarm again. `inactive` records since when each such member has been down at every check.
+    /// On a leader with free space, clears the alarms of members that are down: they write nothing, and a
+    /// member that returns without space raises its alarm again. `inactive` records since when each such
+    /// member has been down at every check.
     async fn clear_for_inactive(&self, inactive: &mut BTreeMap<u64, Instant>) {
         let home = &self.groups.home;
         if home.leads_in().is_none() || !self.config.clears_alarms || !self.has_room() {

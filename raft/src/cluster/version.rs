@@ -41,15 +41,18 @@ pub(crate) struct VersionRaiser {
 }
 
 impl VersionRaiser {
-    /// Logs changes of the cluster version, and raises the version when possible while this member leads. Never returns.
+    /// Logs changes of the cluster version, and raises the version when possible while this member leads.
+    /// Never returns.
     pub(crate) async fn run(&self) {
         future::join(self.log_changes(), self.raise()).await;
     }
 
-    /// Raises the cluster version if this member leads and all members allow a higher one; otherwise does nothing.
+    /// Raises the cluster version if this member leads and all members allow a higher one; otherwise does
+    /// nothing.
     ///
     /// # Errors
-    /// [`Error::Version`] if a member failed to record the new version in its data directory; any error from the home evaluator.
+    /// [`Error::Version`] if a member failed to record the new version in its data directory; any error from
+    /// the home evaluator.
     pub(crate) async fn try_raise(&self) -> Result<()> {
         if self.next_version().is_none() {
             return Ok(());
@@ -67,8 +70,8 @@ impl VersionRaiser {
         self.router.submit_internal(Internal::RaiseVersion { version, prepared: members }).await.map(drop)
     }
 
-    /// Records `version` in this member's data directory, before the leader raises the cluster version to it. The disk sync runs on another
-    /// thread.
+    /// Records `version` in this member's data directory, before the leader raises the cluster version to it.
+    /// The disk sync runs on another thread.
     ///
     /// # Errors
     /// [`Error::Version`] if this member does not allow `version`; [`Error::Storage`].
@@ -106,7 +109,8 @@ impl VersionRaiser {
         }
     }
 
-    /// The version to raise the cluster to, if there is one, and all members that receive entries of any group.
+    /// The version to raise the cluster to, if there is one, and all members that receive entries of any
+    /// group.
     fn next_version(&self) -> Option<(FormatVersion, BTreeSet<u64>)> {
         let (me, mut members) = (self.config.member.id, self.applied.member_ids());
         if !members.contains(&me) {

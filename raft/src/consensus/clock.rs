@@ -7,8 +7,8 @@
 //! would reject every write.
 //!
 //! So this clock slows for a while after a slow response to a heartbeat or vote request, if a quorum needed
-//! that response. It stops during the sync of the member's own vote, and then allows as much time for a peer's.
-//! A message from a leader restores its speed, so failure detection is not delayed.
+//! that response. It stops during the sync of the member's own vote, and then allows as much time for a
+//! peer's. A message from a leader restores its speed, so failure detection is not delayed.
 //!
 //! On a slow link most elections split the vote, since a vote request takes about as long as the difference
 //! between the candidates' timers. One of two competing candidates therefore stops its clock for one election
@@ -27,8 +27,9 @@ use tokio::time::Instant;
 
 use super::response_times::ResponseTimes;
 
-/// Number of peer response times that must fit into an election timeout; the raft clock slows down until they do. Since heartbeats are sent
-/// one after another, the leader lease (half an election timeout) must outlast two responses.
+/// Number of peer response times that must fit into an election timeout; the raft clock slows down until they
+/// do. Since heartbeats are sent one after another, the leader lease (half an election timeout) must outlast
+/// two responses.
 pub(super) const RESPONSES_PER_TIMEOUT: u32 = 6;
 /// The slowest response that the clock allows for, in election timeouts: two syncs of two timeouts each.
 pub(super) const RESPONSE_TIMEOUTS_MAX: u32 = 4;
@@ -40,7 +41,8 @@ tokio::task_local! {
     pub(super) static CLOCK: Arc<Clock>;
 }
 
-/// A group's raft clock, which slows down while responses are slow. The group shares it with the tasks of its raft instance.
+/// A group's raft clock, which slows down while responses are slow. The group shares it with the tasks of its
+/// raft instance.
 pub(super) struct Clock {
     election: Duration,
     state: Mutex<State>,
@@ -61,8 +63,8 @@ struct State {
     read: RaftInstant,
     /// The longest recent response time that a quorum had to wait for, and when that record expires.
     slow: Option<(Duration, Instant)>,
-    /// When `slow` reached the election timeout. Only requests sent after this time can raise `slow` further, so that a single stall
-    /// cannot.
+    /// When `slow` reached the election timeout. Only requests sent after this time can raise `slow` further,
+    /// so that a single stall cannot.
     late_since: Option<Instant>,
     /// The longest recent response time of any peer, and when that record expires.
     slowest: Option<(Duration, Instant)>,
@@ -72,7 +74,8 @@ struct State {
     is_saving_vote: bool,
 }
 
-/// A reading of the current task's raft clock, or of real time outside a raft instance. Comparisons use only the `raft` field.
+/// A reading of the current task's raft clock, or of real time outside a raft instance. Comparisons use only
+/// the `raft` field.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RaftInstant {
     raft: Instant,
@@ -98,8 +101,8 @@ impl Clock {
         }
     }
 
-    /// Records that a peer has responded to a heartbeat or a request for its vote. `counts` is whether such a response can complete a
-    /// quorum.
+    /// Records that a peer has responded to a heartbeat or a request for its vote. `counts` is whether such a
+    /// response can complete a quorum.
     pub(super) fn note_peer(&self, peer: u64, sent_at: Instant, counts: bool) {
         let took = sent_at.elapsed();
         if self.slowdown(took) > 1.0 {
@@ -134,8 +137,8 @@ impl Clock {
         }
     }
 
-    /// The delay of this member's pre-votes if its disk is slow. It exceeds the spread of the election timers, so that a faster member
-    /// wins.
+    /// The delay of this member's pre-votes if its disk is slow. It exceeds the spread of the election
+    /// timers, so that a faster member wins.
     pub(super) fn campaign_delay(&self) -> Option<Duration> {
         self.disk.lock().is_slow.then_some(self.election / 2)
     }
@@ -147,7 +150,8 @@ impl Clock {
         (state.slow, state.slowest, state.pause) = (None, None, Duration::ZERO);
     }
 
-    /// If responses are slow, delays this member's next election by openraft's longest timer, so that a rival candidate campaigns first.
+    /// If responses are slow, delays this member's next election by openraft's longest timer, so that a rival
+    /// candidate campaigns first.
     pub(super) fn yield_to_rival(&self) {
         if !self.response_time().is_zero() {
             self.pause_for(self.election / 2);
@@ -201,7 +205,8 @@ impl Clock {
     }
 }
 
-/// Awaits the sync of a vote with the clock stopped, since openraft has already started the timer for the next election.
+/// Awaits the sync of a vote with the clock stopped, since openraft has already started the timer for the
+/// next election.
 pub(super) async fn while_saving_vote<T>(sync: impl Future<Output = T>) -> T {
     let Ok(clock) = CLOCK.try_with(Arc::clone) else { return sync.await };
     let started = Instant::now();
@@ -219,8 +224,8 @@ pub(super) async fn while_saving_vote<T>(sync: impl Future<Output = T>) -> T {
 }
 
 impl RaftInstant {
-    /// The real time at which the current task's raft clock will reach this instant, at its current speed. A timer that fires early is
-    /// harmless: openraft rechecks its deadlines at each tick and each heartbeat.
+    /// The real time at which the current task's raft clock will reach this instant, at its current speed. A
+    /// timer that fires early is harmless: openraft rechecks its deadlines at each tick and each heartbeat.
     pub(super) fn due_at(self) -> Instant {
         let now = <RaftInstant as openraft_rt::Instant>::now();
         let slowdown = CLOCK.try_with(|clock| clock.slowdown(clock.response_time())).unwrap_or(1.0);

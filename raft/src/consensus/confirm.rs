@@ -45,7 +45,8 @@ impl Confirmer {
         Confirmer { requests, leadership }
     }
 
-    /// Whether a linearizable read needs a leadership confirmation. It does unless this member leads as the only voter.
+    /// Whether a linearizable read needs a leadership confirmation. It does unless this member leads as the
+    /// only voter.
     pub(crate) fn is_needed(&self) -> bool {
         !self.leadership.leads_alone()
     }

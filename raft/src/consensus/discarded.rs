@@ -19,9 +19,9 @@ use super::log_store::LogView;
 use crate::state::{BodyAt, Effects, HomeState, Place};
 use crate::types::HOME;
 
-/// Logs the entries after the state `kept` that will be discarded, per group and in total. `others` has each other
-/// group's log, with the raft index of its last kept entry. It reads the discarded entries, so call it before any log
-/// is truncated.
+/// Logs the entries after the state `kept` that will be discarded, per group and in total. `others` has each
+/// other group's log, with the raft index of its last kept entry. It reads the discarded entries, so call it
+/// before any log is truncated.
 pub(super) async fn report(kept: &HomeState, home: &LogView, others: &[(LogView, u64)]) {
     if let Err(error) = try_report(kept, home, others).await {
         // Not fatal: the cluster needs none of these entries.
@@ -64,8 +64,8 @@ async fn try_report(kept: &HomeState, home: &LogView, others: &[(LogView, u64)])
     Ok(())
 }
 
-/// Logs how much of a group's log a forced new cluster discards. `lost_revisions` counts the group's transactions that the home log had
-/// given revisions, whether or not this member has them.
+/// Logs how much of a group's log a forced new cluster discards. `lost_revisions` counts the group's
+/// transactions that the home log had given revisions, whether or not this member has them.
 fn report_group(
     group: GroupId,
     last_index: u64,

@@ -1,4 +1,5 @@
-//! Raft's messages and records for [`crate::golden`]. Each passes through openraft's type, as it does in a running member.
+//! Raft's messages and records for [`crate::golden`]. Each passes through openraft's type, as it does in a
+//! running member.
 
 use bytes::Bytes;
 use openraft::impls::Entry;
@@ -14,7 +15,8 @@ use super::types::{TypeConfig, log_id, payload_of, position, record_of};
 use super::wire;
 use crate::types::golden::Codec;
 
-/// The codecs of raft's messages and records. Requests other than APPEND are listed without the group number that precedes them.
+/// The codecs of raft's messages and records. Requests other than APPEND are listed without the group number
+/// that precedes them.
 pub(crate) fn codecs() -> Vec<Codec> {
     vec![
         Codec::new::<Append>("APPEND", encode_append, decode_append),

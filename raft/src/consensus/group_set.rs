@@ -21,7 +21,8 @@ impl GroupSet {
         if id == HOME { Some(Arc::clone(&self.home)) } else { self.others.get(id) }
     }
 
-    /// The groups in which this member's replica set `set` votes: all local groups, except that only the first set votes in the home group.
+    /// The groups in which this member's replica set `set` votes: all local groups, except that only the
+    /// first set votes in the home group.
     pub(crate) fn voted_in(&self, set: SetId) -> Vec<Group> {
         self.all().split_off(usize::from(set != FIRST_SET))
     }

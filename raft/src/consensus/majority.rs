@@ -40,8 +40,8 @@ impl Majority {
         Majority { applied, memberships, links, known: Mutex::default(), is_polling: AtomicBool::new(false) }
     }
 
-    /// Raft index up to which the log of `group` is known to be applied by a majority of every set that stores that log. Also starts a
-    /// background poll, whose result a later call returns.
+    /// Raft index up to which the log of `group` is known to be applied by a majority of every set that
+    /// stores that log. Also starts a background poll, whose result a later call returns.
     pub(super) fn index(self: &Arc<Self>, group: GroupId) -> u64 {
         if !self.is_polling.swap(true, Ordering::SeqCst) {
             let majority = Arc::clone(self);
@@ -56,8 +56,8 @@ impl Majority {
         sets.iter().map(index).min().unwrap_or(0)
     }
 
-    /// The replica sets in which a majority must have applied the log of `group`: this member's set and, for the home group on the first
-    /// set, every set that has groups.
+    /// The replica sets in which a majority must have applied the log of `group`: this member's set and, for
+    /// the home group on the first set, every set that has groups.
     fn sets_of(&self, group: GroupId) -> BTreeSet<SetId> {
         let own = self.applied.own_set();
         let mut sets =
@@ -89,7 +89,8 @@ impl Majority {
     }
 }
 
-/// The highest position that more than half of the voters have reached; `None` stands for a voter that did not respond.
+/// The highest position that more than half of the voters have reached; `None` stands for a voter that did
+/// not respond.
 fn reached_by_majority(mut voters: Vec<Option<Position>>) -> Option<Position> {
     voters.sort_unstable();
     let median = voters.len().checked_sub(1)? / 2;

@@ -26,10 +26,12 @@ use tokio::time::{Instant, Sleep};
 
 use super::types::{TypeConfig, position};
 
-/// Maximum delay of a commit notice to an idle follower. It adds to the staleness of serializable reads there.
+/// Maximum delay of a commit notice to an idle follower. It adds to the staleness of serializable reads
+/// there.
 const DELAY_MAX: Duration = Duration::from_millis(10);
 
-/// For each peer, the highest raft index of the home log that the peer must apply before it can use a response from this member.
+/// For each peer, the highest raft index of the home log that the peer must apply before it can use a
+/// response from this member.
 #[derive(Debug, Default)]
 pub(crate) struct Awaited(Mutex<BTreeMap<u64, watch::Sender<u64>>>);
 
@@ -55,7 +57,8 @@ pub(super) struct NoticeTimer {
     appended: Option<Instant>,
     /// Until when a commit notice may wait; `None` if appends are rare.
     deadline: Option<Instant>,
-    /// The timer for `deadline`. It is reused, since each new timer that is the runtime's earliest costs a system call.
+    /// The timer for `deadline`. It is reused, since each new timer that is the runtime's earliest costs a
+    /// system call.
     timer: Option<Pin<Box<Sleep>>>,
 }
 

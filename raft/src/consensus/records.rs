@@ -14,7 +14,8 @@ use super::formats;
 use super::types::{StoredMembership, StoredState, TypeConfig, payload_of, position};
 use crate::types::{Error, HOME, Result};
 
-/// A group's voter configuration. Values are ordered by log position, so a newer configuration compares greater.
+/// A group's voter configuration. Values are ordered by log position, so a newer configuration compares
+/// greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub(crate) struct Voters {
     /// Term and raft index of the membership entry.
@@ -45,8 +46,8 @@ pub(crate) enum EntryKind {
 }
 
 impl EntryKind {
-    /// Classifies the entry `body` at the term and raft index `at`. `None` if it is not a raft entry: a bulk load stores plain values as
-    /// entries of term 1.
+    /// Classifies the entry `body` at the term and raft index `at`. `None` if it is not a raft entry: a bulk
+    /// load stores plain values as entries of term 1.
     pub(crate) fn of(at: (u64, u64), body: &[u8]) -> Option<EntryKind> {
         if body.first() == Some(&KIND_BATCH) {
             return (at.0 != 1 || is_batch(body)).then_some(EntryKind::Batch);

@@ -47,8 +47,8 @@ pub(super) struct Replayed {
     pub(super) is_blocked: bool,
 }
 
-/// Applies the committed entries after those that `machine` has applied. Stops at a cut of entries that have not
-/// reached this member.
+/// Applies the committed entries after those that `machine` has applied. Stops at a cut of entries that have
+/// not reached this member.
 ///
 /// # Errors
 /// Any error from reading the log or applying an entry.
@@ -111,8 +111,8 @@ pub(super) async fn replay(
     Ok(Replayed { applied, unconfirmed, is_blocked })
 }
 
-/// Returns the raft index that the leader had applied when it proposed a batch, and whether the batch changes state that a client can read
-/// from a single member. A batch that cannot be decoded counts as such a change.
+/// Returns the raft index that the leader had applied when it proposed a batch, and whether the batch changes
+/// state that a client can read from a single member. A batch that cannot be decoded counts as such a change.
 fn inspect(body: &Bytes) -> (u64, bool) {
     let Ok(mut batch) = Decoder::new(body.clone()) else { return (0, true) };
     let leader_applied = batch.header().s0_seen;

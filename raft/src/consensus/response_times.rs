@@ -33,7 +33,8 @@ impl ResponseTimes {
         self.voters.entry(peer).and_modify(|voter| voter.prompt_at = Some(now));
     }
 
-    /// Records a slow response from `peer` to a request sent at `sent_at`. Returns whether a quorum had to wait for that response.
+    /// Records a slow response from `peer` to a request sent at `sent_at`. Returns whether a quorum had to
+    /// wait for that response.
     pub(super) fn note_slow(&mut self, peer: u64, sent_at: Instant) -> bool {
         let Some(voter) = self.voters.get_mut(&peer) else { return false };
         voter.prompt_at = None;
@@ -45,7 +46,8 @@ impl ResponseTimes {
         self.voters.entry(peer).and_modify(|voter| voter.append = Some(took));
     }
 
-    /// Whether a voter has acknowledged no append yet, or its last append was much slower than the fastest voter's.
+    /// Whether a voter has acknowledged no append yet, or its last append was much slower than the fastest
+    /// voter's.
     pub(super) fn appends_slowly(&self, peer: u64) -> bool {
         let fastest = self.voters.values().filter_map(|voter| voter.append).min();
         let own = self.voters.get(&peer).and_then(|voter| voter.append);

@@ -43,7 +43,8 @@ pub(super) struct Sent {
 }
 
 impl Reversions {
-    /// Captures the state of `member` as a request is sent to it, so that [`Reversions::admits`] can check the response.
+    /// Captures the state of `member` as a request is sent to it, so that [`Reversions::admits`] can check
+    /// the response.
     pub(super) fn sending(&self, member: u64, request: &AppendEntriesRequest<TypeConfig>) -> Sent {
         let mut followers = self.followers.lock();
         let follower = followers.entry(member).or_default();
@@ -55,8 +56,8 @@ impl Reversions {
         Sent { epoch: (term, follower.epoch.1), must_match }
     }
 
-    /// Records a response of `member`, and returns whether to pass it on to raft. Quarantines the member if it has lost acknowledged
-    /// entries.
+    /// Records a response of `member`, and returns whether to pass it on to raft. Quarantines the member if
+    /// it has lost acknowledged entries.
     pub(super) fn admits(&self, member: u64, sent: Sent, response: &StreamAppendResult<TypeConfig>) -> bool {
         let mut followers = self.followers.lock();
         let Some(follower) = followers.get_mut(&member).filter(|follower| follower.epoch == sent.epoch)

@@ -23,8 +23,8 @@ tokio::task_local! {
     static SHARD: Spawner;
 }
 
-/// Runs `task` in the calling task, and makes the raft instance that it creates run on `shard`, or in the caller's runtime if `shard` is
-/// `None`.
+/// Runs `task` in the calling task, and makes the raft instance that it creates run on `shard`, or in the
+/// caller's runtime if `shard` is `None`.
 pub(super) async fn on_shard<T>(shard: Option<&Spawner>, task: impl Future<Output = T>) -> T {
     match shard {
         Some(shard) => SHARD.scope(shard.clone(), task).await,
@@ -109,7 +109,8 @@ impl AsyncRuntime for ShardRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, task: F) -> Self::Timeout<R, F> {
-        // These limit heartbeats and votes. The clock learns from their responses, so they get the time of the slowest clock.
+        // These limit heartbeats and votes. The clock learns from their responses, so they get the time of
+        // the slowest clock.
         TokioRuntime::timeout(duration * RESPONSES_PER_TIMEOUT * RESPONSE_TIMEOUTS_MAX, task)
     }
 

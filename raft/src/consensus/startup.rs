@@ -1,4 +1,5 @@
-//! Opens all groups of a member: first it replays what is known to be committed, in every group, and only then starts raft.
+//! Opens all groups of a member: first it replays what is known to be committed, in every group, and only
+//! then starts raft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ pub(crate) struct Started {
     pub(crate) created: mpsc::UnboundedReceiver<(GroupId, Group)>,
 }
 
-/// Opens all groups on the engine's log. `committed` is the term and raft index of an entry of the home log that is known to be committed.
+/// Opens all groups on the engine's log. `committed` is the term and raft index of an entry of the home log
+/// that is known to be committed.
 ///
 /// # Errors
 /// [`Error::Storage`].
@@ -87,10 +89,11 @@ pub(crate) async fn start_groups(
         let logs: Vec<_> =
             prepared.iter().zip(&ends).map(|(group, end)| (group.store.view(), end.1)).collect();
         discarded::report(&starter.applied.snapshot(), &home.store.view(), &logs).await;
-        // The directory may be an older copy, and backups may hold another continuation of this segment under the same name.
+        // The directory may be an older copy, and backups may hold another continuation of this segment under
+        // the same name.
         log.end_segment();
-        // Each log ends where it was replayed to, with this member as the only voter. The home group's is the last: a member that is
-        // alone there after a crash is alone in all groups.
+        // Each log ends where it was replayed to, with this member as the only voter. The home group's is the
+        // last: a member that is alone there after a crash is alone in all groups.
         for (group, end) in prepared.iter().zip(ends).chain([(&home, applied)]) {
             group.store.leave_to(starter.config.member.id, end)?;
         }

@@ -26,8 +26,8 @@ pub(super) const APPEND: u8 = 1;
 pub(super) const VOTE: u8 = 2;
 pub(super) const PRE_VOTE: u8 = 3;
 pub(super) const TRANSFER_LEADER: u8 = 4;
-/// Notifies a follower that the log is purged up to the given committed entry. A follower that has the entry responds
-/// with its vote; any other responds without one, and installs a snapshot.
+/// Notifies a follower that the log is purged up to the given committed entry. A follower that has the entry
+/// responds with its vote; any other responds without one, and installs a snapshot.
 pub(super) const GONE: u8 = 5;
 
 /// An append request, without the bodies of its entries.

@@ -19,10 +19,12 @@ impl Allowance {
         Allowance(bytes)
     }
 
-    /// Deducts rows from the response's size budget. Each item of `rows` is the combined length of a row's key and value.
+    /// Deducts rows from the response's size budget. Each item of `rows` is the combined length of a row's
+    /// key and value.
     ///
     /// # Errors
-    /// [`Error::TxnTooLarge`], which members of every release can decode. The store turns it into [`Error::ResponseTooLarge`].
+    /// [`Error::TxnTooLarge`], which members of every release can decode. The store turns it into
+    /// [`Error::ResponseTooLarge`].
     pub(crate) fn charge(&mut self, rows: impl IntoIterator<Item = usize>) -> Result<()> {
         let bytes = rows.into_iter().map(|bytes| bytes + ROW_BYTES).sum();
         self.0 = self.0.checked_sub(bytes).ok_or(Error::TxnTooLarge)?;

@@ -40,20 +40,23 @@ pub(crate) enum Need {
     Changed,
 }
 
-/// A read view over rows fetched from the replica sets that hold them. It records any data that a read needs but that has not been fetched.
+/// A read view over rows fetched from the replica sets that hold them. It records any data that a read needs
+/// but that has not been fetched.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     revision: i64,
     keys: BTreeMap<When, BTreeMap<Bytes, Option<Row>>>,
     counts: BTreeMap<(When, Bounds), i64>,
-    /// For each revision and key range, whether the range has changed since that revision; an error if the revision is compacted.
+    /// For each revision and key range, whether the range has changed since that revision; an error if the
+    /// revision is compacted.
     changed: BTreeMap<(When, Bounds), Result<bool>>,
     /// The fetched rows of each range, with the limit that they were fetched with.
     rows: BTreeMap<(When, Bounds), (usize, Vec<Row>)>,
     /// The key of each [`RowValue::Elsewhere`].
     slots: Vec<(When, Bytes)>,
     needs: Mutex<Needs>,
-    /// Limits the total bytes of values fetched for ranges, including values that are needed only for a sort or a compare.
+    /// Limits the total bytes of values fetched for ranges, including values that are needed only for a sort
+    /// or a compare.
     allowance: Mutex<Allowance>,
 }
 
@@ -72,8 +75,8 @@ impl Fetched {
         }
     }
 
-    /// Returns and clears the record of data that reads needed but did not find. `None` means that no data was missing since the last call,
-    /// so the reads' results are valid.
+    /// Returns and clears the record of data that reads needed but did not find. `None` means that no data
+    /// was missing since the last call, so the reads' results are valid.
     pub(crate) fn take_needs(&self) -> Option<Needs> {
         Some(std::mem::take(&mut *self.needs.lock()))
             .filter(|needs| !needs.keys.is_empty() || !needs.ranges.is_empty())
@@ -100,7 +103,8 @@ impl Fetched {
         self.rows.insert((when, bounds(keys)), (limit, rows.collect()));
     }
 
-    /// The length of a key's newest value, if an evaluation has read that key, alone or in a range. It records no need.
+    /// The length of a key's newest value, if an evaluation has read that key, alone or in a range. It
+    /// records no need.
     pub(crate) fn value_len(&self, key: &[u8]) -> Option<usize> {
         let alone = self.keys.get(&None).and_then(|keys| keys.get(key)?.as_ref());
         let in_range = || {

@@ -74,8 +74,8 @@ impl Permit<'_> {
         self.auth.check_keys(self.caller, access, key, range_end)
     }
 
-    /// Checks that the caller has `access` to every key attached to a lease. Attachments in batches in flight are
-    /// ignored, as if this request came first.
+    /// Checks that the caller has `access` to every key attached to a lease. Attachments in batches in flight
+    /// are ignored, as if this request came first.
     ///
     /// # Errors
     /// Those of [`Auth::check_keys`], and of reading the index.
@@ -90,7 +90,8 @@ impl Permit<'_> {
             Ok::<Vec<Bytes>, crate::types::Error>(chunk.drain(..).map(|attached| attached.key).collect())
         };
         let Some(first) = scan(&range, Direction::Forward, 1)?.pop() else { return Ok(()) };
-        // Most users have one interval that covers all keys, so checking the span from the first to the last key is enough.
+        // Most users have one interval that covers all keys, so checking the span from the first to the last
+        // key is enough.
         if let Some(last) = scan(&range, Direction::Backward, 1)?.pop()
             && self.keys(access, &first[8..], &after(&last[8..])).is_ok()
         {

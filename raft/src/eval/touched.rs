@@ -11,13 +11,16 @@ use crate::types::request::{Txn, TxnOp};
 /// The keys and leases that a request may access.
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
-    /// The key ranges that the request may access. For a transaction, this includes both branches and nested transactions.
+    /// The key ranges that the request may access. For a transaction, this includes both branches and nested
+    /// transactions.
     pub(crate) keys: Vec<KeyRange>,
-    /// The request reads at an explicit revision or with revision filters, so only the home group can determine its outcome.
+    /// The request reads at an explicit revision or with revision filters, so only the home group can
+    /// determine its outcome.
     pub(crate) needs_home: bool,
     /// The leases that the request may attach keys to.
     pub(crate) leases: Vec<i64>,
-    /// The oldest revision in any compare that tests whether a range is unchanged since a revision; `None` without such a compare.
+    /// The oldest revision in any compare that tests whether a range is unchanged since a revision; `None`
+    /// without such a compare.
     pub(crate) since: Option<i64>,
 }
 

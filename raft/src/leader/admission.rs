@@ -24,8 +24,8 @@ const PUT_OVERHEAD: usize = 256;
 /// Bytes that etcd's quota charges for a lease.
 const LEASE_COST: usize = 64;
 
-/// The minimum size of the reserve for class `system` under NOSPACE, in bytes. That class may also write this much while a flush is
-/// overdue.
+/// The minimum size of the reserve for class `system` under NOSPACE, in bytes. That class may also write this
+/// much while a flush is overdue.
 const RESERVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 /// Checks requests against alarms, disk space, the quota and back-pressure. Each evaluator has its own.
@@ -35,7 +35,8 @@ pub(crate) struct Admission {
     applied: Arc<AppliedState>,
     /// The backend quota; 0 for none.
     quota_bytes: u64,
-    /// Whether class `system` may use the reserve under NOSPACE; `false` if the alarm is to behave as in etcd.
+    /// Whether class `system` may use the reserve under NOSPACE; `false` if the alarm is to behave as in
+    /// etcd.
     has_reserve: bool,
     election: Duration,
     /// Bytes that were admitted since the flush became overdue.
@@ -147,8 +148,9 @@ impl Admission {
         Fill { db_size: size_for_quota(&self.engine), is_flush_overdue: self.engine.is_flush_overdue() }
     }
 
-    /// Decides whether to admit a request, given the alarms, disk space, quota and back-pressure. A rejection gives the first reason that
-    /// applies. `decides_alone` says whether this leader is its group's only voter.
+    /// Decides whether to admit a request, given the alarms, disk space, quota and back-pressure. A rejection
+    /// gives the first reason that applies. `decides_alone` says whether this leader is its group's only
+    /// voter.
     pub(super) fn check(
         &mut self,
         demand: Demand,
@@ -173,7 +175,8 @@ impl Admission {
             && !decides_alone
             && self.availability.participation() != Participation::Required
         {
-            // A member with free space may take over (see `cluster::disk_guard`); the request is retried until that is decided.
+            // A member with free space may take over (see `cluster::disk_guard`); the request is retried
+            // until that is decided.
             return decided(Err(Error::NoLeader));
         }
         let is_full = is_alarm_on || is_disk_full || quota > 0 && size_after >= quota;

@@ -42,7 +42,8 @@ impl Inbox {
         self.kept.len() + self.incoming.len()
     }
 
-    /// Waits for requests and appends them to `requests`. Returns their number, which is 0 only once all senders are gone. Cancel safe.
+    /// Waits for requests and appends them to `requests`. Returns their number, which is 0 only once all
+    /// senders are gone. Cancel safe.
     pub(super) async fn take(&mut self, requests: &mut Vec<Queued>) -> usize {
         if self.kept.is_empty() {
             return self.incoming.recv_many(requests, TURN_REQUESTS_MAX).await;
@@ -79,7 +80,8 @@ impl Inbox {
         });
     }
 
-    /// Removes the liveness probes that were already queued at the last [`Inbox::drop_abandoned`], and returns their reply channels.
+    /// Removes the liveness probes that were already queued at the last [`Inbox::drop_abandoned`], and
+    /// returns their reply channels.
     pub(super) fn take_probes(&mut self) -> Vec<Reply> {
         let mut replies = Vec::new();
         self.kept.retain_mut(|(request, reply)| {

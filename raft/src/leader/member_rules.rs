@@ -19,7 +19,8 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// The cluster state against which a membership change is validated.
 pub(crate) struct Situation<'a> {
-    /// The members of the replica set that is being changed. Quorums and the limit on learners are computed within this set.
+    /// The members of the replica set that is being changed. Quorums and the limit on learners are computed
+    /// within this set.
     pub(crate) members: &'a BTreeMap<u64, Member>,
     /// The members of all sets.
     pub(crate) all: &'a BTreeMap<u64, Member>,
@@ -51,8 +52,8 @@ pub(crate) fn judge(situation: &Situation<'_>, change: &MemberChange) -> Result<
     }
 }
 
-/// The error for a membership change in a replica set without a quorum. Its groups could never commit the change, and removing a member
-/// could not restore their quorum.
+/// The error for a membership change in a replica set without a quorum. Its groups could never commit the
+/// change, and removing a member could not restore their quorum.
 pub(crate) fn set_without_quorum(set: SetId) -> Error {
     Error::SetChange(format!(
         "replica set {set} has no quorum, so its members cannot change; restart them or restore their network. If most of them have lost \
@@ -79,7 +80,8 @@ impl Situation<'_> {
         self.voters().filter(|member| !member.name.is_empty()).count()
     }
 
-    /// The number of voters that have been connected for long enough to count as healthy, including the leader.
+    /// The number of voters that have been connected for long enough to count as healthy, including the
+    /// leader.
     fn healthy(&self) -> usize {
         let is_healthy = |id| (self.connected_for)(id).is_some_and(|time| time > HEALTHY_AFTER);
         self.voters().filter(|member| member.id == self.leader || is_healthy(member.id)).count()

@@ -1,7 +1,8 @@
 //! Sends one-way commands between the home group's evaluator and those of other groups, on whichever members
 //! they run.
 //!
-//! A command is lost if the leader is unknown or unreachable. The sender learns the outcome from the log, and sends it again if need be.
+//! A command is lost if the leader is unknown or unreachable. The sender learns the outcome from the log, and
+//! sends it again if need be.
 
 use std::sync::Arc;
 
@@ -69,7 +70,8 @@ impl ToGroups {
     /// Sends an idempotent command, and retries until the group's leader has accepted it.
     ///
     /// # Errors
-    /// The error with which the group's leader rejected the command; [`Error::SetUnavailable`] if no leader accepts it in time.
+    /// The error with which the group's leader rejected the command; [`Error::SetUnavailable`] if no leader
+    /// accepts it in time.
     pub(super) async fn call(self, id: GroupId, command: Command) -> Result<()> {
         let taken = async {
             loop {
@@ -83,7 +85,8 @@ impl ToGroups {
         tokio::time::timeout(self.remote.patience, taken).await.map_err(|_| unavailable())?
     }
 
-    /// Waits, perhaps for ever, until a group has a leader that a quorum follows and that takes requests. Nothing is logged.
+    /// Waits, perhaps for ever, until a group has a leader that a quorum follows and that takes requests.
+    /// Nothing is logged.
     pub(crate) async fn probe(&self, id: GroupId) {
         let election = self.remote.election;
         // A leader that is cut off may never respond, and one that is only busy needs more time.
@@ -116,8 +119,8 @@ impl ToGroups {
 }
 
 impl ToHome {
-    /// Sends a group's commit position to the home leader. Returns `None`, and sends nothing, if there is no home leader or it is this
-    /// member.
+    /// Sends a group's commit position to the home leader. Returns `None`, and sends nothing, if there is no
+    /// home leader or it is this member.
     pub(super) fn report(&self, report: &Report) -> Option<Answer> {
         let leader = self.group.leader().filter(|leader| *leader != self.group.member())?;
         Some(self.links.to(leader, Lane::Control).send(kinds::REPORT, vec![codec::encode(report)]))

@@ -1,12 +1,14 @@
 //! The depth of an evaluator's pipeline: when a batch may be proposed without waiting for those ahead of it.
 //!
-//! An entry costs every member CPU time, however little it holds, so evaluators gather requests behind the batches in flight. Where a
-//! commit waits for a network or a disk, that adds the commits of others to a write's own. An EARLY batch is exempt from gathering.
-//! A token bucket allows it, and every batch takes a token. The interval between tokens follows two measurements:
+//! An entry costs every member CPU time, however little it holds, so evaluators gather requests behind the
+//! batches in flight. Where a commit waits for a network or a disk, that adds the commits of others to a
+//! write's own. An EARLY batch is exempt from gathering. A token bucket allows it, and every batch takes a
+//! token. The interval between tokens follows two measurements:
 //!
-//! * The latency of batches. [`BATCHES_PER_LATENCY`] fit into it, so the pipeline does not fill up and then stand still.
-//! * The duration of a turn, until the thread has sent the batch and run its other ready tasks. It grows as CPU gets scarce. The gathered
-//!   batches of a saturated leader then take all tokens, and none is early.
+//! * The latency of batches. [`BATCHES_PER_LATENCY`] fit into it, so the pipeline does not fill up and then
+//!   stand still.
+//! * The duration of a turn, until the thread has sent the batch and run its other ready tasks. It grows as
+//!   CPU gets scarce. The gathered batches of a saturated leader then take all tokens, and none is early.
 //!
 //! Safety does not depend on the depth: the fence rule voids any number of batches behind a lost one.
 
@@ -17,29 +19,30 @@ use tokio::time::Instant;
 
 /// Number of batches that may always be in flight: one that is being synced, and one behind it.
 pub(super) const DEPTH_MIN: usize = 2;
-/// Number of requests from which a batch counts as busy, which suggests that more requests are about to arrive.
+/// Number of requests from which a batch counts as busy, which suggests that more requests are about to
+/// arrive.
 pub(super) const BUSY_REQUESTS: usize = 8;
 /// No early batch is proposed while this many batches are in flight.
 const DEPTH_MAX: usize = 64;
 /// Maximum number of early batches per commit latency. Half of [`DEPTH_MAX`], since latencies vary.
 const BATCHES_PER_LATENCY: u32 = 32;
-/// The commit latency below which no early batches are proposed. Timers have millisecond resolution, so waiting for a token would take no
-/// less than waiting for a commit.
+/// The commit latency below which no early batches are proposed. Timers have millisecond resolution, so
+/// waiting for a token would take no less than waiting for a commit.
 const LATENCY_MIN: Duration = Duration::from_millis(2);
 /// The minimum interval between tokens for early batches, in average durations of an evaluator turn.
 const TURNS_PER_TOKEN: u32 = 8;
 /// The minimum interval between tokens after an urgent batch, in average turn durations.
 const URGENT_TURNS_PER_TOKEN: u32 = 2;
-/// The minimum interval between tokens after a busy batch if there are several groups, in average turn durations. Each member pays for the
-/// entries of all groups, and for their cuts.
+/// The minimum interval between tokens after a busy batch if there are several groups, in average turn
+/// durations. Each member pays for the entries of all groups, and for their cuts.
 const SHARED_TURNS_PER_TOKEN: u32 = 32;
-/// The cap on an evaluator turn's duration in the moving average. It keeps the usual token rate at a hundred per second or more, which is
-/// cheap even for a busy leader.
+/// The cap on an evaluator turn's duration in the moving average. It keeps the usual token rate at a hundred
+/// per second or more, which is cheap even for a busy leader.
 const TURN_MAX: Duration = Duration::from_micros(1250);
 /// The capacity of the token bucket for early batches, in tokens.
 const BURST: u32 = 3;
-/// A batch in flight for more than this multiple of the average latency suggests a lost quorum, and stops early batches. Requests then stay
-/// in the inbox, where they can be dropped or retried.
+/// A batch in flight for more than this multiple of the average latency suggests a lost quorum, and stops
+/// early batches. Requests then stay in the inbox, where they can be dropped or retried.
 const STALL_LATENCIES: u32 = 4;
 
 /// The batches in flight, and the token bucket for early ones.
@@ -63,13 +66,14 @@ impl Pipeline {
         self.take_token(now, TURNS_PER_TOKEN);
     }
 
-    /// Records the proposal of an urgent batch. The next batch may follow sooner than usual, since the writes of other groups will wait for
-    /// it.
+    /// Records the proposal of an urgent batch. The next batch may follow sooner than usual, since the writes
+    /// of other groups will wait for it.
     pub(super) fn proposed_urgent(&mut self, now: Instant) {
         self.take_token(now, URGENT_TURNS_PER_TOKEN);
     }
 
-    /// Records the proposal of a busy batch in a cluster with several groups. The next early batch must wait longer than usual.
+    /// Records the proposal of a busy batch in a cluster with several groups. The next early batch must wait
+    /// longer than usual.
     pub(super) fn proposed_shared(&mut self, now: Instant) {
         self.take_token(now, SHARED_TURNS_PER_TOKEN);
     }
@@ -106,8 +110,8 @@ impl Pipeline {
         self.early_at(now).is_some_and(|at| at <= now)
     }
 
-    /// Records the duration of the turn that started at `began`, if it proposed a batch. It yields first, so that the thread's other tasks
-    /// count too.
+    /// Records the duration of the turn that started at `began`, if it proposed a batch. It yields first, so
+    /// that the thread's other tasks count too.
     pub(super) async fn end_turn(&mut self, began: Instant) {
         if self.is_slow() && self.proposals.back().is_some_and(|at| *at >= began) {
             tokio::task::yield_now().await;

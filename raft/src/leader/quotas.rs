@@ -16,12 +16,13 @@ use crate::types::{Error, Result, Write};
 /// Enforces the hard limits of prefix quotas for one evaluator, counting its writes in flight.
 #[derive(Default)]
 pub(super) struct QuotaGuard {
-    /// The usage changes in flight in this member's set, oldest first: the write's mark (see `admit`), the quota's prefix and the change.
+    /// The usage changes in flight in this member's set, oldest first: the write's mark (see `admit`), the
+    /// quota's prefix and the change.
     changes: VecDeque<(u64, String, Size)>,
     /// The sum of `changes` for each prefix.
     sums: BTreeMap<String, Size>,
-    /// The usage changes in other sets, by prefix: the write's mark, the set and the change. Only the home evaluator has any, and its marks
-    /// are revisions.
+    /// The usage changes in other sets, by prefix: the write's mark, the set and the change. Only the home
+    /// evaluator has any, and its marks are revisions.
     elsewhere: BTreeMap<String, Vec<(u64, SetId, Size)>>,
 }
 
@@ -45,15 +46,16 @@ struct Demand {
 }
 
 impl Previous {
-    /// Looks up the state of `op`'s key before the change, in the `view` that `op` was evaluated on. The key must be in this member's set.
+    /// Looks up the state of `op`'s key before the change, in the `view` that `op` was evaluated on. The key
+    /// must be in this member's set.
     pub(super) fn local(view: &impl View, op: &Op) -> Result<Previous> {
         let row = if op.change.weight() > 0 { None } else { view.get(&op.key, view.revision())? };
         Ok(Previous { value_bytes: row.map(|row| row.value.len()), other_set: None })
     }
 }
 
-/// For each other replica set, the prefixes with a hard limit whose usage `write` may increase there. The write depends on those sets
-/// anyway.
+/// For each other replica set, the prefixes with a hard limit whose usage `write` may increase there. The
+/// write depends on those sets anyway.
 pub(super) fn shares_needed(
     usage: &Usage,
     write: &Write,
@@ -75,8 +77,9 @@ pub(super) fn shares_needed(
 }
 
 impl QuotaGuard {
-    /// Checks the changes `ops` of a write against the hard quotas, and counts them as in flight. Marks order an evaluator's writes: `mark`
-    /// is this write's, and all writes up to `applied_mark` are applied on this member.
+    /// Checks the changes `ops` of a write against the hard quotas, and counts them as in flight. Marks order
+    /// an evaluator's writes: `mark` is this write's, and all writes up to `applied_mark` are applied on this
+    /// member.
     ///
     /// # Errors
     /// [`Error::NoSpace`] if a hard limit would be exceeded; any error of `previous`.
@@ -114,8 +117,8 @@ impl QuotaGuard {
         Ok(())
     }
 
-    /// Sums the usage changes under `prefix` that other replica sets have not reported yet. Discards changes already reported, and those of
-    /// sets without a report.
+    /// Sums the usage changes under `prefix` that other replica sets have not reported yet. Discards changes
+    /// already reported, and those of sets without a report.
     fn unreported(&mut self, prefix: &str, shares: &Shares) -> Size {
         let Some(changes) = self.elsewhere.get_mut(prefix) else { return Size::default() };
         changes.retain(|(mark, set, _)| {

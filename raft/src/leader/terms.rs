@@ -29,10 +29,12 @@ const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(10);
 pub(super) trait Evaluator {
     fn group_and_inbox(&mut self) -> (&mut Group, &mut Inbox);
 
-    /// Proposes a fence in `term`, waits until it is applied, and initializes the evaluator from the applied state.
+    /// Proposes a fence in `term`, waits until it is applied, and initializes the evaluator from the applied
+    /// state.
     async fn begin(&mut self, term: u64) -> Result<()>;
 
-    /// Evaluates until leadership or a proposal is lost. Returns the reason: [`Error::Stopped`] if the queue is closed.
+    /// Evaluates until leadership or a proposal is lost. Returns the reason: [`Error::Stopped`] if the queue
+    /// is closed.
     async fn lead(&mut self, term: u64) -> Error;
 
     /// Fails all batches in flight, and drops the deferred requests.
@@ -79,7 +81,8 @@ pub(super) fn check_interval(config: &StoreConfig) -> Duration {
     Duration::from_millis(config.election_ms / 4)
 }
 
-/// Sleeps until `deadline`, or for ever if it is `None`. Reuses `timer`, which is cheaper than creating a timer for each wait.
+/// Sleeps until `deadline`, or for ever if it is `None`. Reuses `timer`, which is cheaper than creating a
+/// timer for each wait.
 pub(super) async fn until(mut timer: Pin<&mut Sleep>, deadline: Option<Instant>) {
     let Some(deadline) = deadline else { return std::future::pending().await };
     if timer.deadline() != deadline {
@@ -88,7 +91,8 @@ pub(super) async fn until(mut timer: Pin<&mut Sleep>, deadline: Option<Instant>)
     timer.await;
 }
 
-/// Rejects queued requests until this member leads the group, and returns the term; `None` if the queue is closed.
+/// Rejects queued requests until this member leads the group, and returns the term; `None` if the queue is
+/// closed.
 async fn reject_until_leader(group: &mut Group, inbox: &mut Inbox) -> Option<u64> {
     let mut rejected = Vec::new();
     loop {

@@ -55,7 +55,8 @@ impl CommitFile {
         self.written.lock().position
     }
 
-    /// Saves the term and raft index of a committed entry, unless a later entry is already saved. Costs one small write, and no sync.
+    /// Saves the term and raft index of a committed entry, unless a later entry is already saved. Costs one
+    /// small write, and no sync.
     ///
     /// # Errors
     /// The disk's error; the next call retries.

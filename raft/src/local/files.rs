@@ -1,7 +1,7 @@
 //! Recognizes the store's files in a data directory by their names.
 //!
-//! The directory may be the root of a volume, and launchers keep files of their own in it. Code that empties a store removes only the
-//! names listed here.
+//! The directory may be the root of a volume, and launchers keep files of their own in it. Code that empties
+//! a store removes only the names listed here.
 
 /// This crate's files. Each is written with the suffix `.new` first.
 const METADATA: [&str; 7] = ["COMMITTED", "IDENTITY", "JOINING", "KEEPING", "KEPT", "PEERS", "REBUILD"];

@@ -23,8 +23,9 @@ const FACTOR_SHIFT: u32 = 56;
 const ORDER_SHIFT: u32 = 32;
 
 impl Identity {
-    /// Divides a new cluster's members into replica sets of `factor` members, in the order listed. This changes the cluster ID, and gives
-    /// each set at least one group. If the members form only one set, the identity is returned unchanged.
+    /// Divides a new cluster's members into replica sets of `factor` members, in the order listed. This
+    /// changes the cluster ID, and gives each set at least one group. If the members form only one set, the
+    /// identity is returned unchanged.
     ///
     /// # Errors
     /// [`Error::SetChange`] if the factor is not 3 or 5, or does not fit the members.
@@ -72,7 +73,8 @@ impl Identity {
         self.replication_factor
     }
 
-    /// This member's replica set. A joining member learns its set in [`crate::join`], and then keeps it in the stored identity.
+    /// This member's replica set. A joining member learns its set in [`crate::join`], and then keeps it in
+    /// the stored identity.
     #[must_use]
     pub fn set(&self) -> SetId {
         self.set
@@ -117,7 +119,8 @@ impl Identity {
     }
 }
 
-/// Explains why two cluster IDs differ, if the only cause is that their founders configured replica sets differently.
+/// Explains why two cluster IDs differ, if the only cause is that their founders configured replica sets
+/// differently.
 #[must_use]
 pub fn set_disagreement(cluster_id: u64, other: u64) -> Option<&'static str> {
     let difference = cluster_id ^ other;

@@ -75,8 +75,8 @@ impl Keeping {
         })
     }
 
-    /// Durably releases the promise to `member`, which was found running after the snapshot `seen` was taken. Does nothing if a promise was
-    /// made since then: the member may have stopped again.
+    /// Durably releases the promise to `member`, which was found running after the snapshot `seen` was taken.
+    /// Does nothing if a promise was made since then: the member may have stopped again.
     ///
     /// # Errors
     /// [`crate::Error::Storage`]; the promise then stays.

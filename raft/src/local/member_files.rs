@@ -49,8 +49,8 @@ impl MemberFiles {
         self.stored.as_ref().unwrap_or(&self.configured).clone()
     }
 
-    /// Registers an existing [`sealed_json`] file of the store's owner for verification and repair. Does nothing if the file does not
-    /// exist.
+    /// Registers an existing [`sealed_json`] file of the store's owner for verification and repair. Does
+    /// nothing if the file does not exist.
     pub(crate) fn adopt(&self, name: &str) -> Result<()> {
         let content = sealed_json::read_optional(&*self.disk, name)?;
         self.adopted.lock().extend(content.map(|content| (name.to_owned(), content)));

@@ -27,8 +27,8 @@ pub(crate) struct Met {
 }
 
 impl Met {
-    /// Loads the peers' store IDs. A corrupt file is replaced by an empty one, since the log has the same IDs, except for members that have
-    /// only just started.
+    /// Loads the peers' store IDs. A corrupt file is replaced by an empty one, since the log has the same
+    /// IDs, except for members that have only just started.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if it cannot be read or written.
@@ -58,7 +58,8 @@ impl Met {
         self.stores.lock().get(&member).copied()
     }
 
-    /// The store ID that a member had on first contact. If this is the first contact, persists and returns `store`.
+    /// The store ID that a member had on first contact. If this is the first contact, persists and returns
+    /// `store`.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if it cannot be persisted; the contact is then not recorded.

@@ -39,7 +39,8 @@ pub(crate) fn read<T: DeserializeOwned>(opened: io::Result<Arc<dyn File>>, name:
     serde_json::from_str(line).map_err(|error| engine::Error::Refused(format!("{name}: {error}")))
 }
 
-/// Reads and decodes the file `name`; `None` if it does not exist. The error distinguishes corruption from a failed I/O call.
+/// Reads and decodes the file `name`; `None` if it does not exist. The error distinguishes corruption from a
+/// failed I/O call.
 pub(crate) fn read_optional<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> engine::Result<Option<T>> {
     match disk.open(name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -52,7 +53,8 @@ pub(crate) fn verify(disk: &dyn Disk, name: &str) -> engine::Result<()> {
     read::<serde::de::IgnoredAny>(disk.open_uncached(name), name).map(drop)
 }
 
-/// Converts a read error for a file that cannot be repaired from a peer. Adds recovery instructions if the file is corrupt.
+/// Converts a read error for a file that cannot be repaired from a peer. Adds recovery instructions if the
+/// file is corrupt.
 pub(crate) fn irreplaceable(error: engine::Error) -> Error {
     if !error.is_corruption() {
         return error.into();

@@ -12,8 +12,8 @@ use super::identity;
 use super::identity::Identity;
 use crate::types::{Build, Error, FormatVersion, Result};
 
-/// The version information that a member appends to the peer handshake's request or response. Release 1068678 neither sends nor reads it;
-/// later releases may append fields.
+/// The version information that a member appends to the peer handshake's request or response. Release 1068678
+/// neither sends nor reads it; later releases may append fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Announcement {
     /// The lowest format version that the member accepts: the cluster version in its applied state.
@@ -21,7 +21,8 @@ pub(crate) struct Announcement {
     build: Build,
 }
 
-/// The lowest and highest format version that a peer supports. A peer without an announcement supports only version 2.
+/// The lowest and highest format version that a peer supports. A peer without an announcement supports only
+/// version 2.
 fn range(announced: Option<&Announcement>) -> (FormatVersion, FormatVersion) {
     announced
         .map_or((FormatVersion::V2, FormatVersion::V2), |peer| (peer.min_version, peer.build.max_version()))
@@ -33,7 +34,8 @@ pub(crate) struct Versions {
     build: Build,
     /// The cluster version in this member's applied state.
     cluster: watch::Sender<FormatVersion>,
-    /// The highest format version known to be durably recorded in the data directory. The lock is never held during I/O.
+    /// The highest format version known to be durably recorded in the data directory. The lock is never held
+    /// during I/O.
     marked: Mutex<FormatVersion>,
     /// Held while the directory's format version is being written.
     marking: Mutex<()>,
@@ -76,8 +78,8 @@ impl Versions {
         &self.build
     }
 
-    /// Durably marks the directory with `version`, so that no binary with a lower maximum opens it again. Waits for the disk, unless
-    /// it is marked already.
+    /// Durably marks the directory with `version`, so that no binary with a lower maximum opens it again.
+    /// Waits for the disk, unless it is marked already.
     ///
     /// # Errors
     /// [`Error::Version`] if this member does not allow it; [`Error::Storage`].
@@ -100,8 +102,8 @@ impl Versions {
         identity.store(disk)
     }
 
-    /// Raises the cluster version to `version`, that of an applied state. Marks the directory first, which needs a write only if the
-    /// directory is new or an old copy.
+    /// Raises the cluster version to `version`, that of an applied state. Marks the directory first, which
+    /// needs a write only if the directory is new or an old copy.
     ///
     /// # Errors
     /// As [`Versions::mark`].
@@ -142,8 +144,8 @@ impl Versions {
         self.peers.lock().get(&member)?.as_ref().map(|announced| announced.build.clone())
     }
 
-    /// Whether a peer's binary understands the requests introduced in `version`, even if the peer is configured with a lower maximum
-    /// version.
+    /// Whether a peer's binary understands the requests introduced in `version`, even if the peer is
+    /// configured with a lower maximum version.
     pub(crate) fn peer_knows(&self, member: u64, version: FormatVersion) -> bool {
         self.build_of(member).is_some_and(|build| build.newest_version() >= version)
     }
@@ -154,8 +156,8 @@ impl Versions {
         self.conflict(me, peer).filter(|_| needed > self.build.max_version())
     }
 
-    /// Describes why this member (`me`) and `peer` have no version in common; `None` if they share a version, or have not been in contact.
-    /// The text is logged on both sides.
+    /// Describes why this member (`me`) and `peer` have no version in common; `None` if they share a version,
+    /// or have not been in contact. The text is logged on both sides.
     pub(crate) fn conflict(&self, me: u64, peer: u64) -> Option<String> {
         let theirs = range(self.peers.lock().get(&peer)?.as_ref());
         let ours = range(Some(&self.announcement()));

@@ -25,10 +25,11 @@ use crate::types::{Error, Result};
 
 /// Maximum number of queued or running disk reads for one read-ahead.
 const READS_MAX: usize = 4;
-/// The CPU time charged to a list for each read, in microseconds: the kernel allocates, fills and copies at least 64
-/// KiB of pages.
+/// The CPU time charged to a list for each read, in microseconds: the kernel allocates, fills and copies at
+/// least 64 KiB of pages.
 const READ_COST_US: u64 = 150;
-/// Number of page cache misses after which a read-ahead stops trying the cache. Every `HITS_PER_MISS` hits allow one more miss.
+/// Number of page cache misses after which a read-ahead stops trying the cache. Every `HITS_PER_MISS` hits
+/// allow one more miss.
 const MISSES_MAX: usize = 2;
 const HITS_PER_MISS: usize = 4;
 
@@ -96,8 +97,8 @@ async fn in_turn(pacer: Pacer, extent: Extent) -> Extent {
     extent
 }
 
-/// Scans the rows at `cursor`, and reads the values that are in the page cache. Other values are left empty; the returned extents are the
-/// disk reads that they need.
+/// Scans the rows at `cursor`, and reads the values that are in the page cache. Other values are left empty;
+/// the returned extents are the disk reads that they need.
 fn plan(mut cursor: Cursor, limits: Limits) -> Result<(Loaded, Vec<Extent>)> {
     let engine = Arc::clone(&cursor.remote.engine);
     let (mut rows, mut values, mut pointers, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);

@@ -15,7 +15,8 @@ use crate::types::sets::SentRow;
 #[derive(Clone)]
 pub(super) struct Cursor {
     pub(super) remote: Arc<Remote>,
-    /// The value of `AppliedState::division` when the read began. If it changes, keys may have moved to another set.
+    /// The value of `AppliedState::division` when the read began. If it changes, keys may have moved to
+    /// another set.
     division: Option<u64>,
     /// The keys that are not scanned yet.
     left: KeyRange,
@@ -45,8 +46,8 @@ impl Cursor {
         self.division.is_some() && self.remote.applied.division() == self.division
     }
 
-    /// Fetches the next page from the replica set that holds the next keys, and returns the rows that pass the filter. It may scan fewer
-    /// keys than `page` allows.
+    /// Fetches the next page from the replica set that holds the next keys, and returns the rows that pass
+    /// the filter. It may scan fewer keys than `page` allows.
     pub(super) async fn fetch(&mut self, page: Page) -> Result<Vec<SentRow>> {
         let page = Page { is_descending: self.direction == Direction::Backward, ..page };
         let (mut rows, rest) = self.remote.page(&self.left, self.revision, page).await?;
@@ -70,8 +71,8 @@ impl Cursor {
 
     /// Scans `keys` more keys, and appends those that pass the filter to `out`. Reads table blocks.
     ///
-    /// The scan has no effect unless [`Cursor::is_local`] still holds afterwards. The caller must already hold a view, so that the rows'
-    /// values are not moved.
+    /// The scan has no effect unless [`Cursor::is_local`] still holds afterwards. The caller must already
+    /// hold a view, so that the rows' values are not moved.
     pub(super) fn step(&mut self, view: &EngineView<'_>, keys: usize, out: &mut Vec<Row>) -> Result<()> {
         let mut found = Vec::with_capacity(keys);
         let engine = view.engine();

@@ -69,11 +69,12 @@ impl std::fmt::Debug for HistoryRead {
 }
 
 impl HistoryRead {
-    /// Opens the history up to `revision`. As in etcd's HashKV, 0 means the newest revision, and a negative revision yields an empty
-    /// history.
+    /// Opens the history up to `revision`. As in etcd's HashKV, 0 means the newest revision, and a negative
+    /// revision yields an empty history.
     ///
     /// # Errors
-    /// [`Error::FutureRevision`], [`Error::Compacted`], [`Error::Storage`]; with several sets, as [`Merged::open`].
+    /// [`Error::FutureRevision`], [`Error::Compacted`], [`Error::Storage`]; with several sets, as
+    /// [`Merged::open`].
     pub(crate) async fn open(histories: &Arc<Histories>, pacer: &Pacer, revision: i64) -> Result<Self> {
         let remote = &histories.remote;
         if let Some(own) = HistoryRead::of_one_set(&remote.engine, &remote.applied, pacer, revision) {
@@ -91,7 +92,8 @@ impl HistoryRead {
         })
     }
 
-    /// Opens the history up to `revision` from the local index, without waiting. `None` if other replica sets hold part of the history.
+    /// Opens the history up to `revision` from the local index, without waiting. `None` if other replica sets
+    /// hold part of the history.
     pub(crate) fn of_one_set(
         engine: &Arc<Engine>,
         applied: &AppliedState,
@@ -151,12 +153,14 @@ impl HistoryRead {
         self.live_keys
     }
 
-    /// Calls `each` with the revision and sizes of every change that [`HistoryRead::next`] will return, from the
-    /// beginning; a deleted key has no revisions. Sorts the index, reads no values, and yields between steps.
+    /// Calls `each` with the revision and sizes of every change that [`HistoryRead::next`] will return, from
+    /// the beginning; a deleted key has no revisions. Sorts the index, reads no values, and yields between
+    /// steps.
     ///
     /// # Errors
-    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. With several replica sets also
-    /// [`Error::SetUnavailable`], and [`Error::Timeout`] if a member fails and a compaction keeps others from taking over.
+    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. With several
+    /// replica sets also [`Error::SetUnavailable`], and [`Error::Timeout`] if a member fails and a compaction
+    /// keeps others from taking over.
     pub async fn measure(&mut self, each: impl FnMut(Revision, bool, &RowSize)) -> Result<()> {
         match &mut self.changes {
             Changes::None => Ok(()),
@@ -165,8 +169,8 @@ impl HistoryRead {
         }
     }
 
-    /// The next changes, oldest first; `None` at the end. Sorts the index if necessary, reads values from disk, and
-    /// yields between steps.
+    /// The next changes, oldest first; `None` at the end. Sorts the index if necessary, reads values from
+    /// disk, and yields between steps.
     ///
     /// # Errors
     /// As [`HistoryRead::measure`].
@@ -178,8 +182,8 @@ impl HistoryRead {
         }
     }
 
-    /// Reads the next changes without decompressing their values; `None` at the end. Returns the rows, and for each its revision and
-    /// whether it is a deletion.
+    /// Reads the next changes without decompressing their values; `None` at the end. Returns the rows, and
+    /// for each its revision and whether it is a deletion.
     ///
     /// # Errors
     /// As [`HistoryRead::measure`].
@@ -266,7 +270,8 @@ fn changes(engine: &Engine, versions: Vec<PastVersion>) -> Result<Vec<PastChange
     stored_rows(engine, &versions)?.into_iter().zip(versions).map(change).collect()
 }
 
-/// Reads the values of versions. Values that were written together are adjacent on disk, and are read together.
+/// Reads the values of versions. Values that were written together are adjacent on disk, and are read
+/// together.
 fn stored_rows(engine: &Engine, versions: &[PastVersion]) -> Result<Vec<StoredRow>> {
     let values = versions.iter().filter_map(|past| past.meta.value.as_ref());
     let mut values = engine.stored_values(values)?.into_iter();

@@ -18,8 +18,8 @@ use crate::types::{Error, HOME, Result};
 /// Bytes of log that one step reads.
 const STEP_BYTES: usize = 64 * 1024;
 
-/// The newest `limit` versions of `key` up to `revision` (0: the newest). Empty if `key` is outside `intervals`. Reads at most about 256
-/// KiB of log per version, and less for versions close to each other.
+/// The newest `limit` versions of `key` up to `revision` (0: the newest). Empty if `key` is outside
+/// `intervals`. Reads at most about 256 KiB of log per version, and less for versions close to each other.
 ///
 /// # Errors
 /// [`Error::FutureRevision`], [`Error::Storage`].
@@ -61,7 +61,8 @@ struct Clock<'a> {
     applied: &'a AppliedState,
     /// The log position at which the last call of `read` ended.
     at: Option<HistoryPoint>,
-    /// For each batch from the last call of `read`: the revision after the batch, and when it was proposed, in Unix milliseconds.
+    /// For each batch from the last call of `read`: the revision after the batch, and when it was proposed,
+    /// in Unix milliseconds.
     times: Vec<(i64, u64)>,
 }
 
@@ -83,7 +84,8 @@ impl Clock<'_> {
         }
     }
 
-    /// Reads about `STEP_BYTES` of log entries from `at`, and records when they were proposed. Returns `false` if they have been purged.
+    /// Reads about `STEP_BYTES` of log entries from `at`, and records when they were proposed. Returns
+    /// `false` if they have been purged.
     fn read(&mut self, mut at: HistoryPoint) -> Result<bool> {
         // Not the published index, which may be behind the engine's revision.
         let end = self.applied.state_index() + 1;

@@ -22,7 +22,8 @@ use crate::replica::DiskReads;
 use crate::types::request::{KeyValue, Range, RangeAnswer};
 use crate::types::{Budget, Held, Result};
 
-/// Maximum number of keys scanned in one step: a kube-apiserver page, plus the row that shows whether there are more.
+/// Maximum number of keys scanned in one step: a kube-apiserver page, plus the row that shows whether there
+/// are more.
 const STEP_KEYS: usize = 512;
 /// Memory of a scanned row that is not returned yet, in bytes, excluding its key.
 const ROW_BYTES: usize = size_of::<Row>();
@@ -83,8 +84,8 @@ struct Ahead {
 }
 
 enum Values {
-    /// The values are still on disk, at locations that were valid at this pin time. If a file has been released since, the rows are looked
-    /// up again.
+    /// The values are still on disk, at locations that were valid at this pin time. If a file has been
+    /// released since, the rows are looked up again.
     InFiles(PinTime),
     /// The values are in memory, one for each row.
     Loaded(vec::IntoIter<StoredValue>),
@@ -134,7 +135,8 @@ impl RangePieces {
         self.count
     }
 
-    /// Ends the read after the next `rows` rows. Calling it again resumes a read that has reached such an end.
+    /// Ends the read after the next `rows` rows. Calling it again resumes a read that has reached such an
+    /// end.
     pub fn cut(&mut self, rows: usize) {
         let wanted = self.wanted.saturating_add(self.behind);
         self.wanted = rows.min(wanted);
@@ -147,12 +149,12 @@ impl RangePieces {
         self.behind > 0
     }
 
-    /// Reads rows with their values, until they have `bytes_max` bytes of keys and values; the last row may exceed
-    /// that. Yields between steps.
+    /// Reads rows with their values, until they have `bytes_max` bytes of keys and values; the last row may
+    /// exceed that. Yields between steps.
     ///
     /// # Errors
-    /// [`crate::Error::Compacted`] if the revision was compacted meanwhile, after the rows already scanned have been
-    /// returned; [`crate::Error::Storage`].
+    /// [`crate::Error::Compacted`] if the revision was compacted meanwhile, after the rows already scanned
+    /// have been returned; [`crate::Error::Storage`].
     pub async fn next(&mut self, bytes_max: usize) -> Result<Piece> {
         let (rows, last) = self.next_stored(bytes_max).await?;
         let kvs =
@@ -160,13 +162,15 @@ impl RangePieces {
         Ok(Piece { kvs, last })
     }
 
-    /// Waits for this read's turn at the pacer, runs `step`, and charges its time to the read's admission class.
+    /// Waits for this read's turn at the pacer, runs `step`, and charges its time to the read's admission
+    /// class.
     pub async fn paced<T>(&self, step: impl FnOnce() -> T) -> T {
         let _turn = self.pacer.turn().await;
         step()
     }
 
-    /// Reads the next chunk of about `bytes_max` bytes without decompressing its values. Returns the rows, and [`Piece::last`].
+    /// Reads the next chunk of about `bytes_max` bytes without decompressing its values. Returns the rows,
+    /// and [`Piece::last`].
     ///
     /// # Errors
     /// As [`RangePieces::next`].
@@ -201,8 +205,8 @@ impl RangePieces {
         }
     }
 
-    /// The sum of `size` over the rows that [`RangePieces::next`] has yet to return, and whether the limit truncates
-    /// the range. Reads the index but no values, and yields between steps.
+    /// The sum of `size` over the rows that [`RangePieces::next`] has yet to return, and whether the limit
+    /// truncates the range. Reads the index but no values, and yields between steps.
     ///
     /// # Errors
     /// As [`RangePieces::next`].
@@ -245,15 +249,15 @@ impl RangePieces {
         Ok((sum, more))
     }
 
-    /// Reads all rows up to the end set by `cut`, on this thread and without pacing. `None` if the read would have to wait for another
-    /// replica set.
+    /// Reads all rows up to the end set by `cut`, on this thread and without pacing. `None` if the read would
+    /// have to wait for another replica set.
     pub(super) fn next_now(&mut self) -> Option<Result<Piece>> {
         (self.pacer, self.disk) = (Pacer::unlimited(), DiskReads::default());
         if self.cursor.is_local() { self.next(usize::MAX).now_or_never() } else { None }
     }
 
-    /// Appends wanted rows to `out` until they have `bytes_max` bytes; scans `keys` more keys if none is buffered.
-    /// Returns the bytes read.
+    /// Appends wanted rows to `out` until they have `bytes_max` bytes; scans `keys` more keys if none is
+    /// buffered. Returns the bytes read.
     fn step(&mut self, keys: usize, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
         let engine = Arc::clone(&self.cursor.remote.engine);
         let view = EngineView::latest(&engine);
@@ -290,7 +294,8 @@ impl RangePieces {
         Ok(bytes)
     }
 
-    /// Fetches one page from the replica set that holds the next keys, and appends the wanted rows to `out`. Returns the bytes read.
+    /// Fetches one page from the replica set that holds the next keys, and appends the wanted rows to `out`.
+    /// Returns the bytes read.
     async fn fetch(&mut self, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
         self.ahead = None;
         if self.wanted == 0 {
@@ -318,7 +323,8 @@ impl RangePieces {
         Ok(bytes)
     }
 
-    /// Scans `keys` more keys, or fewer if fewer are wanted. If none of them passes the filter, the cursor moves past them.
+    /// Scans `keys` more keys, or fewer if fewer are wanted. If none of them passes the filter, the cursor
+    /// moves past them.
     fn look_ahead(&mut self, view: &EngineView<'_>, keys: usize) -> Result<Option<Ahead>> {
         let mut cursor = self.cursor.clone();
         let mut rows = Vec::new();
@@ -350,7 +356,8 @@ impl RangePieces {
         Ok(())
     }
 
-    /// Caps a scan of `keys` keys at the number that the request can still use. A filtered read is not capped.
+    /// Caps a scan of `keys` keys at the number that the request can still use. A filtered read is not
+    /// capped.
     fn keys_needed(&self, keys: usize) -> usize {
         // One extra key shows whether there are more.
         let wanted = self.wanted.saturating_add(self.behind).saturating_add(1);

@@ -1,6 +1,7 @@
 //! Holds the key-value pairs (rows) of a range read whose values are still compressed.
 //!
-//! They pin no file. So the caller chooses the thread, the time and the buffer for the decompression, which is most of a read's cost.
+//! They pin no file. So the caller chooses the thread, the time and the buffer for the decompression, which
+//! is most of a read's cost.
 
 use std::sync::Arc;
 

@@ -43,7 +43,8 @@ pub struct WholeRead {
 }
 
 impl WholeRead {
-    /// Takes a snapshot of the member's applied state, and opens the history of all replica sets up to its revision.
+    /// Takes a snapshot of the member's applied state, and opens the history of all replica sets up to its
+    /// revision.
     pub(crate) async fn new(
         histories: &Arc<Histories>,
         leadership: &Leadership,

@@ -22,14 +22,14 @@ use crate::types::{Command, Error, FormatVersion, Response, Result, codec};
 
 /// Pause after every member of a set has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Maximum number of members that a command is sent to without a pause: a member that knows no leader, a member that redirects to the
-/// leader, and the leader.
+/// Maximum number of members that a command is sent to without a pause: a member that knows no leader, a
+/// member that redirects to the leader, and the leader.
 const LEADER_ATTEMPTS: usize = 3;
 
 impl Remote {
-    /// Sends a read-only request to the members of another set in turn, until a member responds with `Some`. `None` means that the member
-    /// cannot serve it now. From cluster version 6, the request has a trailer: the term of this member's state, and a flag for client
-    /// requests. Earlier releases ignore that flag.
+    /// Sends a read-only request to the members of another set in turn, until a member responds with `Some`.
+    /// `None` means that the member cannot serve it now. From cluster version 6, the request has a trailer:
+    /// the term of this member's state, and a flag for client requests. Earlier releases ignore that flag.
     ///
     /// # Errors
     /// [`Error::SetUnavailable`].
@@ -42,7 +42,8 @@ impl Remote {
         self.call_decoding(set, kind, request, |response| codec::decode(&response).flatten()).await
     }
 
-    /// Sends a read-only request to the members of another set in turn, until `decode` returns `Some` for a response.
+    /// Sends a read-only request to the members of another set in turn, until `decode` returns `Some` for a
+    /// response.
     pub(crate) async fn call_decoding<T>(
         &self,
         set: SetId,
@@ -82,8 +83,8 @@ impl Remote {
         self.links.for_reads(member, self.shard)
     }
 
-    /// Makes one attempt to send a request to the leader of another set's group. Returns the result, and the raft index of the home log
-    /// that it depends on.
+    /// Makes one attempt to send a request to the leader of another set's group. Returns the result, and the
+    /// raft index of the home log that it depends on.
     ///
     /// # Errors
     /// As [`forwarded_result`].
@@ -135,8 +136,9 @@ impl Remote {
         self.leaders.lock().insert(group, member);
     }
 
-    /// Chooses the member of `set` to call: `known`, if that is still a member of the set, or else the next one that is connected. The
-    /// first call dials all members at once, so that neither a redirection nor a failure has to wait for a new connection.
+    /// Chooses the member of `set` to call: `known`, if that is still a member of the set, or else the next
+    /// one that is connected. The first call dials all members at once, so that neither a redirection nor a
+    /// failure has to wait for a new connection.
     fn choose(
         &self,
         placement: &Placement,
@@ -154,8 +156,8 @@ impl Remote {
     }
 }
 
-/// A call to a presumed leader. If it is abandoned after a long wait, that member may be cut off from its group, so the
-/// next call goes elsewhere.
+/// A call to a presumed leader. If it is abandoned after a long wait, that member may be cut off from its
+/// group, so the next call goes elsewhere.
 struct Attempt<'a> {
     remote: &'a Remote,
     group: GroupId,
@@ -204,7 +206,8 @@ fn decode<T: DeserializeOwned>(response: std::result::Result<Bytes, CallError>) 
     codec::decode(&response).ok_or(Error::LeaderChanged)
 }
 
-/// Makes `member` the target of calls for the set or group `of`, but only if the current target is still `known` (compare-and-swap).
+/// Makes `member` the target of calls for the set or group `of`, but only if the current target is still
+/// `known` (compare-and-swap).
 fn replace(members: &Mutex<BTreeMap<u32, u64>>, of: u32, known: Option<u64>, member: u64) {
     let mut members = members.lock();
     if members.get(&of).copied() == known {

@@ -22,8 +22,9 @@ use crate::types::sets::{SentRow, SetId};
 use crate::types::{Error, Result, codec};
 
 impl Remote {
-    /// Runs `read` at the newest revision. While it reports missing data, fetches that data and runs it again. The second argument of
-    /// `read` is the compaction revision at the moment when the read revision was chosen.
+    /// Runs `read` at the newest revision. While it reports missing data, fetches that data and runs it
+    /// again. The second argument of `read` is the compaction revision at the moment when the read revision
+    /// was chosen.
     pub(crate) async fn evaluate<T>(
         &self,
         mut read: impl FnMut(&Fetched, i64) -> Result<T>,
@@ -44,8 +45,9 @@ impl Remote {
         }
     }
 
-    /// Fetches `needs` into a view of locked keys, which cannot change at any later revision. After a compaction some data may be omitted:
-    /// the next evaluation then requests it again, or rejects its revision.
+    /// Fetches `needs` into a view of locked keys, which cannot change at any later revision. After a
+    /// compaction some data may be omitted: the next evaluation then requests it again, or rejects its
+    /// revision.
     pub(crate) async fn fetch_locked(&self, view: &mut Fetched, needs: &Needs) -> Result<()> {
         // A past revision may be held by a set in which nothing is locked.
         let (placement, mut past) = (self.applied.placement(), BTreeSet::new());
@@ -94,8 +96,8 @@ impl Remote {
         }
     }
 
-    /// Fetches the first page of rows in `keys`, from a single replica set. Also returns the key range that is still unread, which may be
-    /// `Some` even if the page is empty.
+    /// Fetches the first page of rows in `keys`, from a single replica set. Also returns the key range that
+    /// is still unread, which may be `Some` even if the page is empty.
     pub(crate) async fn page(
         &self,
         keys: &KeyRange,
@@ -163,7 +165,8 @@ impl Remote {
         }
     }
 
-    /// The current placement, for looking up holders at `revision`. Fails if `revision` is compacted, since its moves may be forgotten.
+    /// The current placement, for looking up holders at `revision`. Fails if `revision` is compacted, since
+    /// its moves may be forgotten.
     pub(crate) fn placement_at(&self, revision: i64) -> Result<Arc<Placement>> {
         // The engine is compacted before the placement forgets moves.
         let placement = self.applied.placement();
@@ -176,11 +179,11 @@ impl Remote {
         tokio::time::timeout(self.patience, applied).await.map_err(|_| Error::Timeout)
     }
 
-    /// Fetches `needs` into `view`. Returns `false` if a needed revision has been compacted; this member has then
-    /// applied that compaction.
+    /// Fetches `needs` into `view`. Returns `false` if a needed revision has been compacted; this member has
+    /// then applied that compaction.
     ///
-    /// A compacted revision is not yet an error: `needs` came from evaluating the request on incomplete data, so the real branch may never
-    /// read that revision.
+    /// A compacted revision is not yet an error: `needs` came from evaluating the request on incomplete data,
+    /// so the real branch may never read that revision.
     async fn fetch(&self, view: &mut Fetched, needs: &Needs, now: i64) -> Result<bool> {
         let mut at = None;
         let fetched = async {
@@ -267,8 +270,8 @@ impl Remote {
         Ok(rows)
     }
 
-    /// Queries a set. `None` if keys have moved since `epoch`, or the set has been removed; this member has then
-    /// applied that change.
+    /// Queries a set. `None` if keys have moved since `epoch`, or the set has been removed; this member has
+    /// then applied that change.
     async fn query(&self, set: SetId, revision: i64, epoch: u32, subject: Subject) -> Result<Option<Found>> {
         let query = Query { revision, epoch, subject };
         let found = if set == self.applied.own_set() {

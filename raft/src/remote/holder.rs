@@ -20,11 +20,11 @@ use crate::types::{Error, Result};
 const KEYS_BYTES: usize = 1024 * 1024;
 
 impl Remote {
-    /// Serves a peer's query. `None` if the peer should try another member: this one is behind, or its copy is corrupt.
-    /// A member that `lags` does not wait to catch up.
+    /// Serves a peer's query. `None` if the peer should try another member: this one is behind, or its copy
+    /// is corrupt. A member that `lags` does not wait to catch up.
     ///
-    /// A page of a client's list waits for its turn at `pacer`. The wait is bounded, since the peer would otherwise time out
-    /// and repeat the query at another member.
+    /// A page of a client's list waits for its turn at `pacer`. The wait is bounded, since the peer would
+    /// otherwise time out and repeat the query at another member.
     pub(crate) async fn serve(
         &self,
         query: Query,

@@ -46,7 +46,8 @@ use crate::types::sets::SetId;
 pub(crate) struct Remote {
     /// The shard whose peer connections carry the reads.
     shard: u32,
-    /// Whether the reads are on behalf of clients. Client reads hold no locks, so the serving member may delay them.
+    /// Whether the reads are on behalf of clients. Client reads hold no locks, so the serving member may
+    /// delay them.
     is_for_clients: bool,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
@@ -55,8 +56,8 @@ pub(crate) struct Remote {
     links: Arc<Links>,
     member: u64,
     pub(crate) election: Duration,
-    /// How long a set may fail to respond before it is reported as unavailable. Shorter than the request timeout and,
-    /// by default, than etcdctl's timeout.
+    /// How long a set may fail to respond before it is reported as unavailable. Shorter than the request
+    /// timeout and, by default, than etcdctl's timeout.
     pub(crate) patience: Duration,
     /// Maximum size of a response that is built in memory; see [`StoreConfig::response_bytes_max`].
     pub(crate) response_bytes_max: usize,

@@ -30,8 +30,8 @@ pub(crate) struct Outages {
 }
 
 impl Remote {
-    /// Whether this member is connected to a majority of the set's voters, not counting those that have never started. This does not prove
-    /// that the set has a quorum.
+    /// Whether this member is connected to a majority of the set's voters, not counting those that have never
+    /// started. This does not prove that the set has a quorum.
     pub(crate) fn reaches_majority(&self, set: SetId) -> bool {
         let mut voters = self.applied.members_of(set);
         voters.retain(|_, member| !member.is_learner && !member.name.is_empty());
@@ -42,8 +42,8 @@ impl Remote {
         self.outages.unavailable.lock().contains(&set)
     }
 
-    /// Runs `read`, but fails early if one of `sets` is lost (see `is_lost`). A lost set's surviving member gets a quarter of an election
-    /// timeout to serve the read.
+    /// Runs `read`, but fails early if one of `sets` is lost (see `is_lost`). A lost set's surviving member
+    /// gets a quarter of an election timeout to serve the read.
     ///
     /// # Errors
     /// Those of `read`; [`Error::SetUnavailable`].
@@ -84,8 +84,8 @@ impl Remote {
             .collect()
     }
 
-    /// Whether another set has an unresponsive group, and is also unavailable or mostly disconnected. This member's own set is never lost:
-    /// it is read directly.
+    /// Whether another set has an unresponsive group, and is also unavailable or mostly disconnected. This
+    /// member's own set is never lost: it is read directly.
     fn is_lost(&self, set: SetId) -> bool {
         let placement = self.applied.placement();
         let is_silent =

@@ -38,8 +38,8 @@ pub(super) struct Capacity {
 impl Room {
     /// A move to a set starts only if it fits within this percentage of the set's capacity.
     pub(crate) const START_PERCENT: u64 = 80;
-    /// A move is cancelled if it would exceed this percentage of the target set's capacity. The gap to `START_PERCENT` covers the error of
-    /// a range's estimated size.
+    /// A move is cancelled if it would exceed this percentage of the target set's capacity. The gap to
+    /// `START_PERCENT` covers the error of a range's estimated size.
     pub(crate) const CANCEL_PERCENT: u64 = 90;
 
     /// An error message if adding `bytes` would exceed `percent` of the set's capacity; `None` if they fit.
@@ -55,8 +55,8 @@ impl Room {
 }
 
 impl Remote {
-    /// Queries the size and capacity of a replica set, within a second; `None` if no member responds. An unresponsive member counts with
-    /// its last known capacity.
+    /// Queries the size and capacity of a replica set, within a second; `None` if no member responds. An
+    /// unresponsive member counts with its last known capacity.
     pub(crate) async fn room(&self, set: SetId) -> Option<Room> {
         let placement = self.applied.placement();
         let members = placement.members(set);

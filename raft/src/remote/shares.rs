@@ -22,10 +22,12 @@ use crate::types::{FormatVersion, Result, codec};
 /// The minimum time between two of a leader's requests to one set.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A request for another set's usage of prefix quotas. The order of the fields is their encoding. Since format version 4.
+/// A request for another set's usage of prefix quotas. The order of the fields is their encoding. Since
+/// format version 4.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SharesRequest {
-    /// The sender's applied revision. `epoch` and `index` are its applied placement epoch and home raft index.
+    /// The sender's applied revision. `epoch` and `index` are its applied placement epoch and home raft
+    /// index.
     revision: i64,
     epoch: u32,
     index: u64,
@@ -52,8 +54,8 @@ impl Remote {
             .await;
     }
 
-    /// Fetches and records a set's usage of the quotas on `prefixes`, at least as recent as this member's state. Does nothing below cluster
-    /// version 4.
+    /// Fetches and records a set's usage of the quotas on `prefixes`, at least as recent as this member's
+    /// state. Does nothing below cluster version 4.
     ///
     /// # Errors
     /// [`crate::Error::SetUnavailable`].
@@ -86,8 +88,8 @@ impl Remote {
         timeout(self.election / 2, current).await.ok()
     }
 
-    /// Adds the other replica sets' keys under the quota's prefix to `usage`. Scans the keys, so the quota need not be in the policy. Marks
-    /// `usage` as inexact if a set fails.
+    /// Adds the other replica sets' keys under the quota's prefix to `usage`. Scans the keys, so the quota
+    /// need not be in the policy. Marks `usage` as inexact if a set fails.
     pub(crate) async fn count_other_sets(&self, usage: &mut QuotaUsage) {
         let placement = self.applied.placement();
         for (keys, set) in placement.holders(&keys_under(&usage.quota.prefix), self.engine.revision()) {

@@ -55,7 +55,8 @@ pub(crate) struct AppliedState {
 /// The state machine's handle for changing and publishing the applied state.
 pub(crate) struct StateWriter(Arc<AppliedState>);
 
-/// A read view of the cross-group transactions' locks. Holding it blocks the state machine, so drop it before an await.
+/// A read view of the cross-group transactions' locks. Holding it blocks the state machine, so drop it before
+/// an await.
 pub(crate) struct LockView<'a> {
     state: MutexGuard<'a, HomeState>,
     applied: &'a AppliedState,
@@ -103,7 +104,8 @@ impl AppliedState {
         self.state.lock().clone()
     }
 
-    /// Calls `read` at a moment when the engine's index matches the state; nothing is applied until it returns.
+    /// Calls `read` at a moment when the engine's index matches the state; nothing is applied until it
+    /// returns.
     ///
     /// # Errors
     /// [`Error::NoLeader`] during a large deletion, whose parts no copy of the index would include.
@@ -145,8 +147,8 @@ impl AppliedState {
         self.state.lock().dictionaries.highest
     }
 
-    /// Whether superseded compression dictionaries must be kept until `group` has applied a batch that was built after they were
-    /// superseded.
+    /// Whether superseded compression dictionaries must be kept until `group` has applied a batch that was
+    /// built after they were superseded.
     pub(crate) fn awaits_batch_of(&self, group: GroupId) -> bool {
         self.state.lock().dictionaries.awaits(group)
     }
@@ -158,7 +160,8 @@ impl AppliedState {
         self.state.lock().compacted
     }
 
-    /// Returns two log positions from which a watch can replay: the last one before revision `from`, and the oldest one.
+    /// Returns two log positions from which a watch can replay: the last one before revision `from`, and the
+    /// oldest one.
     ///
     /// # Errors
     /// [`Error::Compacted`] if `from` is below the compaction revision.
@@ -244,7 +247,8 @@ impl AppliedState {
 
     // --- members ---
 
-    /// The members, by ID. Until the log names this member, returns the members from its startup configuration.
+    /// The members, by ID. Until the log names this member, returns the members from its startup
+    /// configuration.
     pub(crate) fn members(&self) -> Vec<Member> {
         let state = self.state.lock();
         if !state.members.contains_key(&self.member) && !state.removed.contains_key(&self.member) {
@@ -303,13 +307,15 @@ impl AppliedState {
         self.state.lock().groups.get(&id).cloned()
     }
 
-    /// The applied revision, and for each group other than home the log position up to which its entries have revisions.
+    /// The applied revision, and for each group other than home the log position up to which its entries have
+    /// revisions.
     pub(crate) fn numbered(&self) -> (i64, Vec<(GroupId, Place)>) {
         let state = self.state.lock();
         (state.revision, state.groups.iter().map(|(id, group)| (*id, group.numbered)).collect())
     }
 
-    /// The raft index at which a retired group's last cut ended; 0 if the group is already dropped, and `None` if it is not retired.
+    /// The raft index at which a retired group's last cut ended; 0 if the group is already dropped, and
+    /// `None` if it is not retired.
     pub(crate) fn end_of(&self, group: GroupId) -> Option<u64> {
         let state = self.state.lock();
         state.has_ended(group).then(|| state.last_cut(group))
@@ -329,8 +335,8 @@ impl AppliedState {
         draining.map(|(id, _)| (*id, RetirementStage::Draining)).chain(retired).collect()
     }
 
-    /// The term and raft index of the last applied entry of each of this member's groups. All entries up to those are durable on this
-    /// member.
+    /// The term and raft index of the last applied entry of each of this member's groups. All entries up to
+    /// those are durable on this member.
     pub(crate) fn position_in_all_groups(&self) -> super::Position {
         super::groups::position_of(&self.state.lock())
     }
@@ -360,7 +366,8 @@ impl LockView<'_> {
         self.state.locks.stands(group, txn)
     }
 
-    /// Returns a fast equivalent of [`LockView::is_held`] for repeated lookups. Each call of `is_held` scans all locks.
+    /// Returns a fast equivalent of [`LockView::is_held`] for repeated lookups. Each call of `is_held` scans
+    /// all locks.
     pub(crate) fn held(&self) -> impl Fn(GroupId, TxnId) -> bool + use<> {
         let held = self.state.locks.held();
         move |group, txn| held.contains(&(group, txn))
@@ -378,7 +385,8 @@ impl LockView<'_> {
 }
 
 impl StateWriter {
-    /// Creates the applied state of `member` from its stored `state`. `initial_members` are the cluster's members at its first start.
+    /// Creates the applied state of `member` from its stored `state`. `initial_members` are the cluster's
+    /// members at its first start.
     pub(crate) fn new(state: HomeState, member: u64, initial_members: Vec<Member>) -> StateWriter {
         StateWriter(Arc::new(AppliedState {
             auth: Published::new(state.auth.clone()),
@@ -434,7 +442,8 @@ impl StateWriter {
         applied.members_changed.send_replace(());
     }
 
-    /// Publishes that the engine has applied all entries up to `index`, and raises the published log floor to `log_floor`.
+    /// Publishes that the engine has applied all entries up to `index`, and raises the published log floor to
+    /// `log_floor`.
     pub(crate) fn publish_index(&self, index: u64, log_floor: u64) {
         self.0.index.send_replace(index);
         if log_floor > *self.0.log_floor.borrow() {

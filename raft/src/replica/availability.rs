@@ -24,7 +24,8 @@ use crate::types::{Error, Result};
 pub(crate) enum Participation {
     /// Full participation. Its disk has space, or it is still querying the peers about theirs.
     Normal,
-    /// The member's disk is full, and there is no majority without it: it replicates from its reserve, under the NOSPACE alarm.
+    /// The member's disk is full, and there is no majority without it: it replicates from its reserve, under
+    /// the NOSPACE alarm.
     Required,
     /// The member's disk is full: it hands over leadership, and finishes the requests that it has accepted.
     Leaving,
@@ -42,7 +43,8 @@ impl Participation {
 /// Tracks whether an unconfirmed log tail or a full disk prevents this member from serving.
 #[derive(Debug, Default)]
 pub(crate) struct Availability {
-    /// Term and raft index of the last entry that was in the log at startup but was not known to be committed.
+    /// Term and raft index of the last entry that was in the log at startup but was not known to be
+    /// committed.
     tail: OnceLock<(u64, u64)>,
     /// A raft index that the member is known to have applied before its restart.
     pub(crate) applied_before: AtomicU64,
@@ -82,8 +84,8 @@ impl Availability {
         let _ = self.changes.subscribe().wait_for(|()| holds(self)).await;
     }
 
-    /// Refuses to serve until the home group's log up to `tail` is applied or superseded by a later term. Called at most once, before raft
-    /// starts.
+    /// Refuses to serve until the home group's log up to `tail` is applied or superseded by a later term.
+    /// Called at most once, before raft starts.
     pub(crate) fn await_confirmation(&self, tail: (u64, u64)) {
         self.tail.set(tail).expect("the log is replayed once");
         self.is_unconfirmed.store(true, Ordering::Release);
@@ -94,7 +96,8 @@ impl Availability {
         if self.check_recovered().is_ok() {
             return;
         }
-        // Terms never decrease along the committed log: behind an entry of a later term, the rest of the tail is void.
+        // Terms never decrease along the committed log: behind an entry of a later term, the rest of the tail
+        // is void.
         if self.tail.get().is_some_and(|tail| index >= tail.1 || term > tail.0) {
             self.is_unconfirmed.store(false, Ordering::Release);
             self.changes.send_replace(());
@@ -102,8 +105,9 @@ impl Availability {
         }
     }
 
-    /// Ends the wait for confirmation, because the entry after raft index `applied` is a committed cut of entries that this member lacks.
-    /// The member cannot have served a later state, so it may serve this one. Does nothing if it had applied more before its restart.
+    /// Ends the wait for confirmation, because the entry after raft index `applied` is a committed cut of
+    /// entries that this member lacks. The member cannot have served a later state, so it may serve this one.
+    /// Does nothing if it had applied more before its restart.
     pub(crate) fn note_blocked(&self, applied: u64) {
         if applied >= self.applied_before.load(Ordering::Acquire)
             && self.is_unconfirmed.swap(false, Ordering::AcqRel)

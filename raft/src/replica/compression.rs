@@ -1,5 +1,6 @@
 //! Compresses values for this member's evaluators, with the applied state's current dictionaries: ahead of
-//! the evaluation if possible, and otherwise as they are encoded into batches. It also trains new dictionaries.
+//! the evaluation if possible, and otherwise as they are encoded into batches. It also trains new
+//! dictionaries.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,7 +76,8 @@ impl ValueCompression {
         });
     }
 
-    /// Discards the samples and the unproposed dictionaries, so that no dictionary proposed later contains values written so far.
+    /// Discards the samples and the unproposed dictionaries, so that no dictionary proposed later contains
+    /// values written so far.
     pub(crate) fn discard_samples(&self) {
         self.compressor.discard_samples();
         self.trained.lock().clear();
@@ -85,7 +87,8 @@ impl ValueCompression {
         self.is_allowed.store(version >= FormatVersion::V3, Ordering::Release);
     }
 
-    /// Switches to the dictionaries of the applied state. The engine must already have that state's writes and dictionaries.
+    /// Switches to the dictionaries of the applied state. The engine must already have that state's writes
+    /// and dictionaries.
     ///
     /// # Errors
     /// [`Error::Storage`] if the engine lacks a current dictionary.
@@ -112,8 +115,8 @@ impl ValueCompression {
     }
 }
 
-/// Whether the value of `key` may use the dictionary of `prefix`. Moved rows, which have no caller, may not if
-/// users or roles have changed since the index of writers was built.
+/// Whether the value of `key` may use the dictionary of `prefix`. Moved rows, which have no caller, may not
+/// if users or roles have changed since the index of writers was built.
 fn may_read(auth: &Published, caller: Option<&Caller>, key: &[u8], prefix: &[u8]) -> bool {
     if !auth.is_enabled() {
         return true;

@@ -28,13 +28,15 @@ impl Replacement {
         Replacement { reason: reason.to_string(), ..Replacement::default() }
     }
 
-    /// A rebuild request for a store that needs the committed entry `id` of `group`, which its peers have purged.
+    /// A rebuild request for a store that needs the committed entry `id` of `group`, which its peers have
+    /// purged.
     pub(crate) fn behind(group: GroupId, id: (u64, u64)) -> Self {
         let reason = format!("peers have purged entry {} of group {group}, which this member needs", id.1);
         Replacement { reason, floor: [(group, id)].into(), ..Replacement::default() }
     }
 
-    /// A rebuild request for a diverged store: it has applied the entry `applied`, which a later leader of `group` lacks.
+    /// A rebuild request for a diverged store: it has applied the entry `applied`, which a later leader of
+    /// `group` lacks.
     pub(crate) fn contradicted(group: GroupId, applied: (u64, u64)) -> Self {
         let reason = format!(
             "the leader of group {group} lacks entry {} of term {}, which this member has applied; the cluster may have lost acknowledged writes",
@@ -87,8 +89,9 @@ impl CorruptFiles {
         self.marked_at.lock().remove(file);
     }
 
-    /// Reports that no readable version is corrupt in `file`, so that a defragmentation can free the file. Only a compaction makes another
-    /// attempt worthwhile, so this signals once per compaction revision `compacted`.
+    /// Reports that no readable version is corrupt in `file`, so that a defragmentation can free the file.
+    /// Only a compaction makes another attempt worthwhile, so this signals once per compaction revision
+    /// `compacted`.
     pub(crate) fn mark_dispensable(&self, file: &str, compacted: i64) {
         if self.marked_at.lock().insert(file.to_owned(), compacted) != Some(compacted) {
             self.dispensable.notify_one();

@@ -15,7 +15,8 @@ type Job = Box<dyn FnOnce() + Send>;
 #[derive(Clone, Default)]
 pub(crate) struct DiskReads(Arc<OnceLock<mpsc::UnboundedSender<Job>>>);
 
-/// The receiving end of the queue of blocking disk reads; see [`crate::Store::disk_reader`]. Clones share the queue.
+/// The receiving end of the queue of blocking disk reads; see [`crate::Store::disk_reader`]. Clones share the
+/// queue.
 #[derive(Debug, Clone)]
 pub struct DiskReader(Arc<Mutex<mpsc::UnboundedReceiver<Job>>>);
 
@@ -38,8 +39,8 @@ impl DiskReads {
         if self.0.get().is_some() { engine::cached_only(read) } else { Some(read()) }
     }
 
-    /// Queues `read` for a disk reader thread, or runs it at once if there is no queue. A queued read is skipped if the returned receiver
-    /// has been dropped.
+    /// Queues `read` for a disk reader thread, or runs it at once if there is no queue. A queued read is
+    /// skipped if the returned receiver has been dropped.
     pub(crate) fn start<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,
@@ -69,7 +70,8 @@ impl DiskReads {
         self.start(read).await.unwrap_or(Err(Error::Stopped))
     }
 
-    /// Tries `read` on this thread, from the caches only. If it needs the disk, drops `turn` and reruns it on a disk reader thread.
+    /// Tries `read` on this thread, from the caches only. If it needs the disk, drops `turn` and reruns it on
+    /// a disk reader thread.
     ///
     /// # Errors
     /// As [`DiskReads::run`].

@@ -23,7 +23,8 @@ pub(crate) struct EventHolders {
     placement: Placement,
     /// The first revision whose events have known holders. At most the compaction revision.
     first: i64,
-    /// The placement epoch after the newest move that was dropped from `placement`; 0 if this process never saw that move.
+    /// The placement epoch after the newest move that was dropped from `placement`; 0 if this process never
+    /// saw that move.
     forgotten_epoch: u32,
 }
 
@@ -33,8 +34,8 @@ impl EventHolders {
         EventHolders { placement, first, forgotten_epoch: 0 }
     }
 
-    /// Returns the holders for a newer `placement`, keeping up to `PASSED_MAX` moves that compaction has dropped from it. The caller must
-    /// not skip a move: each must appear in some placement passed here.
+    /// Returns the holders for a newer `placement`, keeping up to `PASSED_MAX` moves that compaction has
+    /// dropped from it. The caller must not skip a move: each must appear in some placement passed here.
     pub(super) fn then(&self, mut placement: Placement) -> Self {
         let (mut first, mut forgotten_epoch) = (self.first, self.forgotten_epoch);
         let (known, listed) = (&self.placement.sets.moved, &mut placement.sets.moved);
@@ -70,8 +71,8 @@ impl EventHolders {
         self.placement.is_own(group)
     }
 
-    /// Whether the keys are assigned to groups other than home. The first leader of a cluster that is founded with several sets assigns them
-    /// all at once. That changes their holders without a move or a new epoch.
+    /// Whether the keys are assigned to groups other than home. The first leader of a cluster that is founded
+    /// with several sets assigns them all at once. That changes their holders without a move or a new epoch.
     pub(crate) fn is_assigned(&self) -> bool {
         self.placement.ranges.owner(b"") != HOME
     }

@@ -14,7 +14,8 @@ use super::reports::{Report, Reports};
 use crate::state::{HomeState, Order, Place};
 use crate::types::{HOME, Reply, Response};
 
-/// A log position (term and raft index) for each group. The home group sorts first, so states are ordered by their home positions.
+/// A log position (term and raft index) for each group. The home group sorts first, so states are ordered by
+/// their home positions.
 pub(crate) type Position = BTreeMap<GroupId, (u64, u64)>;
 
 /// The last applied entry in `state` for the home group and each group of its member's replica set.
@@ -45,8 +46,8 @@ pub(crate) struct GroupProgress {
     pub(crate) reported: Reported,
     /// Signalled when the group's log changes on this member. The home state machine waits for it.
     pub(crate) appended: Notify,
-    /// The log position up to which the group's entries have revisions, and a counter that lock releases and range moves increment. The
-    /// group's evaluator waits for changes of either.
+    /// The log position up to which the group's entries have revisions, and a counter that lock releases and
+    /// range moves increment. The group's evaluator waits for changes of either.
     pub(crate) numbered: watch::Sender<(Place, u64)>,
     /// Raft index up to which the engine's tables hold the group's entries.
     pub(crate) flushed: watch::Sender<u64>,
@@ -63,9 +64,11 @@ pub(crate) struct GroupProgress {
 /// A batch that this member has proposed and that has no revisions yet.
 pub(crate) struct Unnumbered {
     pub(crate) order: Order,
-    /// The waiting requests: reply channel, evaluated response, and the transaction's number within the batch.
+    /// The waiting requests: reply channel, evaluated response, and the transaction's number within the
+    /// batch.
     pub(crate) replies: Vec<(Reply, Response, u32)>,
-    /// The batch's values before compression. The batch has no revisions yet, so each `Revision` holds a transaction number instead.
+    /// The batch's values before compression. The batch has no revisions yet, so each `Revision` holds a
+    /// transaction number instead.
     pub(crate) originals: Vec<(engine::Revision, bytes::Bytes)>,
 }
 
@@ -107,14 +110,16 @@ impl GroupProgress {
         self.retired_at.send_replace(Some(at));
     }
 
-    /// Waits until the group is retired, which may be never; returns the raft index of the home entry. Cancel safe.
+    /// Waits until the group is retired, which may be never; returns the raft index of the home entry. Cancel
+    /// safe.
     pub(crate) async fn until_retired(&self) -> u64 {
         let at = *self.retired_at.subscribe().wait_for(Option::is_some).await.expect("`self` has the sender");
         at.expect("waited for")
     }
 }
 
-/// Runs `task` until it ends or its group is retired. `progress` is `None` for the home group, which is never retired.
+/// Runs `task` until it ends or its group is retired. `progress` is `None` for the home group, which is never
+/// retired.
 pub(crate) async fn unless_retired(progress: Option<Arc<GroupProgress>>, task: impl Future<Output = ()>) {
     let Some(progress) = progress else { return task.await };
     tokio::select! {

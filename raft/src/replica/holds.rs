@@ -29,8 +29,8 @@ pub(crate) struct Holds {
 struct Held {
     /// The time of the peer's last request.
     at: Instant,
-    /// The raft index of each group after which the peer needs the log. Every member records this, so that any leader retains those
-    /// entries.
+    /// The raft index of each group after which the peer needs the log. Every member records this, so that
+    /// any leader retains those entries.
     behind: Indexes,
     /// The raft snapshot that the peer copies from this member, and the indexes at which it ends.
     image: Option<(Indexes, Arc<Image>)>,
@@ -43,8 +43,8 @@ impl Held {
 }
 
 impl Holds {
-    /// Retains for `member` the log entries after the raft indexes `behind`. A home index of `u64::MAX` instead releases its hold, and its
-    /// consent to discard its store.
+    /// Retains for `member` the log entries after the raft indexes `behind`. A home index of `u64::MAX`
+    /// instead releases its hold, and its consent to discard its store.
     pub(crate) fn hold(&self, member: u64, behind: Indexes) {
         if behind.get(&crate::types::HOME) == Some(&u64::MAX) {
             self.consent.lock().take_if(|(holder, _)| *holder == member);
@@ -82,8 +82,8 @@ impl Holds {
         }
     }
 
-    /// Grants `member` consent to discard its store. Returns `false` if another member was granted consent recently, or is still copying
-    /// its new store.
+    /// Grants `member` consent to discard its store. Returns `false` if another member was granted consent
+    /// recently, or is still copying its new store.
     pub(crate) fn consent_to(&self, member: u64) -> bool {
         let mut consent = self.consent.lock();
         let copies = |holder| self.held.lock().get(&holder).is_some_and(|held| held.at.elapsed() < HOLD);
@@ -95,7 +95,8 @@ impl Holds {
         is_free
     }
 
-    /// The highest raft index up to which `group`'s log may be purged without affecting a rebuilding peer; `u64::MAX` if there is none.
+    /// The highest raft index up to which `group`'s log may be purged without affecting a rebuilding peer;
+    /// `u64::MAX` if there is none.
     pub(crate) fn floor(&self, group: GroupId) -> u64 {
         let mut holds = self.held.lock();
         holds.retain(|_, held| held.at.elapsed() < HOLD);

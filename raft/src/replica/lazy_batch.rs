@@ -43,8 +43,8 @@ impl LazyBatch {
         &self.outline
     }
 
-    /// The complete batch. Decompresses it, or blocks while another thread does. `None` if a value is corrupt:
-    /// the engine reports that, and watches get the error when they read the log instead.
+    /// The complete batch. Decompresses it, or blocks while another thread does. `None` if a value is
+    /// corrupt: the engine reports that, and watches get the error when they read the log instead.
     pub(crate) fn decompressed(&self, engine: &Engine) -> Option<Arc<Batch>> {
         if let Some(batch) = self.decompressed.get() {
             return batch.clone();

@@ -13,7 +13,8 @@ use super::lease_clock::LeaseClock;
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
     leads_alone: AtomicBool,
-    /// The clock for lease time; `None` while this member does not lead. Its lease time then advances only when it applies a batch.
+    /// The clock for lease time; `None` while this member does not lead. Its lease time then advances only
+    /// when it applies a batch.
     lease_clock: Mutex<Option<LeaseClock>>,
 }
 
@@ -27,7 +28,8 @@ impl Leadership {
         self.leads_alone.store(leads_alone, Ordering::SeqCst);
     }
 
-    /// The current lease time in milliseconds. The leader reads its lease clock; other members use the time of the last applied batch.
+    /// The current lease time in milliseconds. The leader reads its lease clock; other members use the time
+    /// of the last applied batch.
     pub(crate) fn lease_time_ms(&self, applied: &AppliedState) -> u64 {
         // Copied, so that the clock and the state are never locked together.
         let clock = *self.lease_clock.lock();
@@ -39,7 +41,8 @@ impl Leadership {
         *self.lease_clock.lock() = clock;
     }
 
-    /// Records an applied batch, and returns whether that ends an outage; see [`LeaseClock::note_applied`]. `None` if the clock is stopped.
+    /// Records an applied batch, and returns whether that ends an outage; see [`LeaseClock::note_applied`].
+    /// `None` if the clock is stopped.
     pub(crate) fn note_applied(&self, commit: std::time::Duration, now: Instant) -> Option<bool> {
         Some(self.lease_clock.lock().as_mut()?.note_applied(commit, now))
     }

@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// While there are leases, lease time is logged at least this often, which bounds how much of it a crash loses.
+/// While there are leases, lease time is logged at least this often, which bounds how much of it a crash
+/// loses.
 pub(crate) const LEASE_TIME_EVERY: Duration = Duration::from_secs(1);
-/// Upper bound on the commit latency that the lease clock tolerates after a slow commit, in election timeouts.
+/// Upper bound on the commit latency that the lease clock tolerates after a slow commit, in election
+/// timeouts.
 const COMMIT_ELECTIONS_MAX: u32 = 3;
 /// How long the lease clock allows extra time after a slow commit.
 const MEMORY: Duration = Duration::from_secs(60);
@@ -42,8 +44,8 @@ impl LeaseClock {
         u64::try_from(self.time(now).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Records that a batch was applied at `now`, with commit latency `commit`. Returns whether the clock had stopped because the batch was
-    /// overdue.
+    /// Records that a batch was applied at `now`, with commit latency `commit`. Returns whether the clock had
+    /// stopped because the batch was overdue.
     pub(crate) fn note_applied(&mut self, commit: Duration, now: Instant) -> bool {
         let ends_outage = now > self.stops_at();
         (self.base, self.applied_at) = (self.time(now), now);

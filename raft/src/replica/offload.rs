@@ -2,8 +2,8 @@
 //!
 //! A shard that has a burst of such work calls [`Offload::map`]. The burst is cut into chunks, and each chunk
 //! goes to the shard that has been charged the least. Nothing is timed: a shard is charged for the bytes that
-//! it is known to handle. So the shard of a busy connection, and that of a busy evaluator, get no chunks while
-//! other shards have less to do. With one shard, every chunk stays where it is.
+//! it is known to handle. So the shard of a busy connection, and that of a busy evaluator, get no chunks
+//! while other shards have less to do. With one shard, every chunk stays where it is.
 //!
 //! INVARIANTS
 //! * Each item is processed once, and the results keep the order of the items.

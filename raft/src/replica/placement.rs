@@ -82,14 +82,16 @@ impl AppliedState {
         self.members_of(set).values().filter(|member| !member.is_learner).map(|member| member.id).collect()
     }
 
-    /// The members that store a local group: all members for the home group, otherwise the members of this member's set.
+    /// The members that store a local group: all members for the home group, otherwise the members of this
+    /// member's set.
     pub(crate) fn replicas_of(&self, group: GroupId) -> BTreeSet<u64> {
         let state = self.state.lock();
         let stores = |id: &u64| group == HOME || state.sets.of_member(*id) == state.own_set;
         state.members.keys().copied().filter(stores).collect()
     }
 
-    /// The replicas of a group, each with its raft role. Members outside the first set are learners of the home group.
+    /// The replicas of a group, each with its raft role. Members outside the first set are learners of the
+    /// home group.
     pub(crate) fn roles_in(&self, group: GroupId) -> BTreeMap<u64, Member> {
         if group != HOME {
             return self.members_of(self.own_set());
@@ -102,7 +104,8 @@ impl AppliedState {
         members
     }
 
-    /// Whether the cluster was founded with several replica sets, but the notes that create them are not applied yet.
+    /// Whether the cluster was founded with several replica sets, but the notes that create them are not
+    /// applied yet.
     pub(crate) fn awaits_initial_sets(&self, identity: &Identity) -> bool {
         identity.replication_factor().is_some() && self.state.lock().sets.highest == FIRST_SET
     }
@@ -122,15 +125,15 @@ impl AppliedState {
         self.division().is_none()
     }
 
-    /// `None` if the cluster has several replica sets. Otherwise a generation counter: two calls return the same value only if the cluster
-    /// had a single set throughout.
+    /// `None` if the cluster has several replica sets. Otherwise a generation counter: two calls return the
+    /// same value only if the cluster had a single set throughout.
     pub(crate) fn division(&self) -> Option<u64> {
         let division = self.placement.division.load(Ordering::SeqCst);
         (division.is_multiple_of(2) && self.own_set() == FIRST_SET).then_some(division)
     }
 
-    /// Runs a read on this member's own index. Returns `None` if the index does not have all keys, or may have lost
-    /// some during the read.
+    /// Runs a read on this member's own index. Returns `None` if the index does not have all keys, or may
+    /// have lost some during the read.
     pub(crate) fn read_undivided<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
         let division = self.division()?;
         Some(read()).filter(|_| self.division() == Some(division))
@@ -148,8 +151,8 @@ impl AppliedState {
         }
     }
 
-    /// The current placement epoch, if a move after `epoch` may have changed the keys that this member's set holds at `revision`; otherwise
-    /// `None`.
+    /// The current placement epoch, if a move after `epoch` may have changed the keys that this member's set
+    /// holds at `revision`; otherwise `None`.
     pub(crate) fn moved_since(&self, revision: i64, epoch: u32) -> Option<u32> {
         let state = self.state.lock();
         // A compaction may have dropped the move from the list.
@@ -157,7 +160,8 @@ impl AppliedState {
         (is_unknown || !state.sets.is_unchanged(state.own_set, revision, epoch)).then_some(state.sets.epoch)
     }
 
-    /// The applied revision, the compaction revision and the replica sets, read atomically. The engine's index may briefly lag behind them.
+    /// The applied revision, the compaction revision and the replica sets, read atomically. The engine's
+    /// index may briefly lag behind them.
     pub(crate) fn sets_view(&self) -> (i64, i64, Sets) {
         let state = self.state.lock();
         (state.revision, state.compacted, state.sets.clone())

@@ -39,7 +39,8 @@ impl Proposals {
         Counters::add(&self.counters.proposals_pending, 1);
     }
 
-    /// Holds a response until the newest batch is applied. If no batch is in flight, returns the response instead.
+    /// Holds a response until the newest batch is applied. If no batch is in flight, returns the response
+    /// instead.
     pub(crate) fn hold(&self, response: (Reply, Settled)) -> Option<(Reply, Settled)> {
         let mut pending = self.pending.lock();
         let Some(newest) = pending.back_mut() else { return Some(response) };

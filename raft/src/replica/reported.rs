@@ -1,7 +1,8 @@
 //! Stores the latest commit position that a raft group's leader has reported to this member, so that the home
 //! evaluator can assign revisions up to it.
 //!
-//! A report can overtake the entries that it names. It is then kept, and the home evaluator is woken again when the group's log grows.
+//! A report can overtake the entries that it names. It is then kept, and the home evaluator is woken again
+//! when the group's log grows.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,7 +20,8 @@ pub(crate) struct Reported {
 }
 
 impl Reported {
-    /// Records a reported commit position, unless a higher one is known. Reports may arrive late and in any order.
+    /// Records a reported commit position, unless a higher one is known. Reports may arrive late and in any
+    /// order.
     pub(crate) fn record(&self, place: Place) {
         let mut known = self.place.lock();
         if place.index > known.index {
@@ -27,10 +29,11 @@ impl Reported {
         }
     }
 
-    /// The reported position, if the local log contains it. `last` returns the term and raft index of the log's last entry.
+    /// The reported position, if the local log contains it. `last` returns the term and raft index of the
+    /// log's last entry.
     ///
-    /// Comparing with the last entry suffices: a log is a prefix of the log of its last entry's leader, and an entry that was committed in
-    /// its own term is in the log of every leader from that term on.
+    /// Comparing with the last entry suffices: a log is a prefix of the log of its last entry's leader, and
+    /// an entry that was committed in its own term is in the log of every leader from that term on.
     pub(crate) fn within(&self, last: impl FnOnce() -> (u64, u64)) -> Option<Place> {
         let place = *self.place.lock();
         // Set before the log is read, so that no append goes unnoticed.
@@ -43,8 +46,8 @@ impl Reported {
         is_there.then_some(place)
     }
 
-    /// Returns and clears whether the log lacked the reported position at the last check. Call it after the log has changed, to decide
-    /// whether to call [`Reported::within`] again.
+    /// Returns and clears whether the log lacked the reported position at the last check. Call it after the
+    /// log has changed, to decide whether to call [`Reported::within`] again.
     pub(crate) fn take_ahead(&self) -> bool {
         self.is_ahead.swap(false, Ordering::SeqCst)
     }

@@ -37,7 +37,8 @@ struct Known {
 }
 
 impl Reports {
-    /// Merges a report into its group's known commit position and locks. Reports may arrive late and in any order.
+    /// Merges a report into its group's known commit position and locks. Reports may arrive late and in any
+    /// order.
     pub(crate) fn record(&self, report: &Report) {
         let mut groups = self.groups.lock();
         let known = groups.entry(report.group).or_default();
@@ -47,8 +48,8 @@ impl Reports {
         }
     }
 
-    /// Whether a leader of a later term than `report`'s has reported for the same group. A former leader with a stalled disk repeats its
-    /// last report for as long as the stall lasts.
+    /// Whether a leader of a later term than `report`'s has reported for the same group. A former leader with
+    /// a stalled disk repeats its last report for as long as the stall lasts.
     pub(crate) fn is_superseded(&self, report: &Report) -> bool {
         self.committed(report.group).is_some_and(|known| known.term > report.committed.term)
     }

@@ -88,7 +88,8 @@ impl Shards {
                 _ => {}
             }
         }
-        // After the hub, which needs one more step: a client that watches its own writes gets event and response in one packet.
+        // After the hub, which needs one more step: a client that watches its own writes gets event and
+        // response in one packet.
         replies.into_iter().for_each(|(reply, settled)| reply.send(settled));
     }
 }

@@ -14,8 +14,8 @@ const PERIODS: usize = 5;
 const FACTOR: u32 = 3;
 const MARGIN: Duration = Duration::from_millis(20);
 
-/// Whether `time` exceeds `other` by enough to justify a change of leader. Both are durations of syncs, or of responses that wait for a
-/// sync.
+/// Whether `time` exceeds `other` by enough to justify a change of leader. Both are durations of syncs, or of
+/// responses that wait for a sync.
 pub(crate) fn is_much_slower(time: Duration, other: Duration) -> bool {
     time.saturating_sub(MARGIN) / FACTOR > other
 }
@@ -23,7 +23,8 @@ pub(crate) fn is_much_slower(time: Duration, other: Duration) -> bool {
 /// A summary of the recent syncs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SyncTimes {
-    /// The lowest of the mean sync times of the last [`PERIODS`] periods; zero until that many periods have ended.
+    /// The lowest of the mean sync times of the last [`PERIODS`] periods; zero until that many periods have
+    /// ended.
     pub(crate) sustained: Duration,
     /// The median of the periods' mean sync times.
     pub(crate) typical: Duration,

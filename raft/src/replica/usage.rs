@@ -32,7 +32,8 @@ pub(crate) struct Size {
     pub(crate) keys: i64,
 }
 
-/// One replica set's usage of a prefix quota. The order of the fields is their encoding. Since format version 4.
+/// One replica set's usage of a prefix quota. The order of the fields is their encoding. Since format
+/// version 4.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Share {
     /// `size` includes exactly the changes up to this revision.
@@ -40,11 +41,13 @@ pub(crate) struct Share {
     /// `size` includes at least the moves up to this epoch.
     epoch: u32,
     pub(crate) size: Size,
-    /// Whether `size` is complete. It is `false` while the set is still counting its keys, or does not respond.
+    /// Whether `size` is complete. It is `false` while the set is still counting its keys, or does not
+    /// respond.
     is_exact: bool,
 }
 
-/// The quota usage of each other replica set that owns part of a prefix; `None` for a set that has not responded yet.
+/// The quota usage of each other replica set that owns part of a prefix; `None` for a set that has not
+/// responded yet.
 pub(crate) type Shares = BTreeMap<SetId, Option<Share>>;
 
 /// The usage of each prefix quota.
@@ -86,7 +89,8 @@ pub(crate) fn keys_under(prefix: &str) -> KeyRange {
 }
 
 impl Size {
-    /// The size of one key with a value of `value_bytes`; zero for `None`, which means that the key does not exist.
+    /// The size of one key with a value of `value_bytes`; zero for `None`, which means that the key does not
+    /// exist.
     pub(crate) fn of(key: &[u8], value_bytes: Option<usize>) -> Size {
         value_bytes
             .map_or(Size::default(), |value_bytes| Size { bytes: (key.len() + value_bytes) as i64, keys: 1 })
@@ -165,8 +169,8 @@ impl Usage {
             .collect()
     }
 
-    /// Calls `each` for every hard quota that covers `key`, with the quota, its usage summed over all sets, and the other sets' shares of
-    /// that usage.
+    /// Calls `each` for every hard quota that covers `key`, with the quota, its usage summed over all sets,
+    /// and the other sets' shares of that usage.
     pub(crate) fn for_hard_quotas_of(&self, key: &[u8], mut each: impl FnMut(&Quota, Size, &Shares)) {
         let table = self.table.lock();
         for entry in table.covering(key).map(|index| &table.entries[index]).filter(|entry| entry.is_hard()) {
@@ -179,8 +183,8 @@ impl Usage {
         self.prefixes(|entry| entry.shares.contains_key(&set))
     }
 
-    /// The prefixes of the hard quotas that span several sets, including `set`. For these, the usage of `set` limits the writes to other
-    /// sets.
+    /// The prefixes of the hard quotas that span several sets, including `set`. For these, the usage of `set`
+    /// limits the writes to other sets.
     pub(crate) fn contended_prefixes_in(&self, set: SetId) -> Vec<String> {
         self.prefixes(|entry| entry.spans_sets && entry.is_hard() && entry.shares.contains_key(&set))
     }
@@ -189,7 +193,8 @@ impl Usage {
         self.table.lock().entries.iter().filter(is_wanted).map(|entry| entry.quota.prefix.clone()).collect()
     }
 
-    /// This set's usage under each of `prefixes`; `None` for a prefix without a quota. `revision` and `epoch` are the newest applied ones.
+    /// This set's usage under each of `prefixes`; `None` for a prefix without a quota. `revision` and `epoch`
+    /// are the newest applied ones.
     pub(crate) fn own_shares(&self, prefixes: &[String], revision: i64, epoch: u32) -> Vec<Option<Share>> {
         let mut table = self.table.lock();
         let revision = revision.max(table.revision);
@@ -198,7 +203,8 @@ impl Usage {
         prefixes.iter().map(|prefix| table.entry(prefix).map(share)).collect()
     }
 
-    /// Records a set's reported shares for `prefixes`. A share that `reported` lacks keeps its size, but is no longer exact.
+    /// Records a set's reported shares for `prefixes`. A share that `reported` lacks keeps its size, but is
+    /// no longer exact.
     pub(crate) fn set_shares(&self, set: SetId, prefixes: &[String], reported: &[Option<Share>]) {
         let mut table = self.table.lock();
         for (index, prefix) in prefixes.iter().enumerate() {
@@ -257,8 +263,8 @@ impl Usage {
         unread.into_iter().for_each(|key| self.recount(key, key));
     }
 
-    /// Restarts the count of every quota with keys from `first` to `last`. Call it when those keys have changed without going through
-    /// [`Usage::add_writes`].
+    /// Restarts the count of every quota with keys from `first` to `last`. Call it when those keys have
+    /// changed without going through [`Usage::add_writes`].
     pub(crate) fn recount(&self, first: &[u8], last: &[u8]) {
         let mut table = self.table.lock();
         for entry in &mut table.entries {
@@ -283,7 +289,8 @@ impl Usage {
         }
     }
 
-    /// Adds the `size` of newly counted keys to a prefix's usage. Counting continues at `cursor`; `None` completes the count.
+    /// Adds the `size` of newly counted keys to a prefix's usage. Counting continues at `cursor`; `None`
+    /// completes the count.
     pub(crate) fn add_counted(&self, prefix: &str, size: Size, cursor: Option<Bytes>) {
         if let Some(entry) = self.table.lock().entry(prefix) {
             (entry.size, entry.cursor) = (entry.size + size, cursor);
@@ -326,8 +333,8 @@ impl Table {
         }
     }
 
-    /// The indexes of the entries whose prefix matches `key`, longest prefix first. Each is the last entry at or before the key, or an
-    /// ancestor of that entry.
+    /// The indexes of the entries whose prefix matches `key`, longest prefix first. Each is the last entry at
+    /// or before the key, or an ancestor of that entry.
     fn covering(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         let last = self.entries.partition_point(|entry| entry.quota.prefix.as_bytes() <= key).checked_sub(1);
         let chain = std::iter::successors(last, |index| self.entries[*index].parent);

@@ -1,7 +1,8 @@
 //! A copy-on-write ordered map for the large parts of the replicated state. Cloning must be cheap, because
 //! each flush and each new leader clones the state on a thread that serves requests.
 
-/// An ordered map whose copy costs O(1), and whose changes copy only the chunk that they touch. It is serialized like a `BTreeMap`.
+/// An ordered map whose copy costs O(1), and whose changes copy only the chunk that they touch. It is
+/// serialized like a `BTreeMap`.
 pub(super) type CowMap<K, V> = immutable_chunkmap::map::Map<K, V, 128>;
 
 /// The lowest key.

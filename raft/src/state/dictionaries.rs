@@ -41,13 +41,13 @@ pub(crate) struct Dictionaries {
     /// The highest dictionary id so far. No id is used twice.
     pub(crate) highest: DictionaryId,
     current: BTreeSet<DictionaryId>,
-    /// The dictionaries that are superseded but not retired yet. This and the following fields are known only within a set. Invariant:
-    /// empty if `awaited` is.
+    /// The dictionaries that are superseded but not retired yet. This and the following fields are known only
+    /// within a set. Invariant: empty if `awaited` is.
     superseded: BTreeSet<DictionaryId>,
     /// Raft index of the last note that superseded a dictionary.
     superseded_at: u64,
-    /// The groups that may still use a superseded dictionary: no cut has yet covered a batch that their leader proposed after applying
-    /// `superseded_at`.
+    /// The groups that may still use a superseded dictionary: no cut has yet covered a batch that their
+    /// leader proposed after applying `superseded_at`.
     awaited: BTreeSet<GroupId>,
 }
 
@@ -66,7 +66,8 @@ impl Dictionaries {
         self.current.iter().map(|id| kept.iter().find(|one| one.id() == *id).cloned().ok_or(*id)).collect()
     }
 
-    /// Retires the engine's dictionaries that no later entry uses. The engine must have applied all writes up to this state.
+    /// Retires the engine's dictionaries that no later entry uses. The engine must have applied all writes up
+    /// to this state.
     pub(crate) fn retire_in(&self, engine: &Engine) {
         // After a restart the engine may have some from entries that are still to be applied.
         let known = engine.dictionaries().into_iter().map(|one| one.id()).filter(|id| *id <= self.highest);
@@ -75,7 +76,8 @@ impl Dictionaries {
         }
     }
 
-    /// Records a batch of `group` whose leader had applied the home log up to `seen`. Returns whether that retires dictionaries.
+    /// Records a batch of `group` whose leader had applied the home log up to `seen`. Returns whether that
+    /// retires dictionaries.
     pub(super) fn pass(&mut self, group: GroupId, seen: u64) -> bool {
         let is_last = seen >= self.superseded_at && self.awaited.remove(&group) && self.awaited.is_empty();
         if is_last {
@@ -95,7 +97,8 @@ impl HomeState {
     /// Adds or supersedes a dictionary, as logged in the entry at [`HomeState::index`].
     ///
     /// # Errors
-    /// [`Malformed`] if the superseded dictionary is not current, or the added one does not decode or reuses an ID.
+    /// [`Malformed`] if the superseded dictionary is not current, or the added one does not decode or reuses
+    /// an ID.
     pub(crate) fn change_dictionaries(
         &mut self,
         note: &DictionaryNote,

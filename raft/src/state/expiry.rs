@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use super::id_map::{IdMap, SHARDS, shard_of};
 use super::lease::{Lease, Leases};
 
-/// How long before its earliest possible deadline a shard of the lease map is scanned, in milliseconds. This is enough to scan all shards
-/// at one step per timer tick.
+/// How long before its earliest possible deadline a shard of the lease map is scanned, in milliseconds. This
+/// is enough to scan all shards at one step per timer tick.
 const SCAN_LEAD_MS: u64 = 750;
 /// A scan collects the leases that expire within this time.
 const SOON_MS: u64 = 1750;
@@ -114,7 +114,8 @@ impl ExpiringLeases {
         self.lowest_bound = self.bounds.iter().copied().min().expect("there are shards");
     }
 
-    /// Adds the shard's leases that expire soon to `soon`, and updates its bound. Returns the number of leases in the shard.
+    /// Adds the shard's leases that expire soon to `soon`, and updates its bound. Returns the number of
+    /// leases in the shard.
     fn scan(&mut self, shard: usize, now_ms: u64) -> usize {
         let collected_below = std::mem::replace(&mut self.bounds[shard], u64::MAX);
         for (id, &Lease { deadline_ms, .. }) in self.leases.shard(shard) {

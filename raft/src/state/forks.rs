@@ -1,14 +1,16 @@
-//! Records each use of `--force-new-cluster` (a fork of the history) in the replicated state. A forced cluster keeps its IDs but may
-//! issue revisions again, so backups need this record to tell the two histories apart.
+//! Records each use of `--force-new-cluster` (a fork of the history) in the replicated state. A forced
+//! cluster keeps its IDs but may issue revisions again, so backups need this record to tell the two histories
+//! apart.
 //!
-//! A fork is an entry of [`HomeState::stores`] under a reserved ID, which every release replicates and otherwise ignores.
+//! A fork is an entry of [`HomeState::stores`] under a reserved ID, which every release replicates and
+//! otherwise ignores.
 
 use std::collections::BTreeMap;
 
 use super::{HomeState, Note};
 
-/// IDs from this value up identify forced new clusters (forks). A member's ID is a hash, and lies in this range with a probability of
-/// 2^-40.
+/// IDs from this value up identify forced new clusters (forks). A member's ID is a hash, and lies in this
+/// range with a probability of 2^-40.
 const FIRST_ID: u64 = u64::MAX << 24;
 
 /// Whether an ID in the map of members' stores records a forced new cluster instead.
@@ -18,7 +20,8 @@ pub fn is_fork_id(id: u64) -> bool {
 }
 
 impl Note {
-    /// Records a fork whose history is that of the old cluster up to `revision`. `seed` differs for each forced start.
+    /// Records a fork whose history is that of the old cluster up to `revision`. `seed` differs for each
+    /// forced start.
     pub(crate) fn fork(seed: u64, revision: i64) -> Note {
         let member = FIRST_ID | u64::from(crc32fast::hash(&seed.to_le_bytes()));
         Note::MemberStore { member, store: revision.cast_unsigned() }

@@ -10,8 +10,9 @@ use crate::types::Result;
 use crate::types::activity::{Query, Report, ResourceWrites, Subject};
 
 impl Store {
-    /// Reports the requests, watchers and events of all members. Needs no leader, and waits at most 2 s for other members; the report lists
-    /// the members that did not respond. A limit or depth that [`Query::check`] rejects is clamped to the valid range.
+    /// Reports the requests, watchers and events of all members. Needs no leader, and waits at most 2 s for
+    /// other members; the report lists the members that did not respond. A limit or depth that
+    /// [`Query::check`] rejects is clamped to the valid range.
     ///
     /// # Errors
     /// [`crate::Error::PermissionDenied`] for all but root.
@@ -26,8 +27,8 @@ impl Store {
         self.parts.recorder.resource_writes()
     }
 
-    /// Registers the connection with this [number](crate::policy::Client::connection) for activity reports, until the
-    /// result is dropped.
+    /// Registers the connection with this [number](crate::policy::Client::connection) for activity reports,
+    /// until the result is dropped.
     #[must_use]
     pub fn register_connection(
         &self,
@@ -39,8 +40,9 @@ impl Store {
         self.parts.recorder.origins.register(connection, address, common_name, user_agent)
     }
 
-    /// Accounts for the request that this handle is about to run. If the request is sampled (always, if `is_costly`),
-    /// calls `subject` and returns the trace. The request ends when the trace and this handle are dropped.
+    /// Accounts for the request that this handle is about to run. If the request is sampled (always, if
+    /// `is_costly`), calls `subject` and returns the trace. The request ends when the trace and this handle
+    /// are dropped.
     #[inline]
     pub fn trace<'a>(
         &mut self,
@@ -53,8 +55,8 @@ impl Store {
         self.trace.clone()
     }
 
-    /// Records the event that this member installed a snapshot from a peer. The store's owner calls this, because the
-    /// install happens before the store opens.
+    /// Records the event that this member installed a snapshot from a peer. The store's owner calls this,
+    /// because the install happens before the store opens.
     pub fn record_snapshot_install(&self) {
         let events = &self.parts.peer_service.activity.events;
         events.add("install", format!("{} installed a snapshot from a peer", events.own_name()));

@@ -34,7 +34,8 @@ impl Store {
     /// Changes users, roles or permissions, or turns authentication on or off.
     ///
     /// # Errors
-    /// Those of [`Error`] about users, roles and permissions; [`Error::LeaderChanged`] if the outcome is unknown.
+    /// Those of [`Error`] about users, roles and permissions; [`Error::LeaderChanged`] if the outcome is
+    /// unknown.
     pub async fn auth_change(&self, change: AuthChange) -> Result<At<()>> {
         let At { revision, .. } = self.submit(Command::Auth(change)).await?;
         Ok(At { revision, answer: () })
@@ -90,8 +91,8 @@ impl Store {
 
     // --- logins ---
 
-    /// Returns a user's password hash, and the `since` revision for [`AuthChange::BeginSession`]. For password
-    /// verification only; never send it to clients.
+    /// Returns a user's password hash, and the `since` revision for [`AuthChange::BeginSession`]. For
+    /// password verification only; never send it to clients.
     ///
     /// # Errors
     /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`] for no such user, [`Error::NoPasswordUser`].
@@ -100,7 +101,8 @@ impl Store {
         self.parts.applied.auth().read().password_of(user)
     }
 
-    /// Returns the user of a session and its expiry time (Unix milliseconds); `None` if it is unknown or has expired.
+    /// Returns the user of a session and its expiry time (Unix milliseconds); `None` if it is unknown or has
+    /// expired.
     #[must_use]
     pub fn session(&self, id: &SessionId) -> Option<(Caller, u64)> {
         self.parts.applied.auth().read().session_of(id, (self.parts.config.wall_clock)())

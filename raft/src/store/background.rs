@@ -18,17 +18,20 @@ impl Store {
         &self.parts.engine
     }
 
-    /// Takes the queue of long reads that missed the page cache; `None` after the first call. The caller must then run the queue's jobs,
-    /// preferably on several threads. Without this call, such reads block the thread that serves them.
+    /// Takes the queue of long reads that missed the page cache; `None` after the first call. The caller must
+    /// then run the queue's jobs, preferably on several threads. Without this call, such reads block the
+    /// thread that serves them.
     #[must_use]
     pub fn disk_reader(&self) -> Option<DiskReader> {
         self.parts.remote.disk.reader()
     }
 
-    /// One bounded step of the engine's maintenance, of about `budget_bytes` of I/O. One thread calls it repeatedly.
+    /// One bounded step of the engine's maintenance, of about `budget_bytes` of I/O. One thread calls it
+    /// repeatedly.
     ///
     /// # Errors
-    /// [`engine::Error::Full`] if a table could not be written; a later step retries. After any other error the process should exit.
+    /// [`engine::Error::Full`] if a table could not be written; a later step retries. After any other error
+    /// the process should exit.
     pub fn maintain_step(&self, budget_bytes: u64) -> engine::Result<Work> {
         let Parts { engine, flushes, .. } = &*self.parts;
         for damage in engine.take_damages() {
@@ -61,8 +64,8 @@ impl Store {
         Ok(work)
     }
 
-    /// The fraction of a core that [`Store::maintain_step`] should use: 1 if no client is waiting or if maintenance is behind, otherwise
-    /// less.
+    /// The fraction of a core that [`Store::maintain_step`] should use: 1 if no client is waiting or if
+    /// maintenance is behind, otherwise less.
     #[must_use]
     pub fn upkeep_share(&self) -> f64 {
         if self.parts.router.waiting() == 0 { 1.0 } else { self.parts.engine.upkeep_share() }
@@ -83,8 +86,8 @@ impl Store {
         }
     }
 
-    /// Adds a file of the data directory, if it exists, to those that the scrub verifies and repairs. The file must
-    /// have the format of [`crate::sealed_json`], and never change.
+    /// Adds a file of the data directory, if it exists, to those that the scrub verifies and repairs. The
+    /// file must have the format of [`crate::sealed_json`], and never change.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if it is unreadable or corrupt already.

@@ -25,11 +25,12 @@ impl Store {
         self.parts.applied.members()
     }
 
-    /// Adds, removes or changes a member, and returns all members afterwards. A removal succeeds only once the others serve without
-    /// that member.
+    /// Adds, removes or changes a member, and returns all members afterwards. A removal succeeds only once
+    /// the others serve without that member.
     ///
     /// # Errors
-    /// Those of [`Error`] about members; [`Error::LeaderChanged`] or [`Error::Timeout`] if the outcome is unknown.
+    /// Those of [`Error`] about members; [`Error::LeaderChanged`] or [`Error::Timeout`] if the outcome is
+    /// unknown.
     pub async fn member_change(&self, change: MemberChange) -> Result<Vec<Member>> {
         self.check_root()?;
         if let MemberChange::Remove(id) = change {
@@ -54,7 +55,8 @@ impl Store {
         let result = tokio::select! {
             biased;
             result = self.submit_member_change(MemberChange::Remove(id)) => result,
-            // The leader may disconnect this member before it receives the response, or the entry that the response depends on.
+            // The leader may disconnect this member before it receives the response, or the entry that the
+            // response depends on.
             () = left(), if is_self => return Ok(rest()),
         };
         match result {
@@ -89,8 +91,8 @@ impl Store {
         self.parts.applied.own_set()
     }
 
-    /// Returns `key` and `range_end` for a health check's read that needs no other replica set. The range covers all
-    /// keys if there is one set, and is empty if this member's set owns no keys.
+    /// Returns `key` and `range_end` for a health check's read that needs no other replica set. The range
+    /// covers all keys if there is one set, and is empty if this member's set owns no keys.
     #[must_use]
     pub fn own_interval(&self) -> (Bytes, Bytes) {
         let (placement, lowest) = (self.parts.applied.placement(), Bytes::from_static(&[0]));
@@ -104,8 +106,8 @@ impl Store {
         }
     }
 
-    /// Whether this member votes in every raft group of its set. A new member becomes a voter once it has the groups' logs; until then the
-    /// cluster cannot spare any of the earlier voters.
+    /// Whether this member votes in every raft group of its set. A new member becomes a voter once it has the
+    /// groups' logs; until then the cluster cannot spare any of the earlier voters.
     #[must_use]
     pub fn votes(&self) -> bool {
         let groups = self.parts.groups.voted_in(self.own_set());
@@ -118,12 +120,12 @@ impl Store {
         self.parts.applied.is_learner()
     }
 
-    /// Transfers leadership to the voter `to`, if this member leads. Returns once `to` leads. No transfer starts while
-    /// `to` is down, behind or still joining.
+    /// Transfers leadership to the voter `to`, if this member leads. Returns once `to` leads. No transfer
+    /// starts while `to` is down, behind or still joining.
     ///
     /// # Errors
-    /// [`Error::Timeout`] if `to` does not lead within an election timeout; the group will soon have a leader anyway. [`Error::SetChange`]
-    /// if `to` is outside the first replica set.
+    /// [`Error::Timeout`] if `to` does not lead within an election timeout; the group will soon have a leader
+    /// anyway. [`Error::SetChange`] if `to` is outside the first replica set.
     pub async fn move_leader(&self, to: u64) -> Result<()> {
         self.check_root()?;
         let set = self.parts.applied.placement().sets.of_member(to);
@@ -137,8 +139,8 @@ impl Store {
             return Ok(());
         }
         let moved = async {
-            // A transfer interrupts writes even if it fails. To raft, a new member is a learner until it has caught up.
-            // openraft's target gives up if it lacks entries for a quarter of an election timeout.
+            // A transfer interrupts writes even if it fails. To raft, a new member is a learner until it has
+            // caught up. openraft's target gives up if it lacks entries for a quarter of an election timeout.
             let last = home.progress(to).map_or(0, |progress| progress.last);
             let is_ready =
                 || home.successors().contains(&to) && home.progress(to).is_some_and(|at| at.has >= last);
@@ -154,8 +156,9 @@ impl Store {
         tokio::time::timeout(self.election_timeout(), moved).await.unwrap_or(Err(Error::Timeout))
     }
 
-    /// Transfers the leadership of each group that this member leads, if another member can take over. Call it before a clean stop, to
-    /// spare clients an election. Takes at most an election timeout, and returns at once if no other member is up.
+    /// Transfers the leadership of each group that this member leads, if another member can take over. Call
+    /// it before a clean stop, to spare clients an election. Takes at most an election timeout, and returns
+    /// at once if no other member is up.
     pub async fn hand_over(&self) {
         self.parts.leaders.stop().await;
     }

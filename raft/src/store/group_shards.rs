@@ -2,8 +2,8 @@
 //! first use it registers that shard, since forwarded requests are compressed from there, and wait there for
 //! their responses.
 //!
-//! Such a shard also serves clients, and the reads of other replica sets. The long reads of both take turns in
-//! the same [`Lanes`], so that together they get no more than their share of its time.
+//! Such a shard also serves clients, and the reads of other replica sets. The long reads of both take turns
+//! in the same [`Lanes`], so that together they get no more than their share of its time.
 
 use std::sync::{Arc, OnceLock};
 
@@ -54,8 +54,8 @@ impl GroupShards {
         (number, future::join(deliveries, stage).map(drop))
     }
 
-    /// The spawner, the number and the read schedulers of the shard for a new connection whose handshake names
-    /// `group`; `None` if that is the home shard.
+    /// The spawner, the number and the read schedulers of the shard for a new connection whose handshake
+    /// names `group`; `None` if that is the home shard.
     pub(super) fn for_connection(&self, group: GroupId) -> Option<(&Spawner, usize, Arc<Lanes>)> {
         let position = self.spawners.place_connection(group, End::Accepting)?;
         let spawner = self.spawners.at(position);

@@ -17,8 +17,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 const STEP_RANGES: usize = 16;
 
 impl Store {
-    /// Returns every range in key order, with its owner as this member has applied it. Counts each range's keys in this member's replica
-    /// set only, without yielding; see [`Store::all_ranges`].
+    /// Returns every range in key order, with its owner as this member has applied it. Counts each range's
+    /// keys in this member's replica set only, without yielding; see [`Store::all_ranges`].
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
@@ -28,8 +28,9 @@ impl Store {
         ranges.into_iter().map(|(keys, group)| self.counted(keys, group)).collect()
     }
 
-    /// Splits, merges or moves a range, and returns all ranges afterwards. Clients are not interrupted: at most, writes
-    /// to the moving keys wait briefly. A move to another replica set is only started; see [`Store::sets`].
+    /// Splits, merges or moves a range, and returns all ranges afterwards. Clients are not interrupted: at
+    /// most, writes to the moving keys wait briefly. A move to another replica set is only started; see
+    /// [`Store::sets`].
     ///
     /// # Errors
     /// Those of [`Error`] about ranges and groups; [`Error::Timeout`] if a group has no leader;
@@ -43,8 +44,8 @@ impl Store {
         Ok(At { revision, answer: self.all_ranges().await? })
     }
 
-    /// Like [`Store::ranges`], but also counts the keys that other replica sets hold. The ranges of a set that does not respond report 0
-    /// keys.
+    /// Like [`Store::ranges`], but also counts the keys that other replica sets hold. The ranges of a set
+    /// that does not respond report 0 keys.
     ///
     /// # Errors
     /// As [`Store::ranges`].
@@ -52,7 +53,8 @@ impl Store {
         Ok(self.ranges_and_groups().await?.0)
     }
 
-    /// Like [`Store::groups`], but also lists the groups of other replica sets. The groups of a set that does not respond report no leader.
+    /// Like [`Store::groups`], but also lists the groups of other replica sets. The groups of a set that does
+    /// not respond report no leader.
     ///
     /// # Errors
     /// As [`Store::ranges`].
@@ -137,18 +139,19 @@ impl Store {
         all
     }
 
-    /// Sets the preferred leader of a group other than home; `member` 0 restores the default, which follows from the
-    /// group's ID. For the home group, use [`Store::move_leader`].
+    /// Sets the preferred leader of a group other than home; `member` 0 restores the default, which follows
+    /// from the group's ID. For the home group, use [`Store::move_leader`].
     ///
     /// # Errors
-    /// [`Error::GroupNotFound`], [`Error::MemberNotFound`], [`Error::LeaderChanged`] if the outcome is unknown.
+    /// [`Error::GroupNotFound`], [`Error::MemberNotFound`], [`Error::LeaderChanged`] if the outcome is
+    /// unknown.
     pub async fn group_lead(&self, group: u32, member: u64) -> Result<()> {
         self.check_root()?;
         self.submit(Command::Lead { group, member }).await.map(drop)
     }
 
-    /// Creates a group without ranges, in the replica set with the fewest groups. Returns its ID once it has a leader,
-    /// or after the request timeout.
+    /// Creates a group without ranges, in the replica set with the fewest groups. Returns its ID once it has
+    /// a leader, or after the request timeout.
     ///
     /// # Errors
     /// [`Error::Unhealthy`] if a member is unavailable, joining or leaving; [`Error::TooManyGroups`];
@@ -158,7 +161,8 @@ impl Store {
         Ok(self.until_group_is_led(self.submit(Command::GroupAdd).await?.answer).await)
     }
 
-    /// Waits until the new group in `response` has a leader, or the request timeout passes. Returns the group's ID in both cases.
+    /// Waits until the new group in `response` has a leader, or the request timeout passes. Returns the
+    /// group's ID in both cases.
     pub(super) async fn until_group_is_led(&self, response: Response) -> u32 {
         let Response::Group(id) = response else { unreachable!("a new group has a number") };
         let is_led = || match self.parts.groups.get(id) {
@@ -176,14 +180,15 @@ impl Store {
         id
     }
 
-    /// Moves a group's ranges to the remaining groups, and retires it. Returns once the group has stopped on this member, or after the
-    /// request timeout. The group stays [`RetirementStage::Draining`] while a member lacks its log, and the cluster finishes the retirement
-    /// by itself. Repeating the call is harmless.
+    /// Moves a group's ranges to the remaining groups, and retires it. Returns once the group has stopped on
+    /// this member, or after the request timeout. The group stays [`RetirementStage::Draining`] while a
+    /// member lacks its log, and the cluster finishes the retirement by itself. Repeating the call is
+    /// harmless.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3; [`Error::HomeGroupRequired`];
-    /// [`Error::GroupNotFound`] if there never was such a group; [`Error::GroupPinned`];
-    /// [`Error::LeaderChanged`] if the outcome is unknown.
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3;
+    /// [`Error::HomeGroupRequired`]; [`Error::GroupNotFound`] if there never was such a group;
+    /// [`Error::GroupPinned`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_retire(&self, group: u32) -> Result<()> {
         self.check_root()?;
         if !self.allows(FormatVersion::V3) {
@@ -207,8 +212,8 @@ impl Store {
         Ok(())
     }
 
-    /// The groups that are draining, or retired and not yet dropped, as this member has applied it. [`Store::groups`] lists only the
-    /// draining ones.
+    /// The groups that are draining, or retired and not yet dropped, as this member has applied it.
+    /// [`Store::groups`] lists only the draining ones.
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root.

@@ -14,8 +14,8 @@ use crate::types::{Command, Connection, Error, Result};
 const JOIN_RETRY: Duration = Duration::from_millis(100);
 
 impl Store {
-    /// Waits until this member's current attributes are committed and, unless it is a learner, it is a voter in every
-    /// raft group. It can then serve, and another member may stop. Cancel safe.
+    /// Waits until this member's current attributes are committed and, unless it is a learner, it is a voter
+    /// in every raft group. It can then serve, and another member may stop. Cancel safe.
     ///
     /// # Errors
     /// Why the member can no longer serve.
@@ -26,14 +26,14 @@ impl Store {
         }
     }
 
-    /// Serves a connection from another member's [`crate::Dialer`] until it closes. Call it in the home shard's runtime; a connection for a
-    /// group other than home is handed over to that group's shard.
+    /// Serves a connection from another member's [`crate::Dialer`] until it closes. Call it in the home
+    /// shard's runtime; a connection for a group other than home is handed over to that group's shard.
     pub async fn serve_peer(&self, connection: impl Connection) {
         self.serve_peer_with(connection, || {}).await;
     }
 
-    /// Serves a peer connection like [`Store::serve_peer`], and calls `admitted` once the handshake has shown that the peer belongs to this
-    /// cluster.
+    /// Serves a peer connection like [`Store::serve_peer`], and calls `admitted` once the handshake has shown
+    /// that the peer belongs to this cluster.
     pub async fn serve_peer_with(&self, connection: impl Connection, admitted: impl FnOnce()) {
         let Some(connection) = self.parts.peer_service.admit(Box::new(connection)).await else { return };
         admitted();
@@ -46,8 +46,8 @@ impl Store {
         }
     }
 
-    /// Waits until this member can no longer serve, which may be never, and returns the reason. After `Behind` or `Damaged`, see
-    /// [`Store::give_up`]; after any other error the process should exit.
+    /// Waits until this member can no longer serve, which may be never, and returns the reason. After
+    /// `Behind` or `Damaged`, see [`Store::give_up`]; after any other error the process should exit.
     pub async fn failed(&self) -> Error {
         let Parts { lifecycle, engine, corrupt, .. } = &*self.parts;
         let reason = lifecycle.until_failed().await;
@@ -80,15 +80,16 @@ impl Store {
         self.sync_commit_position();
     }
 
-    /// Marks the data directory `disk`, so that [`crate::join`] replaces the store. Call it after [`Store::shutdown`] if the store failed
-    /// with [`Error::Behind`] or [`Error::Damaged`].
+    /// Marks the data directory `disk`, so that [`crate::join`] replaces the store. Call it after
+    /// [`Store::shutdown`] if the store failed with [`Error::Behind`] or [`Error::Damaged`].
     ///
     /// # Errors
     /// [`Error::Storage`].
     pub fn give_up(&self, disk: &dyn Disk) -> Result<()> {
         let Parts { engine, applied, lifecycle, peer_service, .. } = &*self.parts;
         let Some(replacement) = lifecycle.replacement().cloned() else { return Ok(()) };
-        // The scrub may not have checked these files yet, and their in-memory copies are dropped with this store.
+        // The scrub may not have checked these files yet, and their in-memory copies are dropped with this
+        // store.
         self.parts.files.repair()?;
         give_up(disk, engine, applied.own_set(), peer_service.images.members(), replacement)
     }
@@ -111,7 +112,8 @@ impl Store {
         }
         self.parts.availability.until(|now| now.check_recovered().is_ok()).await;
         if self.home().standing().is_alone {
-            // So that a single member's first request finds every feature. The background task reports a failure, and retries.
+            // So that a single member's first request finds every feature. The background task reports a
+            // failure, and retries.
             let _ = self.parts.version_raiser.try_raise().await;
         }
         while !self.is_learner() && !self.votes() {

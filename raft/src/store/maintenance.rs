@@ -31,8 +31,9 @@ impl Store {
         self.change_alarm(Command::AlarmClear(alarm)).await
     }
 
-    /// Frees all unused space on this member and erases its compacted values, by rewriting the index and every file that has dead data.
-    /// Logs a report on values that cannot be erased. Returns when done; once started, the work continues if the call is cancelled.
+    /// Frees all unused space on this member and erases its compacted values, by rewriting the index and
+    /// every file that has dead data. Logs a report on values that cannot be erased. Returns when done; once
+    /// started, the work continues if the call is cancelled.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the store has stopped.
@@ -40,8 +41,8 @@ impl Store {
         self.defragment_beside(Vec::new()).await
     }
 
-    /// Defragments like [`Store::defragment`], for a caller that keeps copies of values outside the store. `reasons` explains why those
-    /// values remain, and is added to the report.
+    /// Defragments like [`Store::defragment`], for a caller that keeps copies of values outside the store.
+    /// `reasons` explains why those values remain, and is added to the report.
     ///
     /// # Errors
     /// As [`Store::defragment`].
@@ -55,18 +56,19 @@ impl Store {
         task.await.ok().flatten().unwrap_or(Err(crate::types::Error::Stopped))
     }
 
-    /// Catches up with the cluster, as [`Store::whole_read`] does, and flushes all applied entries to the tables, so that an engine
-    /// checkpoint contains them. If there is a leader, it also ends the current log segment, unless the segment is too short, so that the
-    /// next checkpoint can share the file.
+    /// Catches up with the cluster, as [`Store::whole_read`] does, and flushes all applied entries to the
+    /// tables, so that an engine checkpoint contains them. If there is a leader, it also ends the current log
+    /// segment, unless the segment is too short, so that the next checkpoint can share the file.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if the store has ended; [`crate::Error::SetChange`] if a large deletion lacks a quorum; else as
-    /// [`Store::whole_read`].
+    /// [`crate::Error::Storage`] if the store has ended; [`crate::Error::SetChange`] if a large deletion
+    /// lacks a quorum; else as [`Store::whole_read`].
     pub async fn flush(&self) -> Result<()> {
         self.flush_for_backup().await.map(drop)
     }
 
-    /// Catches up and flushes like [`Store::flush`]. Returns whether a quorum confirmed that this member has every acknowledged write.
+    /// Catches up and flushes like [`Store::flush`]. Returns whether a quorum confirmed that this member has
+    /// every acknowledged write.
     ///
     /// # Errors
     /// As [`Store::flush`].
@@ -76,7 +78,8 @@ impl Store {
         if is_confirmed && reclaimer.is_segment_worth_ending() {
             reclaimer.flush().await?;
         } else if is_confirmed {
-            // It changes nothing, but logs the leader's time. Unlike a mark, it adds no point to the history's index.
+            // It changes nothing, but logs the leader's time. Unlike a mark, it adds no point to the
+            // history's index.
             reclaimer.append(Command::LogFloor(0)).await;
             reclaimer.flush_applied().await?;
         } else if self.parts.applied.first_part().is_some() {
@@ -91,20 +94,21 @@ impl Store {
         Ok(is_confirmed)
     }
 
-    /// Opens the history up to `revision` (0: this member's newest), for a hash of it. The keys of this member's replica set are read from
-    /// its own index, the others from one member of each set.
+    /// Opens the history up to `revision` (0: this member's newest), for a hash of it. The keys of this
+    /// member's replica set are read from its own index, the others from one member of each set.
     ///
     /// # Errors
-    /// [`crate::Error::FutureRevision`], [`crate::Error::Compacted`], [`crate::Error::Unconfirmed`]. With several sets also
-    /// [`crate::Error::SetUnavailable`], [`crate::Error::TooManyRequests`] and [`crate::Error::Timeout`].
+    /// [`crate::Error::FutureRevision`], [`crate::Error::Compacted`], [`crate::Error::Unconfirmed`]. With
+    /// several sets also [`crate::Error::SetUnavailable`], [`crate::Error::TooManyRequests`] and
+    /// [`crate::Error::Timeout`].
     pub async fn open_history(&self, revision: i64) -> Result<HistoryRead> {
         self.check_complete()?;
         self.check_root()?;
         HistoryRead::open(&self.parts.histories, &self.pacer(Method::Snapshot), revision).await
     }
 
-    /// Opens the history up to `revision` without waiting: the synchronous form of [`Store::open_history`], for a cluster with one replica
-    /// set.
+    /// Opens the history up to `revision` without waiting: the synchronous form of [`Store::open_history`],
+    /// for a cluster with one replica set.
     ///
     /// # Errors
     /// As [`Store::open_history`]; [`crate::Error::SetChange`] if the cluster has several sets.
@@ -120,22 +124,23 @@ impl Store {
         )
     }
 
-    /// Opens this member's state, and the history of all replica sets up to it, for a snapshot. With a quorum, the
-    /// snapshot includes every write that was acknowledged before this call. Without one, it has this member's data
-    /// after a bounded wait, and a warning is logged.
+    /// Opens this member's state, and the history of all replica sets up to it, for a snapshot. With a
+    /// quorum, the snapshot includes every write that was acknowledged before this call. Without one, it has
+    /// this member's data after a bounded wait, and a warning is logged.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`]; [`crate::Error::Unconfirmed`] if it could lack data that this member has served; [`crate::Error::NoLeader`] if the
-    /// member has never heard from a leader; [`crate::Error::Timeout`] or [`crate::Error::DiskFull`] if it cannot catch up with a quorum;
-    /// with several sets, as [`Store::open_history`].
+    /// [`crate::Error::Storage`]; [`crate::Error::Unconfirmed`] if it could lack data that this member has
+    /// served; [`crate::Error::NoLeader`] if the member has never heard from a leader;
+    /// [`crate::Error::Timeout`] or [`crate::Error::DiskFull`] if it cannot catch up with a quorum; with
+    /// several sets, as [`Store::open_history`].
     pub async fn whole_read(&self) -> Result<WholeRead> {
         self.before_copy().await?;
         let Parts { groups, histories, leadership, .. } = &*self.parts;
         WholeRead::new(histories, leadership, &self.pacer(Method::Snapshot), &groups.home).await
     }
 
-    /// Checks that the caller may copy this member's data, and catches up with the cluster. Returns `false` if there is
-    /// no quorum to catch up with.
+    /// Checks that the caller may copy this member's data, and catches up with the cluster. Returns `false`
+    /// if there is no quorum to catch up with.
     async fn before_copy(&self) -> Result<bool> {
         self.check_complete()?;
         self.check_root()?;
@@ -147,7 +152,8 @@ impl Store {
         self.check_root().map(|()| is_current)
     }
 
-    /// Defragments whenever a corrupt file can be neither repaired nor replaced, and clients can request none of its corrupt values.
+    /// Defragments whenever a corrupt file can be neither repaired nor replaced, and clients can request none
+    /// of its corrupt values.
     pub(super) async fn free_corrupt_files(self) {
         loop {
             self.parts.corrupt.until_dispensable().await;

@@ -8,7 +8,8 @@ use super::Store;
 use crate::cluster::{MemberState, MemberStateError};
 
 impl Store {
-    /// Requests every member's state, and returns the responses by member ID. Needs no leader, and takes at most a second.
+    /// Requests every member's state, and returns the responses by member ID. Needs no leader, and takes at
+    /// most a second.
     pub async fn member_states(&self) -> BTreeMap<u64, Result<MemberState, MemberStateError>> {
         let parts = &*self.parts;
         let state = async |member: u64| {

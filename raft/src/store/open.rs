@@ -41,14 +41,15 @@ use crate::watch::{SourceState, Sources};
 impl Store {
     /// Opens the store of one member in the runtime of the calling task, which becomes the home shard.
     ///
-    /// `keep` receives the work that blocks on the disk. The owner of the [`Committer`] calls its step whenever `wake` is called, and
-    /// the owner of the [`LogReads`] runs them as they arrive.
+    /// `keep` receives the work that blocks on the disk. The owner of the [`Committer`] calls its step
+    /// whenever `wake` is called, and the owner of the [`LogReads`] runs them as they arrive.
     ///
     /// Opening needs no other member; [`Store::joined`] tells when the store can serve.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if the stored state or the log cannot be used; [`crate::Error::Version`] if their format version is too high.
-    /// [`crate::Error::Damaged`] if the log is corrupt: the directory is then [`crate::unfinished`].
+    /// [`crate::Error::Storage`] if the stored state or the log cannot be used; [`crate::Error::Version`] if
+    /// their format version is too high. [`crate::Error::Damaged`] if the log is corrupt: the directory is
+    /// then [`crate::unfinished`].
     pub async fn open(
         opened: Opened,
         config: StoreConfig,
@@ -58,9 +59,10 @@ impl Store {
         Store::open_with_spawners(opened, config, Vec::new(), wake, keep).await
     }
 
-    /// As [`Store::open`], but the raft groups other than home run on the shards of `spawners`, round-robin: each with its raft instance,
-    /// its evaluator and its peer connections. Those shards also receive forwarded writes, and share the work of
-    /// compression. A connection must therefore be usable from their runtimes.
+    /// As [`Store::open`], but the raft groups other than home run on the shards of `spawners`, round-robin:
+    /// each with its raft instance, its evaluator and its peer connections. Those shards also receive
+    /// forwarded writes, and share the work of compression. A connection must therefore be usable from their
+    /// runtimes.
     ///
     /// # Errors
     /// As [`Store::open`].
@@ -97,7 +99,8 @@ impl Store {
         Ok(store)
     }
 
-    /// The number of raft groups in an opened store, including the home group. A store that was never flushed may have more.
+    /// The number of raft groups in an opened store, including the home group. A store that was never flushed
+    /// may have more.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the stored state cannot be used.
@@ -216,8 +219,8 @@ impl Base {
         Ok((base, state))
     }
 
-    /// The error to report for a failed start. If corruption was found, marks the store for a rebuild, except under `--force-new-cluster`,
-    /// which leaves no peers to rebuild from.
+    /// The error to report for a failed start. If corruption was found, marks the store for a rebuild, except
+    /// under `--force-new-cluster`, which leaves no peers to rebuild from.
     fn start_error(&self, error: Error) -> Error {
         match self.engine.take_damages().first().filter(|_| !self.config.forces_new_cluster) {
             Some(damage) => mark_corrupt(&**self.engine.disk(), damage).err().unwrap_or(Error::Damaged),
@@ -503,7 +506,8 @@ fn restore_revisions(engine: &Engine, home: &HomeState) {
     engine.apply(&[], home.revision);
 }
 
-/// The groups of this member's set, other than home: those that the cluster was founded with and has not retired, and those in the stored state.
+/// The groups of this member's set, other than home: those that the cluster was founded with and has not
+/// retired, and those in the stored state.
 fn restore_groups(
     config: &StoreConfig,
     stored: &StoredState,

@@ -9,7 +9,8 @@ use crate::types::request::At;
 use crate::types::{Command, Error, FormatVersion, Result};
 
 impl Store {
-    /// The range policy, as this member has applied it. Call [`Store::linearizable_barrier`] first for the newest.
+    /// The range policy, as this member has applied it. Call [`Store::linearizable_barrier`] first for the
+    /// newest.
     #[must_use]
     pub fn range_policy(&self) -> Arc<RangePolicy> {
         Arc::new(self.parts.applied.ranges().automatic.policy())
@@ -18,14 +19,16 @@ impl Store {
     /// Checks that [`Store::set_range_policy`] would accept a policy, with the groups that this member knows.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`]; [`Error::Version`] below cluster version 3.
+    /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`]; [`Error::Version`] below
+    /// cluster version 3.
     pub fn check_range_policy(&self, policy: &RangePolicy) -> Result<()> {
         self.check_all_but_pins(policy)?;
         let usable = self.parts.range_manager.usable_groups();
         policy.check_pins(|group| usable.contains(&group)).map_err(Error::InvalidPolicy)
     }
 
-    /// Replaces the range policy of the cluster. Once it returns, no action that was planned under an earlier policy takes effect.
+    /// Replaces the range policy of the cluster. Once it returns, no action that was planned under an earlier
+    /// policy takes effect.
     ///
     /// # Errors
     /// As [`Store::check_range_policy`]; [`Error::LeaderChanged`] if the outcome is unknown.
@@ -46,14 +49,15 @@ impl Store {
         self.parts.range_manager.stats().await
     }
 
-    /// [`Store::range_stats`] as of this member's last periodic check, for metrics: only the ranges of its replica set.
-    /// Empty in a cluster with one group.
+    /// [`Store::range_stats`] as of this member's last periodic check, for metrics: only the ranges of its
+    /// replica set. Empty in a cluster with one group.
     #[must_use]
     pub fn last_range_stats(&self) -> Arc<[RangeStats]> {
         self.parts.range_manager.last_stats()
     }
 
-    /// Returns the actions that the reconciler would take now, based on this member's measurements. Changes nothing.
+    /// Returns the actions that the reconciler would take now, based on this member's measurements. Changes
+    /// nothing.
     ///
     /// # Errors
     /// As [`Store::range_stats`].

@@ -9,11 +9,12 @@ use crate::cluster::LagMonitor;
 use crate::types::{Error, Result};
 
 impl Store {
-    /// Checks that this member's applied state may be served, or used to grant access. Costs one atomic load. Once the check has succeeded,
-    /// it never fails again.
+    /// Checks that this member's applied state may be served, or used to grant access. Costs one atomic load.
+    /// Once the check has succeeded, it never fails again.
     ///
     /// # Errors
-    /// [`Error::Unconfirmed`] after a restart, until a leader has committed or replaced the entries at the end of the log.
+    /// [`Error::Unconfirmed`] after a restart, until a leader has committed or replaced the entries at the
+    /// end of the log.
     pub fn check_recovered(&self) -> Result<()> {
         self.parts.availability.check_recovered()
     }
@@ -31,8 +32,8 @@ impl Store {
         self.parts.availability.until(|_| self.check_available().is_ok() == is_available).await;
     }
 
-    /// Waits until this member cannot follow the log while a majority goes on without it. Its clients should then use other members.
-    /// Meanwhile it sends each other voter one small request per election timeout.
+    /// Waits until this member cannot follow the log while a majority goes on without it. Its clients should
+    /// then use other members. Meanwhile it sends each other voter one small request per election timeout.
     pub async fn until_left_behind(&self) {
         self.lag_monitor().until_left_behind().await;
         self.parts.availability.is_left_behind.store(true, Ordering::Relaxed);
@@ -44,8 +45,8 @@ impl Store {
         self.parts.availability.is_left_behind.store(false, Ordering::Relaxed);
     }
 
-    /// Whether this member lags behind the majority: true from the return of [`Store::until_left_behind`] to that of [`Store::until_back`].
-    /// Costs one atomic load.
+    /// Whether this member lags behind the majority: true from the return of [`Store::until_left_behind`] to
+    /// that of [`Store::until_back`]. Costs one atomic load.
     #[must_use]
     pub fn is_left_behind(&self) -> bool {
         self.parts.availability.is_left_behind.load(Ordering::Relaxed)
@@ -60,14 +61,16 @@ impl Store {
         )
     }
 
-    /// Checks that this member can serve local reads: it has all data that it ever served, and has received the cluster's state.
+    /// Checks that this member can serve local reads: it has all data that it ever served, and has received
+    /// the cluster's state.
     pub(super) fn check_complete(&self) -> Result<()> {
         self.check_recovered()?;
         // A member that has never heard from a leader has an empty store, regardless of the cluster's data.
         if self.parts.applied.index() == 0 { Err(Error::NoLeader) } else { Ok(()) }
     }
 
-    /// Saves how far the log is applied, without a sync. A failure only leaves more of the log unconfirmed after a restart.
+    /// Saves how far the log is applied, without a sync. A failure only leaves more of the log unconfirmed
+    /// after a restart.
     pub(super) fn save_commit_position(&self) {
         if self.parts.memberships.is_only_voter(self.member_id()) {
             return;

@@ -7,21 +7,22 @@ use crate::types::request::{Member, RangeChange};
 use crate::types::sets::{SetCommand, SetId};
 use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
 
-/// Maximum attempts to empty the home group: the range reconciler or an operator may move ranges back meanwhile.
+/// Maximum attempts to empty the home group: the range reconciler or an operator may move ranges back
+/// meanwhile.
 const ATTEMPTS_MAX: usize = 4;
 /// Maximum number of ranges that leave the home group concurrently.
 const MOVES_MAX: usize = 64;
 
 impl Store {
-    /// Adds a replica set of 3 or 5 new members, and returns its ID. Start them like any member added by [`Store::member_change`]. The set
-    /// gets its first group once all of them are up to date.
+    /// Adds a replica set of 3 or 5 new members, and returns its ID. Start them like any member added by
+    /// [`Store::member_change`]. The set gets its first group once all of them are up to date.
     ///
-    /// Before the second set, the home group gives its keys to another group, which is created if need be; nothing is copied. After any
-    /// failure the call may be repeated.
+    /// Before the second set, the home group gives its keys to another group, which is created if need be;
+    /// nothing is copied. After any failure the call may be repeated.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3; [`Error::SetChange`]; those of [`Error`]
-    /// about members; those of [`Store::group_add`].
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3;
+    /// [`Error::SetChange`]; those of [`Error`] about members; those of [`Store::group_add`].
     pub async fn add_set(&self, members: Vec<Member>) -> Result<SetId> {
         for _ in 0..ATTEMPTS_MAX {
             if self.change_sets(SetCommand::Add(members.clone())).await? == Response::Done {
@@ -37,8 +38,8 @@ impl Store {
     /// Removes a replica set that holds no keys, with its groups and members. They need not be up.
     ///
     /// # Errors
-    /// [`Error::SetChange`] with the reason and the remedy; [`Error::LeaderChanged`] if the outcome is unknown; as
-    /// [`Store::add_set`].
+    /// [`Error::SetChange`] with the reason and the remedy; [`Error::LeaderChanged`] if the outcome is
+    /// unknown; as [`Store::add_set`].
     pub async fn remove_set(&self, set: SetId) -> Result<()> {
         self.change_sets(SetCommand::Remove(set)).await.map(drop)
     }
@@ -74,8 +75,8 @@ impl Store {
         Ok(self.submit(Command::Set(command)).await?.answer)
     }
 
-    /// Moves all of the home group's ranges to another group, which is created if there is none. The cluster must have only one replica
-    /// set.
+    /// Moves all of the home group's ranges to another group, which is created if there is none. The cluster
+    /// must have only one replica set.
     async fn empty_home_group(&self) -> Result<()> {
         let (applied, retiring) = (&self.parts.applied, self.parts.applied.retirements());
         let running = applied

@@ -8,7 +8,8 @@ use crate::types::sets::{MoveStatus, SetCommand, SetId, SetStatus, SetsStatus};
 use crate::types::{Command, Error, FormatVersion, Result};
 
 impl Store {
-    /// The replica sets and their moves, as this member has applied them. Requests statistics from one member of each other set.
+    /// The replica sets and their moves, as this member has applied them. Requests statistics from one member
+    /// of each other set.
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
@@ -28,8 +29,8 @@ impl Store {
         Ok(status)
     }
 
-    /// Like [`Store::sets`], but uses only the applied state, and so has no statistics. Meant for metrics: it sends no request and checks
-    /// no permission.
+    /// Like [`Store::sets`], but uses only the applied state, and so has no statistics. Meant for metrics: it
+    /// sends no request and checks no permission.
     #[must_use]
     pub fn sets_without_figures(&self) -> At<SetsStatus> {
         let (placement, (revision, groups)) = (self.parts.applied.placement(), self.parts.applied.numbered());
@@ -73,11 +74,12 @@ impl Store {
         At { revision, answer }
     }
 
-    /// Checks that the groups of this member's set have leaders. Health checks need this, because local reads succeed
-    /// even if those groups cannot accept writes.
+    /// Checks that the groups of this member's set have leaders. Health checks need this, because local reads
+    /// succeed even if those groups cannot accept writes.
     ///
     /// # Errors
-    /// [`Error::SetUnavailable`] if the cluster has several sets, and a group of this member's set has no leader.
+    /// [`Error::SetUnavailable`] if the cluster has several sets, and a group of this member's set has no
+    /// leader.
     pub fn check_own_set(&self) -> Result<()> {
         let lacks_leader =
             || self.parts.groups.others.all().iter().any(|(_, group)| group.status().leader == 0);
@@ -88,7 +90,8 @@ impl Store {
         }
     }
 
-    /// The sets with a group that has not responded to this member for longer than an election takes. It sends no request.
+    /// The sets with a group that has not responded to this member for longer than an election takes. It
+    /// sends no request.
     #[must_use]
     pub fn unavailable_sets(&self) -> Vec<SetId> {
         self.parts.remote.outages.unavailable.lock().iter().copied().collect()
@@ -97,8 +100,8 @@ impl Store {
     /// Pauses or resumes the moves between sets, or changes their rate. A slice that has started is finished.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3; [`Error::SetChange`];
-    /// [`Error::LeaderChanged`] if the outcome is unknown.
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3;
+    /// [`Error::SetChange`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn pace_moves(&self, paused: Option<bool>, bytes_per_second: Option<u64>) -> Result<()> {
         self.change_moves(SetCommand::Pace { paused, bytes_per_second }).await
     }

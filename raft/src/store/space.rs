@@ -9,7 +9,8 @@ use crate::types::space::{KeyHistory, Usage, UsageQuery};
 use crate::types::{Error, Result};
 
 impl Store {
-    /// The keys, live bytes and history bytes under a prefix. Reads the memtables and a sample of the tables in steps, and no value.
+    /// The keys, live bytes and history bytes under a prefix. Reads the memtables and a sample of the tables
+    /// in steps, and no value.
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; else as [`Store::whole_read`].

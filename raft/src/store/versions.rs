@@ -11,8 +11,8 @@ impl Store {
         self.parts.versions.cluster()
     }
 
-    /// Whether the formats introduced by `version` may be written or sent: every member, present or future, can read
-    /// them. Once true, it stays true.
+    /// Whether the formats introduced by `version` may be written or sent: every member, present or future,
+    /// can read them. Once true, it stays true.
     #[must_use]
     pub fn allows(&self, version: FormatVersion) -> bool {
         self.parts.versions.allows(version)

@@ -12,11 +12,12 @@ const DIGEST_STEP_VERSIONS: usize = 1024;
 /// How long a member may take to apply the revision that is compared.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
-/// The hash of the history up to `revision`, after a compaction at `compacted`. Waits until the engine has that revision.
+/// The hash of the history up to `revision`, after a compaction at `compacted`. Waits until the engine has
+/// that revision.
 ///
 /// # Errors
-/// [`Error::Compacted`] if the engine's compaction revision is not `compacted`; [`Error::FutureRevision`] if the engine does not reach
-/// `revision` in time; [`Error::Storage`].
+/// [`Error::Compacted`] if the engine's compaction revision is not `compacted`; [`Error::FutureRevision`] if
+/// the engine does not reach `revision` in time; [`Error::Storage`].
 pub(crate) async fn digest(engine: &Engine, revision: i64, compacted: i64) -> Result<u32> {
     let started = Instant::now();
     while engine.revision() < revision {

@@ -30,7 +30,8 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    /// Buffers a version. `value` is its stored bytes and their compression; `None` for a tombstone, or if `write` already has its value.
+    /// Buffers a version. `value` is its stored bytes and their compression; `None` for a tombstone, or if
+    /// `write` already has its value.
     ///
     /// # Errors
     /// [`Error::Malformed`] for a value of 4 GiB or more.
@@ -62,7 +63,8 @@ impl Loader {
         self.values.len() >= LOAD_BYTES || self.writes.len() >= WRITES_MAX
     }
 
-    /// Empties the buffer, and returns the writes for the engine. `store` appends their values to the log as one entry.
+    /// Empties the buffer, and returns the writes for the engine. `store` appends their values to the log as
+    /// one entry.
     ///
     /// # Errors
     /// Those of `store`.
@@ -92,7 +94,8 @@ pub(super) fn append_records(log: &Log, records: impl IntoIterator<Item = Record
     Ok(())
 }
 
-/// Appends entries, each a term and a body, to a group's log from `index` on, and syncs them. Returns them with their positions.
+/// Appends entries, each a term and a body, to a group's log from `index` on, and syncs them. Returns them
+/// with their positions.
 pub(super) fn append_entries(
     log: &Log,
     group: GroupId,
@@ -107,8 +110,8 @@ pub(super) fn append_entries(
     Ok(written)
 }
 
-/// Indexes the effects of an entry; `revision` is the store's revision after it. Skips changes up to `compacted`, which were already loaded
-/// from a snapshot.
+/// Indexes the effects of an entry; `revision` is the store's revision after it. Skips changes up to
+/// `compacted`, which were already loaded from a snapshot.
 pub(super) fn apply_effects(engine: &Engine, mut effects: Effects, revision: i64, compacted: i64) {
     effects.writes.retain(|write| write.revision.main > compacted);
     let ends_parts = matches!(effects.parts, Some(PartsEffect::End { .. }));
@@ -130,8 +133,8 @@ pub(super) fn body_at(entry: &Entry) -> BodyAt {
     BodyAt { segment: entry.segment, offset: entry.body_offset }
 }
 
-/// Starts a memtable flush that records `applied` and `state`. Advancing the iterator runs one step of the flush, or of the merges that
-/// follow it.
+/// Starts a memtable flush that records `applied` and `state`. Advancing the iterator runs one step of the
+/// flush, or of the merges that follow it.
 pub(super) fn flush_steps(
     engine: &Engine,
     applied: Applied,

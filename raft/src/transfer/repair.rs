@@ -1,9 +1,11 @@
-//! Repairs the corrupt files of a running member: in place if it can, and otherwise by starting a rebuild (`install`).
+//! Repairs the corrupt files of a running member: in place if it can, and otherwise by starting a rebuild
+//! (`install`).
 //!
-//! Log entries are requested by term and index, values by key and revision. The engine accepts only bytes that match its own checksums,
-//! so any member may supply them. Metadata is rewritten from memory.
+//! Log entries are requested by term and index, values by key and revision. The engine accepts only bytes
+//! that match its own checksums, so any member may supply them. Metadata is rewritten from memory.
 //!
-//! INVARIANT: a file counts as repaired only once all of it has been read back. Data that no member has stays as it is, and reads of it fail.
+//! INVARIANT: a file counts as repaired only once all of it has been read back. Data that no member has stays
+//! as it is, and reads of it fail.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -25,7 +27,8 @@ const PAUSES: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::
 const STEP_VERSIONS: usize = 256;
 /// Maximum bytes of values in one request, which always has at least one value.
 const BYTES_MAX: usize = 1024 * 1024;
-/// How often a repair checks whether background maintenance has replaced the file that holds a corrupt dictionary.
+/// How often a repair checks whether background maintenance has replaced the file that holds a corrupt
+/// dictionary.
 const POLL: Duration = Duration::from_millis(100);
 
 /// The state of a file after an attempt to repair it.
@@ -135,8 +138,8 @@ impl Repairer {
         self.on_disk(|engine| engine.retry_tables()).await.map(|()| Outcome::Intact)
     }
 
-    /// Rewrites each corrupt part of a file for which an intact copy is available. Returns whether a value that clients can request stays
-    /// corrupt. The outer error means that the store has stopped.
+    /// Rewrites each corrupt part of a file for which an intact copy is available. Returns whether a value
+    /// that clients can request stays corrupt. The outer error means that the store has stopped.
     async fn rewrite(&self, sources: &Sources<'_>, name: &str) -> Result<engine::Result<bool>> {
         let (engine, [dictionary, metadata]) = (&self.own.engine, [name, name].map(str::to_owned));
         if self.on_disk(move |engine| engine.rewrite_dictionary_in(&dictionary)).await? {
@@ -170,8 +173,8 @@ impl Repairer {
         self.rewrite_values(sources, file).await
     }
 
-    /// Rewrites the corrupt bodies of the entries in `indexes`, up to the first corrupt header. Peers may have purged the entries below
-    /// `floor`.
+    /// Rewrites the corrupt bodies of the entries in `indexes`, up to the first corrupt header. Peers may
+    /// have purged the entries below `floor`.
     async fn rewrite_entries(
         &self,
         sources: &Sources<'_>,

@@ -24,7 +24,8 @@ const HELLO_BYTES_MAX: usize = 16 * 1024;
 const COPIED_BYTES_MAX: usize = 2048;
 /// Minimum buffer space that is reserved for a read.
 const READ_BYTES: usize = 64 * 1024;
-/// Maximum buffer space that is reserved for a frame whose bytes have not arrived yet. Beyond it the buffer doubles, which copies it.
+/// Maximum buffer space that is reserved for a frame whose bytes have not arrived yet. Beyond it the buffer
+/// doubles, which copies it.
 const RESERVED_BYTES_MAX: usize = 8 << 20;
 
 /// A request or a response.
@@ -150,10 +151,12 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
         }
     }
 
-    /// Reads from the connection at most once. Returns the next frame, or `None` if it is still incomplete. Cancel safe.
+    /// Reads from the connection at most once. Returns the next frame, or `None` if it is still incomplete.
+    /// Cancel safe.
     ///
     /// # Errors
-    /// The connection's errors; [`io::ErrorKind::UnexpectedEof`] at its end; [`io::ErrorKind::InvalidData`] for an invalid frame.
+    /// The connection's errors; [`io::ErrorKind::UnexpectedEof`] at its end; [`io::ErrorKind::InvalidData`]
+    /// for an invalid frame.
     pub(super) async fn more(&mut self) -> io::Result<Option<Frame>> {
         let missing = match take(&mut self.buffer, self.body_bytes_max)? {
             Ok(frame) => return Ok(Some(frame)),

@@ -1,7 +1,7 @@
 //! Feeds arbitrary bytes to either end of a connection, for [`crate::fuzz`].
 //!
-//! PROPERTY: however the bytes are split into reads, exactly the frames before the first invalid one are delivered, none without a
-//! valid hello, and the connection ends with its input.
+//! PROPERTY: however the bytes are split into reads, exactly the frames before the first invalid one are
+//! delivered, none without a valid hello, and the connection ends with its input.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -46,7 +46,8 @@ pub(crate) enum Known {
     Removed,
     /// The peer is a member, with this store ID.
     Member(u64),
-    /// The peer cannot be admitted now, for example because its store ID could not be persisted. Holds the error text.
+    /// The peer cannot be admitted now, for example because its store ID could not be persisted. Holds the
+    /// error text.
     Unsure(String),
 }
 
@@ -64,7 +65,8 @@ pub(crate) enum Refused {
     /// Any other reason for the rejection, as text.
     #[error("{0}")]
     For(String),
-    /// The two members have no format version in common. Sent as [`Refused::For`], which release 1068678 can decode.
+    /// The two members have no format version in common. Sent as [`Refused::For`], which release 1068678 can
+    /// decode.
     #[error("{0}")]
     #[serde(skip)]
     Version(String),
@@ -87,7 +89,8 @@ pub(crate) struct Us {
     pub(crate) traffic: Arc<Traffic>,
     /// The versions that this member and its peers announce.
     pub(crate) versions: Arc<Versions>,
-    /// Looks up a member by ID. The second argument is the store ID that it presents, which is used if none is known yet.
+    /// Looks up a member by ID. The second argument is the store ID that it presents, which is used if none
+    /// is known yet.
     pub(crate) known: Arc<dyn Fn(u64, u64) -> Known + Send + Sync>,
     /// The recorded store ID of a member, if any.
     pub(crate) met: Arc<dyn Fn(u64) -> Option<u64> + Send + Sync>,
@@ -124,7 +127,8 @@ impl fmt::Debug for Us {
     }
 }
 
-/// The dialling side's handshake request, followed by its peer URLs. Builds that send no URLs also ignore trailing bytes.
+/// The dialling side's handshake request, followed by its peer URLs. Builds that send no URLs also ignore
+/// trailing bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hello {
     magic: u32,
@@ -140,7 +144,8 @@ pub(super) struct Hello {
 /// The handshake response: the receiver's store ID, or the reason for the rejection.
 type Welcome = Result<u64, Refused>;
 
-/// The result of checking a hello: the dialling member's ID or the reason for its rejection, and the encoded response.
+/// The result of checking a hello: the dialling member's ID or the reason for its rejection, and the encoded
+/// response.
 pub(super) type Verdict = (Result<u64, Refused>, Vec<u8>);
 
 impl Hello {
@@ -155,7 +160,8 @@ impl Hello {
     }
 }
 
-/// Decodes the version announcement at the end of a handshake request or response; `None` if the peer sent none.
+/// Decodes the version announcement at the end of a handshake request or response; `None` if the peer sent
+/// none.
 fn announcement(rest: &[u8]) -> Result<Option<Announcement>, Refused> {
     let announced = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose();
     announced.map_err(|_| Refused::For("malformed announcement of versions".to_owned()))
@@ -185,7 +191,8 @@ impl Us {
         self.verdict(self.admit(bytes))
     }
 
-    /// Checks a hello on a member that is rebuilding its store. It rejects raft's connections, so that peers count it as down.
+    /// Checks a hello on a member that is rebuilding its store. It rejects raft's connections, so that peers
+    /// count it as down.
     pub(super) fn judge_transfer(&self, bytes: &[u8]) -> Verdict {
         self.verdict(self.admit(bytes).and_then(|from| match group_of(bytes) {
             TRANSFERS => Ok(from),
@@ -231,7 +238,8 @@ impl Us {
             Err(_) if rest.is_empty() => (None, rest),
             Err(_) => return refused("malformed URLs in handshake request"),
         };
-        // Check versions before the store ID is persisted: a rejected member may return upgraded, with an empty directory.
+        // Check versions before the store ID is persisted: a rejected member may return upgraded, with an
+        // empty directory.
         self.negotiate(hello.from, announcement(rest)?)?;
         if hello.to != self.member_id {
             return refused(&format!("this is member {:x}, not {:x}", self.member_id, hello.to));

@@ -44,7 +44,8 @@ const TAKEN_MAX: usize = 256;
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 /// Consecutive slow responses after which a connection logs a warning.
 const SLOW_RESPONSES: u32 = 5;
-/// Maximum extension of the inactivity timeout on a link with long round trips: etcd's read timeout on peer connections.
+/// Maximum extension of the inactivity timeout on a link with long round trips: etcd's read timeout on peer
+/// connections.
 const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Why a request got no response.
@@ -88,7 +89,8 @@ impl Call {
     }
 }
 
-/// A handle for sending requests to one member on one lane. Cheap to clone; the connection closes when the last clone is dropped.
+/// A handle for sending requests to one member on one lane. Cheap to clone; the connection closes when the
+/// last clone is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
     calls: mpsc::UnboundedSender<Call>,
@@ -154,7 +156,8 @@ pub(crate) struct Keeper {
     pub(crate) dialer: Dialer,
     /// Looks up a member's current peer URLs.
     pub(crate) urls: Arc<dyn Fn(u64) -> Vec<String> + Send + Sync>,
-    /// The inactivity timeout of a connection with pending requests; also how long requests wait for a connection.
+    /// The inactivity timeout of a connection with pending requests; also how long requests wait for a
+    /// connection.
     pub(crate) silence: Duration,
     /// The random seed for the jitter of the redial backoff.
     pub(crate) seed: u64,
@@ -176,14 +179,16 @@ impl Link {
         (link, keeper.run(Waiting { calls: waiting, queued }, connected, refused))
     }
 
-    /// Sends a request whose body is the concatenation of the chunks in `body`. Requests are sent in the order of these calls.
+    /// Sends a request whose body is the concatenation of the chunks in `body`. Requests are sent in the
+    /// order of these calls.
     pub(crate) fn send(&self, kind: u8, body: Vec<Bytes>) -> Answer {
         let (call, answer) = Call::new(kind, body);
         self.enqueue(call);
         answer
     }
 
-    /// Sends a request like [`Link::send`], but it gets no response, and may be lost unnoticed. Only at cluster version 3.
+    /// Sends a request like [`Link::send`], but it gets no response, and may be lost unnoticed. Only at
+    /// cluster version 3.
     pub(crate) fn send_one_way(&self, kind: u8, body: Vec<Bytes>) {
         self.enqueue(Call::one_way(kind, body));
     }
@@ -213,14 +218,16 @@ impl Link {
         *self.connected.borrow()
     }
 
-    /// Whether the last attempt to connect was refused, at `start` or later: the member is down, not merely slow.
+    /// Whether the last attempt to connect was refused, at `start` or later: the member is down, not merely
+    /// slow.
     pub(crate) fn is_refused_since(&self, start: Instant) -> bool {
         self.refused.lock().is_some_and(|at| at >= start)
     }
 
     /// Sends a request and waits for its response.
     pub(crate) async fn call(&self, kind: u8, body: Vec<Bytes>) -> Result<Bytes, CallError> {
-        // The link's task completes every call that it takes. If the task has ended, the request may or may not have been sent.
+        // The link's task completes every call that it takes. If the task has ended, the request may or may
+        // not have been sent.
         self.send(kind, body).await.unwrap_or(Err(CallError::Unanswered))
     }
 }
@@ -325,8 +332,8 @@ impl Keeper {
         }
     }
 
-    /// Tries to connect, and times out after `silence`. An attempt that times out continues in `slow`, unless `slow` already holds an
-    /// earlier attempt.
+    /// Tries to connect, and times out after `silence`. An attempt that times out continues in `slow`, unless
+    /// `slow` already holds an earlier attempt.
     async fn attempt<'a>(&'a self, slow: &mut SlowAttempt<'a>) -> io::Result<Greeted> {
         let mut attempt = Box::pin(self.connect());
         let result = tokio::select! {
@@ -358,8 +365,8 @@ impl Keeper {
             .unwrap_or(Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Logs a warning, once per connection, if the peer keeps responding slowly. `slow` counts consecutive responses that took over a fifth
-    /// of the election timeout.
+    /// Logs a warning, once per connection, if the peer keeps responding slowly. `slow` counts consecutive
+    /// responses that took over a fifth of the election timeout.
     fn note_round_trip(&self, took: Duration, slow: &mut u32) {
         if *slow == SLOW_RESPONSES || self.group != HOME {
             return;
@@ -495,7 +502,8 @@ impl Keeper {
                             return Err(io::ErrorKind::TimedOut.into());
                         }
                     }
-                    // With requests pending, the inactivity timeout above decides instead, since responses may still arrive.
+                    // With requests pending, the inactivity timeout above decides instead, since responses
+                    // may still arrive.
                     () = &mut control_ended, if !is_waiting => {
                         return Err(io::ErrorKind::ConnectionAborted.into());
                     }

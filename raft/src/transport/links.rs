@@ -14,7 +14,8 @@ use super::hello::Us;
 use super::link::{Keeper, Link};
 use crate::types::{Dialer, End, HOME, Spawners, TRANSFERS, WRITES};
 
-/// The links to all other members. The connections close once this struct and every `Link` that it returned are dropped.
+/// The links to all other members. The connections close once this struct and every `Link` that it returned
+/// are dropped.
 pub(crate) struct Links {
     pub(crate) us: Us,
     pub(crate) dialer: Dialer,
@@ -44,14 +45,14 @@ impl Links {
         self.among(&mut self.made.lock(), member, lane, group)
     }
 
-    /// The link for the writes that are forwarded to a group's leader. At both ends it runs beside the group's
-    /// shard, which thus neither decrypts nor decodes them.
+    /// The link for the writes that are forwarded to a group's leader. At both ends it runs beside the
+    /// group's shard, which thus neither decrypts nor decodes them.
     pub(crate) fn for_writes(&self, member: u64, group: GroupId) -> Link {
         self.for_group(member, Lane::Requests, WRITES + group)
     }
 
-    /// The link for the reads of one shard; 0 is the home shard. The shard number is used as the link's group ID, even if no such group
-    /// exists, so that the connection runs on that shard at both ends.
+    /// The link for the reads of one shard; 0 is the home shard. The shard number is used as the link's group
+    /// ID, even if no such group exists, so that the connection runs on that shard at both ends.
     pub(crate) fn for_reads(&self, member: u64, shard: u32) -> Link {
         self.for_group(member, Lane::Reads, shard)
     }

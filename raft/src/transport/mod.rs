@@ -9,8 +9,8 @@
 //! another group's log, which must not be queued behind them. Reads of other replica sets ([`Lane::Reads`])
 //! have a connection for each shard, so their long responses delay no write.
 //!
-//! GROUPS. Each raft group has its own connections for entries and for forwarded writes, and the handshake says
-//! which one a connection is. Both members run the former on that group's shard, so that nothing crosses
+//! GROUPS. Each raft group has its own connections for entries and for forwarded writes, and the handshake
+//! says which one a connection is. Both members run the former on that group's shard, so that nothing crosses
 //! threads between a socket and raft. They run the latter on another shard, which leaves the group's shard to
 //! the work that needs the order. A member with many shards also sends the home group's entries from another
 //! shard. All groups share the control connection. Any request is valid on any connection.

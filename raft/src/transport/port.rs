@@ -18,7 +18,8 @@ use super::hello::{Refused, Us, Verdict, group_of};
 use super::link::write;
 use crate::types::Connection;
 
-/// Timeout for the connection and its handshake, in addition to the inactivity timeout. A resolver retries a lost query after 5 s.
+/// Timeout for the connection and its handshake, in addition to the inactivity timeout. A resolver retries a
+/// lost query after 5 s.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The frame kind of the handshake request and its response.
 pub(super) const HELLO: u8 = 0;
@@ -51,7 +52,8 @@ pub(crate) async fn admit(
     admit_by(connection, |hello| us.judge(hello), silence).await
 }
 
-/// Performs the handshake like [`admit`], but accepts only transfer connections. For a member that is rebuilding its store.
+/// Performs the handshake like [`admit`], but accepts only transfer connections. For a member that is
+/// rebuilding its store.
 ///
 /// # Errors
 /// As [`admit`].
@@ -74,8 +76,8 @@ async fn admit_by(
 }
 
 impl Admitted {
-    /// Serves the connection until it ends. `answer` receives the sender, kind and body of each request, and is called
-    /// and first polled in arrival order. Serving stops once `left` completes for the peer.
+    /// Serves the connection until it ends. `answer` receives the sender, kind and body of each request, and
+    /// is called and first polled in arrival order. Serving stops once `left` completes for the peer.
     ///
     /// # Errors
     /// The reason why the connection ended.

@@ -25,8 +25,8 @@ use super::link::{Call, CallError, Link};
 #[derive(Default)]
 pub(crate) struct Relays(RwLock<BTreeMap<usize, Relay>>);
 
-/// A handle to a shard's relay task, which batches the shard's peer requests to reduce cross-thread wake-ups. `None` if the member has only
-/// one shard, which runs the links itself.
+/// A handle to a shard's relay task, which batches the shard's peer requests to reduce cross-thread wake-ups.
+/// `None` if the member has only one shard, which runs the links itself.
 #[derive(Clone)]
 pub(crate) struct Relay(Option<mpsc::UnboundedSender<Job>>);
 
@@ -83,7 +83,8 @@ impl Relay {
         self.wait(answer).await.unwrap_or(Err(CallError::Unanswered))
     }
 
-    /// Waits for `event`, and routes the wake-up through the relay. For events that another thread signals to many requests at once.
+    /// Waits for `event`, and routes the wake-up through the relay. For events that another thread signals to
+    /// many requests at once.
     pub(crate) async fn wait<T>(&self, event: impl Future<Output = T>) -> T {
         let mut event = pin!(event);
         poll_fn(|context| {

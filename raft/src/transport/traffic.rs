@@ -25,8 +25,8 @@ pub struct PeerTraffic {
     pub received_bytes: u64,
     /// Number of requests that could not be sent, or whose connection ended before the response.
     pub failures: u64,
-    /// Histogram of the round-trip times of control requests: up to [`PeerTraffic::FASTEST`], up to twice that, and so
-    /// on. The last bucket has all that took longer.
+    /// Histogram of the round-trip times of control requests: up to [`PeerTraffic::FASTEST`], up to twice
+    /// that, and so on. The last bucket has all that took longer.
     pub round_trips: [u64; CLASSES],
     /// The sum of the times counted in `round_trips`.
     pub waited: Duration,

@@ -29,8 +29,8 @@ pub struct Query {
     pub limit: u32,
     /// Restricts the report to requests and watchers whose key has this prefix.
     pub prefix: Bytes,
-    /// Number of path segments after `prefix` by which keys are grouped. 0 is the default: one segment if there is a
-    /// prefix, otherwise the Kubernetes resource, or else two segments.
+    /// Number of path segments after `prefix` by which keys are grouped. 0 is the default: one segment if
+    /// there is a prefix, otherwise the Kubernetes resource, or else two segments.
     pub depth: u32,
     /// The sort order of the report's tables of prefixes, keys and clients.
     pub sort: Sort,
@@ -135,8 +135,8 @@ pub struct Rates {
     pub write_bytes: f64,
     /// Bytes of read responses.
     pub read_bytes: f64,
-    /// Error margin of `writes + reads`: two standard deviations of sampling, plus counts that members may have
-    /// omitted. 0 if the rates are exact.
+    /// Error margin of `writes + reads`: two standard deviations of sampling, plus counts that members may
+    /// have omitted. 0 if the rates are exact.
     pub error: f64,
 }
 
@@ -196,7 +196,8 @@ pub struct SlowRequest {
     pub total_ms: f64,
     /// Time spent in the admission queue for writes.
     pub queue_ms: f64,
-    /// Time spent in raft. For a write: forwarding, evaluation, replication, sync and apply. For a linearizable read: the read index.
+    /// Time spent in raft. For a write: forwarding, evaluation, replication, sync and apply. For a
+    /// linearizable read: the read index.
     pub raft_ms: f64,
     /// Time spent on validation, and on reading up to the first chunk of the response.
     pub execute_ms: f64,
@@ -213,7 +214,8 @@ pub struct WatcherLag {
     pub member: String,
     /// The first key of the watched range.
     pub key: String,
-    /// The end of the watched range, as in a watch request: empty for a single key, `\x00` for all keys from `key` on.
+    /// The end of the watched range, as in a watch request: empty for a single key, `\x00` for all keys from
+    /// `key` on.
     pub range_end: String,
     /// The client that created the watcher.
     pub client: ClientName,
@@ -232,7 +234,8 @@ pub struct WatcherLag {
 pub struct ClusterEvent {
     /// Time of the first observation, in Unix milliseconds.
     pub time_ms: u64,
-    /// `start`, `install`, `election`, `alarm`, `outage`, `member`, `range`, `group`, `version`, `policy` or `repair`.
+    /// `start`, `install`, `election`, `alarm`, `outage`, `member`, `range`, `group`, `version`, `policy` or
+    /// `repair`.
     pub kind: String,
     /// A human-readable description.
     pub text: String,
@@ -265,7 +268,8 @@ pub enum Effect {
     Other,
 }
 
-/// The successful writes to one Kubernetes resource that this member has received since it started; estimated from samples.
+/// The successful writes to one Kubernetes resource that this member has received since it started; estimated
+/// from samples.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResourceWrites {
@@ -293,7 +297,8 @@ pub(crate) fn printable(bytes: &[u8], bytes_max: usize) -> String {
     text
 }
 
-/// Copies the first `bytes_max + 1` bytes. The extra byte lets [`printable`] show that the input was truncated.
+/// Copies the first `bytes_max + 1` bytes. The extra byte lets [`printable`] show that the input was
+/// truncated.
 pub(crate) fn truncated(bytes: &[u8], bytes_max: usize) -> Box<[u8]> {
     bytes[..bytes.len().min(bytes_max + 1)].into()
 }

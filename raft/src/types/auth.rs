@@ -106,7 +106,8 @@ pub enum AuthChange {
         key: Bytes,
         range_end: Bytes,
     },
-    /// Starts a session after a password login. `since` is from [`crate::Store::password_of`]; times are Unix milliseconds.
+    /// Starts a session after a password login. `since` is from [`crate::Store::password_of`]; times are Unix
+    /// milliseconds.
     BeginSession {
         id: SessionId,
         user: String,

@@ -14,7 +14,8 @@ use bytes::Bytes;
 
 /// The normal chunk size, in bytes of keys and values. It applies while the response budget is not exceeded.
 const PIECE_BYTES: usize = 64 * 1024;
-/// Chunk size for a list while the budget is almost unused: each chunk costs a read, a write, and a wake-up of the client.
+/// Chunk size for a list while the budget is almost unused: each chunk costs a read, a write, and a wake-up
+/// of the client.
 const LARGE_PIECE_BYTES: usize = 256 * 1024;
 /// The budget counts as almost unused below `1 / HARDLY` of its size.
 const HARDLY: usize = 128;
@@ -62,7 +63,8 @@ impl Budget {
         self.held.load(Ordering::Relaxed) < self.bytes / READ_AHEAD_PART
     }
 
-    /// Bytes of values that a list may read ahead from disk. Beyond one chunk each, all lists share half of the budget.
+    /// Bytes of values that a list may read ahead from disk. Beyond one chunk each, all lists share half of
+    /// the budget.
     pub(crate) fn load_bytes(&self) -> usize {
         let free = (self.bytes / 2).saturating_sub(self.held.load(Ordering::Relaxed));
         (free / 8).clamp(self.piece_bytes(), LOAD_BYTES_MAX)

@@ -6,8 +6,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 /// Maximum nesting depth of transactions. Client requests have a lower limit.
 const DEPTH_MAX: u32 = 200;
-/// Padding before a message of at least [`PADDED_BYTES_MIN`], whose buffer may be page-aligned. rustls copies the message to a few bytes
-/// past another page boundary, and on some AMD processors glibc's `memcpy` is 25 times slower at such offsets.
+/// Padding before a message of at least [`PADDED_BYTES_MIN`], whose buffer may be page-aligned. rustls copies
+/// the message to a few bytes past another page boundary, and on some AMD processors glibc's `memcpy` is 25
+/// times slower at such offsets.
 const PADDING_BYTES: usize = 256;
 const PADDED_BYTES_MIN: usize = 8 * 1024;
 

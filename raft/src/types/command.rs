@@ -1,7 +1,8 @@
 //! Defines the requests that a leader's evaluator executes, and their responses. A [`Command`] may come from
 //! any member; an [`Internal`] request never leaves the member that leads.
 //!
-//! INVARIANT: the order of the variants of [`Command`], [`Write`] and [`Response`] is their encoding between members. Append only.
+//! INVARIANT: the order of the variants of [`Command`], [`Write`] and [`Response`] is their encoding between
+//! members. Append only.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +61,8 @@ pub(crate) enum Command {
     },
     /// Locks keys for a cross-group transaction. Sent only to groups other than home.
     Lock(Lock),
-    /// A command with its caller. An unwrapped command either comes from an anonymous client, or is of a kind that only members send.
+    /// A command with its caller. An unwrapped command either comes from an anonymous client, or is of a kind
+    /// that only members send.
     By(Caller, #[serde(deserialize_with = "codec::nested")] Box<Command>),
     /// Splits, merges or moves a range.
     Range(RangeChange),
@@ -73,8 +75,8 @@ pub(crate) enum Command {
     GroupAdd,
     /// Replaces the admission policy with this JSON. Since format version 3.
     SetPolicy(String),
-    /// Locks keys, and a lease that is being revoked, for a cross-group transaction. Sent only to groups other than home. Since format
-    /// version 3.
+    /// Locks keys, and a lease that is being revoked, for a cross-group transaction. Sent only to groups
+    /// other than home. Since format version 3.
     LockWithLease(Lock, i64),
     /// Replaces the range policy with this JSON. Since format version 3.
     SetRangePolicy(String),
@@ -82,15 +84,16 @@ pub(crate) enum Command {
     RangeStep(Box<Step>),
     /// Starts the retirement of a group. Since format version 3.
     GroupRetire(GroupId),
-    /// Continues a group's retirement; sent by the draining group's leader. If `replicated` is set, every member has the group's log up to
-    /// that raft index. Since format version 3.
+    /// Continues a group's retirement; sent by the draining group's leader. If `replicated` is set, every
+    /// member has the group's log up to that raft index. Since format version 3.
     GroupDrain {
         group: GroupId,
         replicated: Option<u64>,
     },
     /// Changes replica sets or their moves. Since format version 3.
     Set(SetCommand),
-    /// Logs the rows of a slice that a transaction moves to the receiving group, which is never the home group. Since format version 3.
+    /// Logs the rows of a slice that a transaction moves to the receiving group, which is never the home
+    /// group. Since format version 3.
     Receive(TxnId, Vec<SentRow>),
     /// Changes the compression dictionaries. Since format version 3.
     Dictionary(DictionaryChange),
@@ -111,8 +114,8 @@ pub(crate) enum Internal {
     CreateInitialGroups,
     /// Finishes the batches in flight, then transfers leadership to this member. It gets no response.
     TransferLeader(u64),
-    /// A barrier in the queue: once it is reached, all renewals that arrived before lease time `upto_ms` have been evaluated, so leases due
-    /// by then may expire. It gets no response.
+    /// A barrier in the queue: once it is reached, all renewals that arrived before lease time `upto_ms` have
+    /// been evaluated, so leases due by then may expire. It gets no response.
     Expire { upto_ms: u64 },
     /// Raises the cluster version; the `prepared` members have marked their directories.
     RaiseVersion { version: FormatVersion, prepared: BTreeSet<u64> },
@@ -138,8 +141,8 @@ pub(crate) enum Response {
     Done,
     /// From a group other than home: the write would change nothing, and must be served as a read.
     Nothing,
-    /// From a group other than home: the home group must run the write. In response to adding a replica set: the home group must first give
-    /// its keys to another group.
+    /// From a group other than home: the home group must run the write. In response to adding a replica set:
+    /// the home group must first give its keys to another group.
     Home,
     /// The id of a new group.
     Group(GroupId),

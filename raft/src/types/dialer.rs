@@ -19,7 +19,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 /// A connection being made.
 pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send>>;
 
-/// Opens connections to peer URLs, and holds the settings that this member announces in the handshake. Cheap to clone.
+/// Opens connections to peer URLs, and holds the settings that this member announces in the handshake. Cheap
+/// to clone.
 #[derive(Clone)]
 pub struct Dialer {
     dial: Arc<dyn Fn(Vec<String>) -> Dialing + Send + Sync>,
@@ -39,14 +40,15 @@ impl Dialer {
         }
     }
 
-    /// Sets the build that the member announces in every hello, and with it the highest cluster version that it allows.
+    /// Sets the build that the member announces in every hello, and with it the highest cluster version that
+    /// it allows.
     #[must_use]
     pub fn announcing(self, build: Build) -> Self {
         Dialer { build: Arc::new(build), ..self }
     }
 
-    /// Sets the replication factor that a founding member announces, as part of its cluster ID. The code that creates
-    /// the member's identity passes it to [`crate::Identity::with_replication_factor`].
+    /// Sets the replication factor that a founding member announces, as part of its cluster ID. The code that
+    /// creates the member's identity passes it to [`crate::Identity::with_replication_factor`].
     #[must_use]
     pub fn with_replication_factor(self, replication_factor: Option<u32>) -> Self {
         Dialer { replication_factor, ..self }
@@ -58,7 +60,8 @@ impl Dialer {
         self.replication_factor
     }
 
-    /// Sets how the member compresses the values that it replicates, once the cluster version allows. By default it does not.
+    /// Sets how the member compresses the values that it replicates, once the cluster version allows. By
+    /// default it does not.
     #[must_use]
     pub fn with_compression(self, compression: CompressionOptions) -> Self {
         Dialer { compression: Arc::new(compression), ..self }

@@ -1,4 +1,5 @@
-//! The golden files, and how a type is checked against them. Each floor lists its own types; `crate::golden` runs the tests.
+//! The golden files, and how a type is checked against them. Each floor lists its own types; `crate::golden`
+//! runs the tests.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,7 +18,8 @@ const FILES: &[&str] = &[
     include_str!("../../tests/golden/unsent.txt"),
 ];
 
-/// A function that encodes a value given as JSON, and also returns whether the given bytes decode to that value.
+/// A function that encodes a value given as JSON, and also returns whether the given bytes decode to that
+/// value.
 type Check = dyn Fn(&str, &[u8]) -> (Vec<u8>, bool);
 
 /// How one type is encoded and decoded.

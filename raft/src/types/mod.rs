@@ -59,7 +59,8 @@ pub use version::{Build, FormatVersion, MemberVersion};
 /// The group whose log defines the order of revisions.
 pub(crate) const HOME: engine::log::GroupId = 0;
 
-/// A pseudo group ID, for the handshake of a connection that carries only store transfers. It runs on the home shard.
+/// A pseudo group ID, for the handshake of a connection that carries only store transfers. It runs on the
+/// home shard.
 pub(crate) const TRANSFERS: engine::log::GroupId = u32::MAX;
 
 /// Added to a group's ID, it gives the pseudo group ID of the connection for that group's forwarded writes.

@@ -1,6 +1,8 @@
-//! The admission policy: the classes of requests, their weights, rate limits, and quotas by prefix. It is one replicated setting.
+//! The admission policy: the classes of requests, their weights, rate limits, and quotas by prefix. It is one
+//! replicated setting.
 //!
-//! Its JSON form is what operators write and what the log holds. Every field is optional; one that is left out has its default.
+//! Its JSON form is what operators write and what the log holds. Every field is optional; one that is left
+//! out has its default.
 
 use std::fmt;
 
@@ -21,8 +23,8 @@ pub const WEIGHT_MAX: u32 = 1000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Class {
-    /// The highest priority: requests that keep a control plane alive. Only this class may write into the reserve of a
-    /// full store.
+    /// The highest priority: requests that keep a control plane alive. Only this class may write into the
+    /// reserve of a full store.
     System,
     /// The class of requests that no rule matches. Under the default policy: point reads and ordinary writes.
     Default,
@@ -41,7 +43,8 @@ pub enum Class {
 pub enum Method {
     /// A Range request for one key, or a read-only transaction with only such requests.
     Get,
-    /// A Range request for a key range rather than one key, or a read-only transaction that reads or compares a key range.
+    /// A Range request for a key range rather than one key, or a read-only transaction that reads or compares
+    /// a key range.
     List,
     /// A put, a deletion, or a transaction that contains either.
     Write,
@@ -60,7 +63,8 @@ pub enum Method {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Policy {
-    /// The classification rules. The first rule that matches a request gives its class; if none does, it is [`Class::Default`].
+    /// The classification rules. The first rule that matches a request gives its class; if none does, it is
+    /// [`Class::Default`].
     pub rules: Vec<Rule>,
     /// The relative share of a busy member that each class gets.
     pub weights: Weights,
@@ -68,8 +72,8 @@ pub struct Policy {
     pub rate_limits: Vec<RateLimit>,
     /// The quotas by prefix. A key counts against every quota whose prefix it starts with.
     pub quotas: Vec<Quota>,
-    /// Maximum bytes of writes that a member has in flight; further writes wait in the fair queue. While commits are slow, the window may
-    /// grow up to 16 times, but not beyond 1/32 of `queue_bytes`.
+    /// Maximum bytes of writes that a member has in flight; further writes wait in the fair queue. While
+    /// commits are slow, the window may grow up to 16 times, but not beyond 1/32 of `queue_bytes`.
     pub write_window_bytes: u64,
     /// Maximum bytes of queued writes per class on each member; further writes are shed.
     pub queue_bytes: u64,
@@ -125,7 +129,8 @@ pub struct RateLimit {
     pub burst: Option<u32>,
 }
 
-/// Limits on the live keys with a prefix. A soft limit is logged and shown; a hard one rejects writes that would grow beyond it.
+/// Limits on the live keys with a prefix. A soft limit is logged and shown; a hard one rejects writes that
+/// would grow beyond it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -156,7 +161,8 @@ pub struct QuotaUsage {
     pub bytes: u64,
     /// Number of keys.
     pub keys: u64,
-    /// `false` while a member is still counting, or the part in another replica set is unknown. The figures may then be too low.
+    /// `false` while a member is still counting, or the part in another replica set is unknown. The figures
+    /// may then be too low.
     pub is_exact: bool,
 }
 
@@ -175,18 +181,20 @@ pub struct ClassStats {
     pub shed: u64,
     /// Number of requests that a rate limit rejected.
     pub rate_limited: u64,
-    /// Number of requests that did not fit into the memory budget. A request that was too large to be received counts under
-    /// [`Class::Default`].
+    /// Number of requests that did not fit into the memory budget. A request that was too large to be
+    /// received counts under [`Class::Default`].
     pub memory_limited: u64,
     /// Number of writes, and of steps of long reads, that are waiting now.
     pub waiting: u64,
-    /// Histogram of wait times: each delayed request counts in the first of [`WAIT_BUCKETS_US`] that its wait did not exceed.
+    /// Histogram of wait times: each delayed request counts in the first of [`WAIT_BUCKETS_US`] that its wait
+    /// did not exceed.
     pub waits: [u64; WAIT_BUCKETS_US.len()],
     /// The total wait time of all delayed requests, in microseconds.
     pub waited_us: u64,
 }
 
-/// The source of requests, for fairness within a class. Sources get equal shares of a class, and a source's connections divide its share.
+/// The source of requests, for fairness within a class. Sources get equal shares of a class, and a source's
+/// connections divide its share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Client {
     /// Identifies the host. An authenticated user counts as one source instead, across all hosts.

@@ -171,7 +171,8 @@ impl RangePolicy {
     }
 }
 
-/// The first `count` segments of a key, with the slash that ends the last; `None` if it has fewer. A leading slash does not end a segment.
+/// The first `count` segments of a key, with the slash that ends the last; `None` if it has fewer. A leading
+/// slash does not end a segment.
 pub(crate) fn path_of(key: &[u8], count: u32) -> Option<&[u8]> {
     let mut slashes = (1..key.len()).filter(|at| key[*at] == b'/');
     slashes.nth(count.checked_sub(1)? as usize).map(|at| &key[..=at])

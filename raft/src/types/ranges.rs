@@ -37,23 +37,24 @@ pub struct RangePolicy {
     pub split_writes_per_second: u64,
     /// How long a range must exceed `split_writes_per_second` before it is split.
     pub split_after_seconds: u64,
-    /// Adjacent ranges merge once, for `merge_after_seconds`, they have together had fewer live bytes than this and no more writes than
-    /// `merge_writes_per_second`. At most half of `split_bytes`; 0 turns merges off.
+    /// Adjacent ranges merge once, for `merge_after_seconds`, they have together had fewer live bytes than
+    /// this and no more writes than `merge_writes_per_second`. At most half of `split_bytes`; 0 turns merges
+    /// off.
     pub merge_bytes: u64,
     /// The combined write rate up to which neighbours merge. At most half of `split_writes_per_second`.
     pub merge_writes_per_second: u64,
     /// How long neighbours must stay below both merge thresholds before they merge.
     pub merge_after_seconds: u64,
-    /// Ranges move away from a group that has more writes than this, and `move_above_mean_percent` more than the mean of the groups, for
-    /// `move_after_seconds`.
+    /// Ranges move away from a group that has more writes than this, and `move_above_mean_percent` more than
+    /// the mean of the groups, for `move_after_seconds`.
     pub move_writes_per_second: u64,
     /// How far a group's load must exceed the mean before ranges move away, from 10 to 1000.
     pub move_above_mean_percent: u32,
-    /// How long a group must be overloaded (see `move_writes_per_second`) before ranges move away. Leaders must be uneven for as long
-    /// before one is moved.
+    /// How long a group must be overloaded (see `move_writes_per_second`) before ranges move away. Leaders
+    /// must be uneven for as long before one is moved.
     pub move_after_seconds: u64,
-    /// The cooldown after an action: the minimum time before a new boundary is removed, a moved range moves again, or a group's new leader
-    /// is replaced.
+    /// The cooldown after an action: the minimum time before a new boundary is removed, a moved range moves
+    /// again, or a group's new leader is replaced.
     pub rest_seconds: u64,
     /// The period that load is averaged over. Ranges are checked ten times per period.
     pub load_window_seconds: u64,
@@ -69,15 +70,16 @@ pub struct RangePolicy {
     pub pins: Vec<Pin>,
 }
 
-/// Where ranges are split. In JSON: `{"at": "/a/"}`, `{"segments": {"prefix": "/a/", "count": 2}}`, `{"never_inside": "/a/b/"}`.
+/// Where ranges are split. In JSON: `{"at": "/a/"}`, `{"segments": {"prefix": "/a/", "count": 2}}`,
+/// `{"never_inside": "/a/b/"}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum BoundaryRule {
     /// Requires range boundaries at both ends of this prefix's keys.
     At(String),
-    /// A range that must be split is split between paths of `count` segments: `/registry/pods/` has two. Of several such rules, the one
-    /// with the fewest segments that divides the range is used.
+    /// A range that must be split is split between paths of `count` segments: `/registry/pods/` has two. Of
+    /// several such rules, the one with the fewest segments that divides the range is used.
     Segments {
         /// The rule is for keys with this prefix.
         prefix: String,
@@ -117,7 +119,8 @@ pub struct RangeStats {
     pub writes_per_second: u64,
     /// Bytes of keys and values written per second, estimated from samples.
     pub write_bytes_per_second: u64,
-    /// Whether the reconciler created the boundary at `start`. The reconciler removes only boundaries that it created.
+    /// Whether the reconciler created the boundary at `start`. The reconciler removes only boundaries that it
+    /// created.
     pub is_automatic: bool,
     /// The group that a pin keeps the range in.
     pub pinned_to: Option<u32>,
@@ -127,7 +130,8 @@ pub struct RangeStats {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RangePlan {
-    /// Why none of the actions is carried out: the policy is paused, the cluster has one group, or its version is below 3.
+    /// Why none of the actions is carried out: the policy is paused, the cluster has one group, or its
+    /// version is below 3.
     pub inactive: Option<String>,
     /// The actions, in execution order.
     pub actions: Vec<PlannedAction>,
@@ -188,9 +192,11 @@ pub struct ActionCounts {
     pub kind: &'static str,
     /// Number of committed actions.
     pub done: u64,
-    /// Number of actions rejected without effect, because the ranges or the policy had changed since they were planned.
+    /// Number of actions rejected without effect, because the ranges or the policy had changed since they
+    /// were planned.
     pub stale: u64,
-    /// Number of actions that failed or have an unknown outcome. Each is retried if the next plan still has it.
+    /// Number of actions that failed or have an unknown outcome. Each is retried if the next plan still has
+    /// it.
     pub failed: u64,
 }
 

@@ -18,7 +18,8 @@ pub(crate) struct Reply {
 #[derive(Debug)]
 pub(crate) struct Settled {
     pub(crate) result: Result<At<Response>>,
-    /// Set if nothing was written: leadership in this term must then be confirmed before the result is returned.
+    /// Set if nothing was written: leadership in this term must then be confirmed before the result is
+    /// returned.
     pub(crate) confirm: Option<u64>,
 }
 

@@ -9,7 +9,8 @@ use super::request::{KeyValue, Member};
 /// The ID of a replica set.
 pub type SetId = u32;
 
-/// The set whose members vote in the home group. It is the only set unless the cluster has several replica sets.
+/// The set whose members vote in the home group. It is the only set unless the cluster has several replica
+/// sets.
 pub const FIRST_SET: SetId = 0;
 
 /// The numbers of members that a set may start with.
@@ -21,7 +22,8 @@ pub const SET_SIZES: [usize; 2] = [3, 5];
 pub struct MovePace {
     /// Whether moves are paused, so that no further slice starts.
     pub paused: bool,
-    /// The rate limit of moves, in bytes of keys and values per second; at least [`MovePace::BYTES_PER_SECOND_MIN`].
+    /// The rate limit of moves, in bytes of keys and values per second; at least
+    /// [`MovePace::BYTES_PER_SECOND_MIN`].
     pub bytes_per_second: u64,
 }
 
@@ -70,9 +72,11 @@ pub struct SetStatus {
     pub is_draining: bool,
     /// Number of ranges that the set's groups own.
     pub ranges: u64,
-    /// The revision of the set's last move, until a compaction has passed it. The set cannot be removed while this is `Some`.
+    /// The revision of the set's last move, until a compaction has passed it. The set cannot be removed while
+    /// this is `Some`.
     pub history_until: Option<i64>,
-    /// Whether a member of the set responded. If not, `lacks_leader` is false, and the fields from `keys` to `quota_bytes` are 0.
+    /// Whether a member of the set responded. If not, `lacks_leader` is false, and the fields from `keys` to
+    /// `quota_bytes` are 0.
     pub responded: bool,
     /// Whether one of the set's groups has no leader, according to the reporting member.
     pub lacks_leader: bool,
@@ -110,7 +114,8 @@ pub struct MoveStatus {
     pub moved_bytes: u64,
 }
 
-/// A request to the home leader about sets. The order of the variants is their encoding. Since format version 3.
+/// A request to the home leader about sets. The order of the variants is their encoding. Since format
+/// version 3.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum SetCommand {
     /// Updates the [`MovePace`]; a field that is `None` stays unchanged.
@@ -119,7 +124,8 @@ pub(crate) enum SetCommand {
     CancelMoves,
     /// Starts or stops draining a set.
     Drain { set: SetId, is_draining: bool },
-    /// The transaction that moves the next slice. Only the home leader issues it; if a peer sends it, it has no effect.
+    /// The transaction that moves the next slice. Only the home leader issues it; if a peer sends it, it has
+    /// no effect.
     Slice,
     /// Adds a set of these new members.
     Add(Vec<Member>),

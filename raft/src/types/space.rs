@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 pub use super::kubernetes::Resource;
 
-/// Maximum number of rows in a usage table, and of versions in a key history. A larger limit is clamped to it.
+/// Maximum number of rows in a usage table, and of versions in a key history. A larger limit is clamped to
+/// it.
 pub const ROWS_MAX: usize = 1000;
 /// The default row limit of a query.
 pub const ROWS_DEFAULT: usize = 20;
@@ -28,7 +29,8 @@ pub struct UsageQuery {
     pub kubernetes_prefix: Bytes,
     /// Maximum number of rows in each table of the result.
     pub limit: usize,
-    /// The approximate number of versions to read from the index's tables. If there are more, they are sampled.
+    /// The approximate number of versions to read from the index's tables. If there are more, they are
+    /// sampled.
     pub sample_versions: u64,
 }
 
@@ -36,13 +38,15 @@ pub struct UsageQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The revision that was measured. If results of several replica sets were merged, the lowest of their revisions.
+    /// The revision that was measured. If results of several replica sets were merged, the lowest of their
+    /// revisions.
     pub revision: i64,
     /// The compaction revision; 0 if there was none.
     pub compacted: i64,
     /// The size of all keys that match the query.
     pub total: Size,
-    /// Usage by the path segment that follows the query's prefix. Keys with no further segment are listed under the prefix itself.
+    /// Usage by the path segment that follows the query's prefix. Keys with no further segment are listed
+    /// under the prefix itself.
     pub prefixes: Table,
     /// Usage by [`Resource::path`].
     pub resources: Table,
@@ -78,8 +82,8 @@ pub struct Size {
 pub struct Table {
     /// Each name with its size, in descending order of [`Size::bytes`].
     pub rows: Vec<(Bytes, Size)>,
-    /// The size to assume for a name that is not in `rows`: zero, with error margins that bound its true size. `None` if `rows` is
-    /// complete.
+    /// The size to assume for a name that is not in `rows`: zero, with error margins that bound its true
+    /// size. `None` if `rows` is complete.
     pub unlisted: Option<Size>,
 }
 
@@ -99,7 +103,8 @@ pub struct LargeKey {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyHistory {
-    /// The newest revision when the history was read. If results of several members were merged, the lowest of their revisions.
+    /// The newest revision when the history was read. If results of several members were merged, the lowest
+    /// of their revisions.
     pub revision: i64,
     /// The compaction revision; 0 if there was none.
     pub compacted: i64,
@@ -115,7 +120,8 @@ pub struct KeyHistory {
 pub struct KeyVersion {
     /// The revision of the change.
     pub revision: i64,
-    /// The time of the change in Unix milliseconds, by the leader's clock. `None` if this member's log does not have the revision.
+    /// The time of the change in Unix milliseconds, by the leader's clock. `None` if this member's log does
+    /// not have the revision.
     pub time_ms: Option<u64>,
     /// The length of the value; `None` for a deletion.
     pub value_bytes: Option<u64>,
@@ -137,7 +143,8 @@ impl Default for UsageQuery {
 }
 
 impl Usage {
-    /// Merges in the usage of a disjoint set of keys. Both must come from the same query, whose row limit is `limit`.
+    /// Merges in the usage of a disjoint set of keys. Both must come from the same query, whose row limit is
+    /// `limit`.
     pub fn merge(&mut self, other: Usage, limit: usize) {
         self.revision = self.revision.min(other.revision);
         self.compacted = self.compacted.max(other.compacted);
@@ -176,7 +183,8 @@ impl std::ops::Add for Size {
 }
 
 impl Table {
-    /// Sorts the rows by size, and keeps the `limit` largest. The error margins of `unlisted` grow to cover the dropped rows.
+    /// Sorts the rows by size, and keeps the `limit` largest. The error margins of `unlisted` grow to cover
+    /// the dropped rows.
     pub(crate) fn truncate(&mut self, limit: usize) {
         self.rows.sort_by(|a, b| (b.1.bytes(), &a.0).cmp(&(a.1.bytes(), &b.0)));
         for (_, size) in self.rows.drain(limit.min(self.rows.len())..) {
@@ -201,7 +209,8 @@ impl Table {
 }
 
 impl KeyHistory {
-    /// Adds the versions that another member has of the same key, read with the same `limit`. A revision that both have is listed once.
+    /// Adds the versions that another member has of the same key, read with the same `limit`. A revision that
+    /// both have is listed once.
     pub fn merge(&mut self, other: KeyHistory, limit: usize) {
         self.revision = self.revision.min(other.revision);
         self.compacted = self.compacted.max(other.compacted);

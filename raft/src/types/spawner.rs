@@ -18,12 +18,13 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Starts tasks on one shard other than the home shard. Cheap to clone.
 ///
-/// The tasks of a shard must be polled inside a tokio runtime with timers. They may change their thread, but must never run two at once,
-/// and must keep running until [`crate::Store::shutdown`] has returned.
+/// The tasks of a shard must be polled inside a tokio runtime with timers. They may change their thread, but
+/// must never run two at once, and must keep running until [`crate::Store::shutdown`] has returned.
 #[derive(Clone)]
 pub struct Spawner(Arc<dyn Fn(Task) + Send + Sync>);
 
-/// The shards that the groups other than home are assigned to, round-robin. Without any, all groups run on the home shard.
+/// The shards that the groups other than home are assigned to, round-robin. Without any, all groups run on
+/// the home shard.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Spawners {
     shards: Arc<[Spawner]>,

@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
-/// Maximum number of marks; beyond it, every second mark is dropped. A compaction between two marks counts only up to the earlier mark, and
-/// a later compaction counts the rest.
+/// Maximum number of marks; beyond it, every second mark is dropped. A compaction between two marks counts
+/// only up to the earlier mark, and a later compaction counts the rest.
 const MARKS_MAX: usize = 4096;
 
 /// Counts the key versions that were overwritten or deleted since the member started.

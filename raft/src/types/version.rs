@@ -35,10 +35,12 @@ impl FormatVersion {
     pub const V3: FormatVersion = FormatVersion(3);
     /// Adds peer messages for the limits of replica sets, and encrypted and offline backups.
     pub const V4: FormatVersion = FormatVersion(4);
-    /// Adds the peer messages by which a store is rebuilt from several members. Version 5 changes only embedded stores.
+    /// Adds the peer messages by which a store is rebuilt from several members. Version 5 changes only
+    /// embedded stores.
     pub const V6: FormatVersion = FormatVersion(6);
-    /// Adds a peer's promise to keep its store for a member that discards its own: one message, and the file `KEEPING`.
-    /// Cross-group transactions share the keys that they only read, and may compare a range's last change.
+    /// Adds a peer's promise to keep its store for a member that discards its own: one message, and the file
+    /// `KEEPING`. Cross-group transactions share the keys that they only read, and may compare a range's last
+    /// change.
     pub const V7: FormatVersion = FormatVersion(7);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
@@ -101,20 +103,23 @@ pub struct Build {
 }
 
 impl Build {
-    /// Describes this binary, with no cap on the cluster version. Of each label the first 64 printable ASCII characters are kept.
+    /// Describes this binary, with no cap on the cluster version. Of each label the first 64 printable ASCII
+    /// characters are kept.
     #[must_use]
     pub fn new(release: &str, commit: &str) -> Build {
         let newest = FormatVersion::NEWEST;
         Build { newest_version: newest, max_version: newest, release: label(release), commit: label(commit) }
     }
 
-    /// Holds the cluster version at `version` or below. The member then acts like a binary that supports no higher one.
+    /// Holds the cluster version at `version` or below. The member then acts like a binary that supports no
+    /// higher one.
     #[must_use]
     pub fn with_max_version(self, version: FormatVersion) -> Build {
         Build { max_version: version.clamp(FormatVersion::OLDEST, FormatVersion::NEWEST), ..self }
     }
 
-    /// Truncates and filters the release and commit labels received from a peer, by the same rules as [`Build::new`].
+    /// Truncates and filters the release and commit labels received from a peer, by the same rules as
+    /// [`Build::new`].
     pub(crate) fn sanitize(&mut self) {
         (self.release, self.commit) = (label(&self.release), label(&self.commit));
     }
@@ -137,7 +142,8 @@ impl Build {
         self.newest_version
     }
 
-    /// The highest cluster version that the member allows: [`Build::newest_version`], unless `with_max_version` set a lower cap.
+    /// The highest cluster version that the member allows: [`Build::newest_version`], unless
+    /// `with_max_version` set a lower cap.
     #[must_use]
     pub fn max_version(&self) -> FormatVersion {
         self.max_version
@@ -160,7 +166,8 @@ pub struct MemberVersion {
     pub name: String,
     /// Whether the member is the local one, or is connected to it now.
     pub is_connected: bool,
-    /// The build that the member last reported. `None` if it runs release 1068678, or has not connected since this member started.
+    /// The build that the member last reported. `None` if it runs release 1068678, or has not connected since
+    /// this member started.
     pub build: Option<Build>,
 }
 

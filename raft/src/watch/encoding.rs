@@ -10,7 +10,8 @@ use bytes::Bytes;
 use super::events::{Event, Events};
 use crate::replica::Batch;
 
-/// The cached encoding of one change, shared by all watchers that receive it. Returned by [`Events::with_encodings`].
+/// The cached encoding of one change, shared by all watchers that receive it. Returned by
+/// [`Events::with_encodings`].
 #[deprecated(note = "use `SharedEvents::encodings`")]
 #[derive(Debug, Clone)]
 pub struct SharedEncoding {
@@ -19,7 +20,8 @@ pub struct SharedEncoding {
 }
 
 impl SharedEncoding {
-    /// Returns the cached encoding of the event, and calls `encode` if there is none yet. All callers must encode identically.
+    /// Returns the cached encoding of the event, and calls `encode` if there is none yet. All callers must
+    /// encode identically.
     pub fn get_or_init(&self, encode: impl FnOnce() -> Bytes) -> &Bytes {
         let Batch { changes, encodings, .. } = &*self.batch;
         let slots = encodings.by_handle.get_or_init(|| changes.iter().map(|_| OnceLock::new()).collect());

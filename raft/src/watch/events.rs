@@ -12,9 +12,11 @@ use crate::replica::Batch;
 use crate::state::{CHANGE_OVERHEAD, KeyChange};
 use crate::types::request::KeyValue;
 
-/// Upper bound of the protobuf bytes that a `KeyValue` adds to its key and value: three lengths and four numbers, each with its tag.
+/// Upper bound of the protobuf bytes that a `KeyValue` adds to its key and value: three lengths and four
+/// numbers, each with its tag.
 const PAIR_OVERHEAD: usize = 3 * 6 + 4 * 11;
-/// Upper bound of the protobuf bytes that an event adds to its key-value pairs: a length and the type, each with its tag.
+/// Upper bound of the protobuf bytes that an event adds to its key-value pairs: a length and the type, each
+/// with its tag.
 const EVENT_OVERHEAD: usize = 6 + 2;
 
 /// Upper bound of the encoded size of a pair, bytes.
@@ -106,7 +108,8 @@ impl Events {
 pub struct SharedEvents {
     pub(super) batch: Arc<Batch>,
     pub(super) places: Vec<u32>,
-    /// Whether the watcher receives all changes of the batch. `places` are then consecutive, and the same for most such watchers.
+    /// Whether the watcher receives all changes of the batch. `places` are then consecutive, and the same for
+    /// most such watchers.
     pub(super) wants_all: bool,
 }
 
@@ -115,8 +118,8 @@ impl SharedEvents {
         self.places.iter().map(|place| &self.batch.changes[*place as usize])
     }
 
-    /// The encodings of all events, in order. `encode` appends the encoding of one event, and its result is cached for
-    /// all watchers that receive that event. All callers must encode identically.
+    /// The encodings of all events, in order. `encode` appends the encoding of one event, and its result is
+    /// cached for all watchers that receive that event. All callers must encode identically.
     pub fn encodings(&self, encode: impl Fn(Event, &mut Vec<u8>)) -> Vec<&Bytes> {
         let encoded = |changes: &[KeyChange]| {
             let mut bytes = Vec::with_capacity(changes.iter().map(KeyChange::event_size).sum());

@@ -58,7 +58,8 @@ impl Interest {
         assert!(was, "watcher {id:?} of {range:?} is not in the index");
     }
 
-    /// Calls `f` once for each set of watchers that watch the same range containing `key`. No watcher is passed twice.
+    /// Calls `f` once for each set of watchers that watch the same range containing `key`. No watcher is
+    /// passed twice.
     pub(super) fn each<'a>(&'a self, key: &[u8], mut f: impl FnMut(&'a BTreeSet<WatcherId>)) {
         self.keys.get(key).into_iter().for_each(&mut f);
         each(&self.intervals, key, &mut f);

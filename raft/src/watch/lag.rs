@@ -84,7 +84,8 @@ impl Hubs {
 }
 
 impl Survey {
-    /// Surveys a bounded number of watchers, starting at the stream and watch ID `from`. Returns where to continue.
+    /// Surveys a bounded number of watchers, starting at the stream and watch ID `from`. Returns where to
+    /// continue.
     fn step(&mut self, hub: &Hub, from: (u64, i64), prefix: &[u8]) -> Option<(u64, i64)> {
         let newest = hub.sources.engine.revision();
         let inner = hub.lock();

@@ -57,7 +57,8 @@ impl EventPieces {
         EventPieces { gateway, change, range, prev_kv, next: None, pages: None, read: VecDeque::new() }
     }
 
-    /// Creates a reader of the events for `changes`, which are all at `revision`. It reads their previous values on demand.
+    /// Creates a reader of the events for `changes`, which are all at `revision`. It reads their previous
+    /// values on demand.
     pub(super) fn with_previous(gateway: Arc<Gateway>, revision: i64, changes: VecDeque<KeyChange>) -> Self {
         EventPieces {
             read: changes,
@@ -65,7 +66,8 @@ impl EventPieces {
         }
     }
 
-    /// The next events, with about `bytes_max` bytes of keys and values; `None` after the last. Yields between steps.
+    /// The next events, with about `bytes_max` bytes of keys and values; `None` after the last. Yields
+    /// between steps.
     ///
     /// # Errors
     /// [`Error::Compacted`] if the log no longer has them, [`Error::SetUnavailable`], [`Error::Storage`].
@@ -101,7 +103,8 @@ impl EventPieces {
         Ok(sum)
     }
 
-    /// Reads at most one chunk of changes, and returns the next events, possibly none. `None` after the last event. Cancel safe.
+    /// Reads at most one chunk of changes, and returns the next events, possibly none. `None` after the last
+    /// event. Cancel safe.
     pub(super) async fn step(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
         if self.read.is_empty() && !self.read_on().await? {
             return Ok(None);
@@ -176,7 +179,8 @@ impl Large {
 /// A part of a large deletion: its raft index and its changes.
 type Part = (u64, Vec<Op>);
 
-/// Reads some parts of a large deletion, from raft index `next` on. Returns them, and the index at which to continue.
+/// Reads some parts of a large deletion, from raft index `next` on. Returns them, and the index at which to
+/// continue.
 ///
 /// # Errors
 /// [`Error::Compacted`], [`Error::Storage`].

@@ -3,8 +3,8 @@
 //! An API server gets the events of all pods on one connection, with their previous values. If that
 //! connection's shard also decompressed both values, it would bound the writes of the whole cluster.
 //!
-//! The results go into shared caches: the tail's batches, and [`super::previous`]. Nothing depends on them for
-//! correctness: a stream reads a previous value itself if the cache lacks it, and then sees any error.
+//! The results go into shared caches: the tail's batches, and [`super::previous`]. Nothing depends on them
+//! for correctness: a stream reads a previous value itself if the cache lacks it, and then sees any error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

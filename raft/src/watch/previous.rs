@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use crate::types::request::KeyValue;
 
-/// Maximum memory of the cached key-value pairs. Beyond it, the lowest revisions are evicted, so a replay displaces nothing that live
-/// watchers need.
+/// Maximum memory of the cached key-value pairs. Beyond it, the lowest revisions are evicted, so a replay
+/// displaces nothing that live watchers need.
 pub(super) const BYTES_MAX: usize = 8 << 20;
 /// Memory overhead of a cache entry beyond its key and value, in bytes, assuming half-full B-tree nodes.
 const ENTRY_BYTES: usize = 2 * size_of::<(i64, u32, KeyValue)>();
@@ -33,7 +33,8 @@ impl PreviousPairs {
         self.0.lock().pairs.get(&wanted).filter(|pair| pair.key == *key).cloned()
     }
 
-    /// Caches the key-value pair that the change at `revision` replaced. `pair` must not be a part of a larger buffer.
+    /// Caches the key-value pair that the change at `revision` replaced. `pair` must not be a part of a
+    /// larger buffer.
     pub(super) fn insert(&self, revision: i64, pair: KeyValue) {
         let (key, bytes) = (crc32fast::hash(&pair.key), size(&pair));
         let mut cached = self.0.lock();

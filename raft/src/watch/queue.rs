@@ -33,8 +33,8 @@ const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The queue limit for a merged stream, which receives its changes a round at a time.
 pub(super) const MERGED_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The age stamp of a shared batch: the revision and the shard's `offered_bytes` when it was queued. A batch that is too old by either
-/// measure is released, which bounds shared memory.
+/// The age stamp of a shared batch: the revision and the shard's `offered_bytes` when it was queued. A batch
+/// that is too old by either measure is released, which bounds shared memory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp {
     pub(super) revision: i64,
@@ -77,7 +77,8 @@ pub(super) struct Watcher {
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
     pub(super) manner: Manner,
-    /// `Some` if the watcher wants periodic progress notifications: whether it was sent a response since the last check.
+    /// `Some` if the watcher wants periodic progress notifications: whether it was sent a response since the
+    /// last check.
     pub(super) told: Option<bool>,
     /// The watcher's slot in its connection's limit on watches.
     pub(super) _permit: OwnedSemaphorePermit,
@@ -131,8 +132,8 @@ impl Changes {
         Some(&self.batch.changes[*place as usize])
     }
 
-    /// Copies the unsent changes of as many complete revisions as fit into `bytes`. Returns the copy, and the first revision that is not in
-    /// it. The remainder of a partly sent revision is always copied.
+    /// Copies the unsent changes of as many complete revisions as fit into `bytes`. Returns the copy, and the
+    /// first revision that is not in it. The remainder of a partly sent revision is always copied.
     fn begin(&self, bytes: usize, budget: &Arc<Budget>) -> (Option<Changes>, Option<i64>) {
         let (mut begun, mut size) = (Vec::<&KeyChange>::new(), 0);
         let mut later = None;
@@ -176,7 +177,8 @@ pub(super) struct StreamState {
     pub(super) progress_at: Option<i64>,
     /// The highest revision in the header of a response that was queued, cancellations aside.
     pub(super) highest: i64,
-    /// The highest revision that the stream's watchers have read from the log. It may be ahead of the hub's position.
+    /// The highest revision that the stream's watchers have read from the log. It may be ahead of the hub's
+    /// position.
     pub(super) read_upto: i64,
     /// The state for watches over several replica sets; set if the stream's watchers are in cohorts.
     pub(super) merged: Option<Box<MergedStream>>,
@@ -209,8 +211,8 @@ impl StreamState {
         }
     }
 
-    /// Whether more history may be queued: true while the queue holds less than half of `bytes`, or of a merged stream's window if that is
-    /// larger.
+    /// Whether more history may be queued: true while the queue holds less than half of `bytes`, or of a
+    /// merged stream's window if that is larger.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.queued_bytes < bytes.max(self.merged.as_ref().map_or(0, |merged| merged.window_bytes)) / 2
     }
@@ -241,7 +243,8 @@ impl StreamState {
         self.push_changes(watch_id, Arc::new(batch), picks, bytes, Memory::Own { _held: budget.hold(bytes) });
     }
 
-    /// Queues a large deletion if it may affect the watcher. The queue limit does not apply, since only its log location is queued.
+    /// Queues a large deletion if it may affect the watcher. The queue limit does not apply, since only its
+    /// log location is queued.
     pub(super) fn queue_large(&mut self, watch_id: i64, change: &LargeChange) {
         let watcher = &self.watchers[&watch_id];
         if !watcher.no_delete && change.revision >= watcher.next && change.may_concern(&watcher.range) {
@@ -288,16 +291,17 @@ impl StreamState {
         self.changed.notify_one();
     }
 
-    /// Whether the queue holds a shared batch that dates from `gone` or earlier, by revision or by offered bytes. If so, the client is
-    /// slow.
+    /// Whether the queue holds a shared batch that dates from `gone` or earlier, by revision or by offered
+    /// bytes. If so, the client is slow.
     pub(super) fn has_old(&self, gone: Stamp) -> bool {
         self.changes().any(|changes| {
             matches!(changes.memory, Memory::Shared(at) if at.revision <= gone.revision || at.offered_bytes < gone.offered_bytes)
         })
     }
 
-    /// Releases all shared batches in the queue. Keeps private copies of about the first `bytes` bytes of changes, and drops later changes,
-    /// which are read from the log again. Returns the watchers that lag as a result.
+    /// Releases all shared batches in the queue. Keeps private copies of about the first `bytes` bytes of
+    /// changes, and drops later changes, which are read from the log again. Returns the watchers that lag as
+    /// a result.
     pub(super) fn let_go(&mut self, bytes: usize, budget: &Arc<Budget>) -> Vec<i64> {
         // Cancelled watchers still receive all events before their cancellation.
         let ended: BTreeSet<i64> = self.queue.iter().filter_map(Queued::end).collect();
@@ -368,8 +372,8 @@ impl StreamState {
         self.queue.push_front(Queued::Changes(changes));
     }
 
-    /// Drops the queued changes of a watcher that cannot receive all of them. Returns `true` if its cancellation is not
-    /// queued yet.
+    /// Drops the queued changes of a watcher that cannot receive all of them. Returns `true` if its
+    /// cancellation is not queued yet.
     pub(super) fn forget(&mut self, watch_id: i64) -> bool {
         let ends = |queued: &Queued| matches!(queued, Queued::Answer(answer) if answer.watch_id == watch_id && answer.canceled);
         // After its cancellation, the queue may have items of a new watcher with the same ID.
@@ -412,7 +416,8 @@ impl StreamState {
         self.progress_at.is_some()
     }
 
-    /// Queues the progress notification if it is due at `position`. Returns `true` if no request remains pending.
+    /// Queues the progress notification if it is due at `position`. Returns `true` if no request remains
+    /// pending.
     pub(super) fn give_progress(&mut self, position: i64) -> bool {
         let Some(at) = self.progress_at else { return true };
         // A client resumes after this revision, and would get any event above it twice.

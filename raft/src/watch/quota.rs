@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The limits on the number of watches of one connection; a clone shares its count. The default has no limits.
+/// The limits on the number of watches of one connection; a clone shares its count. The default has no
+/// limits.
 #[derive(Debug, Clone)]
 pub struct WatchQuota {
     stream_max: usize,
-    /// One permit per watch of the connection. A permit is released when its watcher is dropped, for any reason.
+    /// One permit per watch of the connection. A permit is released when its watcher is dropped, for any
+    /// reason.
     connection: Arc<Semaphore>,
 }
 

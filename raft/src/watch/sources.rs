@@ -27,7 +27,8 @@ pub(crate) struct Sources {
     pub(crate) tail: Arc<Tail>,
     pub(crate) previous: PreviousPairs,
     pub(crate) disk: DiskReads,
-    /// Admission control. It paces the reads for other members, and is notified of live watchers that fall behind.
+    /// Admission control. It paces the reads for other members, and is notified of live watchers that fall
+    /// behind.
     pub(crate) gate: Arc<Gate>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) config: Arc<StoreConfig>,

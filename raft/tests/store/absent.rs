@@ -46,7 +46,8 @@ async fn lose_third(cluster: &mut Cluster, successor: u64) {
     cluster.kill(3).await;
 }
 
-/// Overwrites ten keys under each prefix with 160 kB in all, compacts, and lets the leaders raise the log floors.
+/// Overwrites ten keys under each prefix with 160 kB in all, compacts, and lets the leaders raise the log
+/// floors.
 async fn load(cluster: &Cluster, prefixes: &[&str]) {
     for n in 0..40 {
         let key = format!("{}{}", prefixes[n % prefixes.len()], n % 10);
@@ -81,7 +82,8 @@ fn disk_bytes(disk: &MemoryDisk) -> u64 {
     disk.list().expect("listed").into_iter().map(len).sum()
 }
 
-/// Lets member 3 start on its new store; it must then have what member 1 has, and form a quorum with it in every group.
+/// Lets member 3 start on its new store; it must then have what member 1 has, and form a quorum with it in
+/// every group.
 async fn comes_back(cluster: &mut Cluster) {
     cluster.open(3).await;
     cluster.joined(3).await;
@@ -157,8 +159,8 @@ async fn a_member_that_waits_at_a_cut_of_purged_entries_gets_a_new_store() {
     comes_back(&mut cluster).await;
 }
 
-/// Member 3 has given up its store for being behind in the home group. Only it and member 2 have the committed write of `b-last`. All
-/// members are down.
+/// Member 3 has given up its store for being behind in the home group. Only it and member 2 have the
+/// committed write of `b-last`. All members are down.
 async fn behind_at_home_and_ahead_in_group_1() -> Cluster {
     let mut cluster = start([KEPT_BYTES, UNLIMITED, KEPT_BYTES], FormatVersion::V3).await;
     lose_third(&mut cluster, 2).await;

@@ -1,4 +1,5 @@
-//! Long reads that miss the page cache wait for the disk readers, take few reads, and return what warm ones do.
+//! Long reads that miss the page cache wait for the disk readers, take few reads, and return what warm ones
+//! do.
 
 use std::cell::Cell;
 use std::pin::pin;

@@ -1,4 +1,5 @@
-//! Compressed values in a cluster: clients see the originals, and every member has the dictionaries that its values need.
+//! Compressed values in a cluster: clients see the originals, and every member has the dictionaries that its
+//! values need.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,7 +13,8 @@ use crate::install::{KEPT_BYTES, forgotten, write};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Member 1 runs, and 2 is down. Member 3 needs a new store, and has room for it only in place of the old one.
+/// Member 1 runs, and 2 is down. Member 3 needs a new store, and has room for it only in place of the old
+/// one.
 async fn stranded(division: &Division, max_version: FormatVersion) -> Cluster {
     let mut cluster = Cluster::divided(3, division);
     cluster.kept_log_bytes = KEPT_BYTES;

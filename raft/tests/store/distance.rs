@@ -1,4 +1,5 @@
-//! The latency of writes between distant members, in round trips of virtual time: a write waits for its own messages alone.
+//! The latency of writes between distant members, in round trips of virtual time: a write waits for its own
+//! messages alone.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ async fn move_apart(cluster: &Cluster, paths: &[Path]) {
     }
 }
 
-/// Writes on the paths in turn, for five round trips. Each write may take a tenth longer than its path, for the pacing of batches.
+/// Writes on the paths in turn, for five round trips. Each write may take a tenth longer than its path, for
+/// the pacing of batches.
 async fn assert_round_trips(cluster: &Cluster, paths: &[Path]) {
     let write = async |(n, &(member, prefix, want)): (u32, &Path)| {
         sleep(GAP * n).await;
@@ -65,7 +67,8 @@ async fn no_write_waits_for_the_expiry_of_a_lease() {
     assert_eq!(expired(), 1);
 }
 
-/// The group's commit and the cut take a round trip each. The report and the cut's commit notice take half of one each.
+/// The group's commit and the cut take a round trip each. The report and the cut's commit notice take half of
+/// one each.
 #[tokio::test(start_paused = true)]
 async fn a_write_to_another_group_takes_two_more_round_trips() {
     let cluster = settled().await;

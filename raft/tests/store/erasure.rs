@@ -26,7 +26,8 @@ async fn defragment(cluster: &Cluster, id: u64) -> String {
     warnings.into_iter().filter(|line| line.contains("compacted values may remain")).collect()
 }
 
-/// Deletes passwords from the index, a run and the log, among many live values. Returns the revision after that.
+/// Deletes passwords from the index, a run and the log, among many live values. Returns the revision after
+/// that.
 async fn delete_passwords(cluster: &Cluster) -> i64 {
     let server = cluster.server(1);
     server.put("b-inline", PASSWORD).await;

@@ -13,7 +13,8 @@ use crate::harness::division::settled;
 use crate::harness::{compare, put, txn, wait_while};
 use crate::sets::six;
 
-/// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them the home group.
+/// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them
+/// the home group.
 async fn clusters() -> [(Cluster, &'static str); 2] {
     let clusters = [(settled().await, "c"), (six().await, "x")];
     // Wait until the groups reach their preferred leaders.

@@ -145,8 +145,8 @@ async fn a_read_at_the_leader_asks_one_follower_and_avoids_a_silent_one() {
     }
 }
 
-/// The first acknowledgement commits an entry, which queues a notice for the other follower. That follower's acknowledgement is older
-/// than the read, and must not pass for a response to the notice.
+/// The first acknowledgement commits an entry, which queues a notice for the other follower. That follower's
+/// acknowledgement is older than the read, and must not pass for a response to the notice.
 #[tokio::test(start_paused = true)]
 async fn acknowledgements_that_were_sent_before_a_read_do_not_confirm_it() {
     for version in [FormatVersion::V2, FormatVersion::V3] {

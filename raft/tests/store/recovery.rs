@@ -1,4 +1,5 @@
-//! Members that restart without a majority, and members whose disk is full, stalled or replaced by an older copy.
+//! Members that restart without a majority, and members whose disk is full, stalled or replaced by an older
+//! copy.
 
 use std::time::Duration;
 

@@ -7,7 +7,8 @@ use raft::{Division, Error, MemberRules};
 
 use crate::harness::cluster::Cluster;
 
-/// A cluster in which the keys `0`, `a` and `m` are in different groups, if it has three; and its members, the leader first.
+/// A cluster in which the keys `0`, `a` and `m` are in different groups, if it has three; and its members,
+/// the leader first.
 async fn started(size: u64, groups: u32) -> (Cluster, Vec<u64>) {
     let boundaries = if groups == 1 { Vec::new() } else { vec!["a".to_owned(), "m".to_owned()] };
     let mut cluster = Cluster::divided(size, &Division { groups, boundaries });

@@ -114,7 +114,8 @@ async fn thousands_of_watchers_of_a_compacted_revision_end_once() {
     assert_eq!((left.watchers, left.slow_watchers), (0, 0));
 }
 
-/// etcd#6102, etcd#6093, etcd#6133: keys were attached to leases that they had left, or to none, after a restart.
+/// etcd#6102, etcd#6093, etcd#6133: keys were attached to leases that they had left, or to none, after a
+/// restart.
 #[tokio::test(start_paused = true)]
 async fn keys_belong_to_their_last_lease_after_crashes() {
     let mut disk = MemoryDisk::new();

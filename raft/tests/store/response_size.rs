@@ -10,7 +10,8 @@ use crate::harness::{bytes, delete, next, txn};
 /// Four values fit into the smallest limit, 64 MiB.
 const VALUE_BYTES: usize = 15 << 20;
 
-/// `k0` to `k4`, whose values sort the other way round, and the larger `m0` to `m3`, which one batch can delete.
+/// `k0` to `k4`, whose values sort the other way round, and the larger `m0` to `m3`, which one batch can
+/// delete.
 async fn filled() -> Cluster {
     let mut cluster = Cluster::new(1);
     cluster.quotas.insert(1, 32 << 20);

@@ -1,4 +1,5 @@
-//! Linearizable reads while a follower runs on an older copy of its directory, and so may have forgotten a vote.
+//! Linearizable reads while a follower runs on an older copy of its directory, and so may have forgotten a
+//! vote.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ async fn start<const FOLLOWERS: usize>() -> (Cluster, u64, [u64; FOLLOWERS]) {
 
 /// Copies all disks, and then has all members acknowledge a write that the copies lack.
 async fn outdated_copies(cluster: &Cluster, leader: u64) -> Vec<MemoryDisk> {
-    // The copied logs then end with lease time alone, so a member serves from one without waiting for a leader.
+    // The copied logs then end with lease time alone, so a member serves from one without waiting for a
+    // leader.
     cluster.server(leader).grant(1, 1000).await;
     sleep(Duration::from_secs(3)).await;
     let copies = copies(cluster);
@@ -110,7 +112,8 @@ async fn a_quarantined_follower_does_not_confirm_a_deposed_leader() {
     assert_eq!(read(&cluster, follower).await.expect("no panic"), Ok(revision));
 }
 
-/// The first late acknowledgement commits an entry, which queues a notice. The second must not pass for a response to that notice.
+/// The first late acknowledgement commits an entry, which queues a notice. The second must not pass for a
+/// response to that notice.
 #[tokio::test(start_paused = true)]
 async fn acknowledgements_that_were_sent_before_a_quarantine_do_not_end_it() {
     let (mut cluster, leader, [follower, _, late @ ..]) = start::<4>().await;

@@ -10,7 +10,8 @@ use crate::harness::{division, put};
 const SECOND: Duration = Duration::from_secs(1);
 const SLOW: Duration = Duration::from_millis(100);
 
-/// Writes to all groups through member `id` for so many seconds. Every write must succeed. Returns the time of the last round.
+/// Writes to all groups through member `id` for so many seconds. Every write must succeed. Returns the time
+/// of the last round.
 async fn write_for(cluster: &Cluster, id: u64, seconds: u32) -> Duration {
     let (end, mut took) = (Instant::now() + seconds * SECOND, Duration::MAX);
     while Instant::now() < end {

@@ -1,4 +1,5 @@
-//! Members with different maximum versions: when the cluster version is raised, and what is rejected afterwards.
+//! Members with different maximum versions: when the cluster version is raised, and what is rejected
+//! afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;

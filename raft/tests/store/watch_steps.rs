@@ -46,7 +46,8 @@ async fn watches_catch_up_in_steps_with_a_write_after_each() {
     assert!(catch_up_during_writes(8).await > 0, "the client is too slow for these, so its queue fills");
 }
 
-/// Checks the events of watches of which every `nth` has any. Returns how many still lagged after the last write.
+/// Checks the events of watches of which every `nth` has any. Returns how many still lagged after the last
+/// write.
 async fn catch_up_during_writes(nth: usize) -> u64 {
     let server = Server::open(&MemoryDisk::new()).await;
     let start = server.put("b", "v").await;

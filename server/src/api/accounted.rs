@@ -28,7 +28,8 @@ pub(super) trait Accounted {
     fn subject(&self) -> Subject<'_>;
 }
 
-/// Implements `Accounted` for request types. Each row has a request's method and effect, then its key and whether it is costly.
+/// Implements `Accounted` for request types. Each row has a request's method and effect, then its key and
+/// whether it is costly.
 macro_rules! accounted {
     ($($type:ty: $method:literal, $effect:ident, |$request:pat_param| $key:expr, $is_costly:expr;)*) => {$(
         #[allow(unused_variables, reason = "a row may use the request in only one of its expressions")]

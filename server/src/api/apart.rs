@@ -13,7 +13,8 @@ use super::unary::encoded;
 use crate::protocol::error::status;
 
 impl Context {
-    /// Runs the future `making` on the thread for long reads, and returns its response, encoded with the gRPC length prefix.
+    /// Runs the future `making` on the thread for long reads, and returns its response, encoded with the gRPC
+    /// length prefix.
     ///
     /// # Errors
     /// Those of `making`; [`crate::protocol::error::Refusal::AnswerTooLarge`].

@@ -41,7 +41,8 @@ impl AuthApi {
         self.hash(std::mem::take(&mut request.password)).await.map(Some)
     }
 
-    /// The hash of a user's new password. If the request has no plaintext password, its `hashed_password` is used.
+    /// The hash of a user's new password. If the request has no plaintext password, its `hashed_password` is
+    /// used.
     async fn next_password(&self, request: &mut AuthUserChangePasswordRequest) -> Result<Bytes, Status> {
         if !request.password.is_empty() {
             return self.hash(std::mem::take(&mut request.password)).await;
@@ -79,7 +80,8 @@ async fn change(store: &Store, change: AuthChange) -> Result<i64, Status> {
     store.auth_change(change).await.map(|at| at.revision).map_err(|error| status(&error))
 }
 
-/// Converts a protobuf permission; `None` if its type is unknown. (etcd accepts unknown types, which permit nothing.)
+/// Converts a protobuf permission; `None` if its type is unknown. (etcd accepts unknown types, which permit
+/// nothing.)
 pub(crate) fn permission_of(permission: authpb::Permission) -> Option<Permission> {
     let authpb::Permission { perm_type, key, range_end } = permission;
     let access = match Type::try_from(perm_type).ok()? {

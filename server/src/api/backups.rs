@@ -56,7 +56,8 @@ struct Sending {
 }
 
 impl Sending {
-    /// Returns the next response and the remaining stream state. The stream ends after the last file or an error.
+    /// Returns the next response and the remaining stream state. The stream ends after the last file or an
+    /// error.
     async fn send(
         sending: Option<Sending>,
     ) -> Option<(Result<pb::CheckpointResponse, Status>, Option<Sending>)> {

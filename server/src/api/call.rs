@@ -31,8 +31,8 @@ pub(super) fn compression(headers: &HeaderMap) -> Result<Option<CompressionEncod
     }
 }
 
-/// The client that sent a request, from the request's extensions. KV requests do not carry this extension, because it would cost two
-/// allocations per request.
+/// The client that sent a request, from the request's extensions. KV requests do not carry this extension,
+/// because it would cost two allocations per request.
 pub(super) fn client(extensions: &Extensions) -> Client {
     extensions.get().copied().unwrap_or_default()
 }
@@ -48,7 +48,8 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// If `request`, which `store` is about to run, is sampled for the load statistics, starts the trace that records it there.
+    /// If `request`, which `store` is about to run, is sampled for the load statistics, starts the trace that
+    /// records it there.
     pub(super) fn account(&mut self, store: &mut Store, request: &impl Accounted) {
         self.trace = store.trace(request.is_costly(), || request.subject());
     }
@@ -107,7 +108,8 @@ impl Context {
         }
     }
 
-    /// Begins a call with [`Context::begin`], and counts the request in the load statistics. Also returns the caller's store handle.
+    /// Begins a call with [`Context::begin`], and counts the request in the load statistics. Also returns the
+    /// caller's store handle.
     pub(super) fn begin_accounted(
         &self,
         method: Method,
@@ -119,8 +121,8 @@ impl Context {
         Ok((call, store))
     }
 
-    /// Begins a call that blocks on other clients. It is counted in the load statistics at once, so that its wait does not rank it among
-    /// the slowest requests.
+    /// Begins a call that blocks on other clients. It is counted in the load statistics at once, so that its
+    /// wait does not rank it among the slowest requests.
     pub(super) fn begin_waiting(
         &self,
         method: Method,
@@ -154,7 +156,8 @@ impl Context {
         Ok(needs_leader)
     }
 
-    /// A store handle for a request. Both the client and the caller, whose permissions apply, come from the request's `extensions`.
+    /// A store handle for a request. Both the client and the caller, whose permissions apply, come from the
+    /// request's `extensions`.
     pub(super) fn asked_by(&self, extensions: &Extensions) -> Store {
         self.store_for(extensions, client(extensions))
     }
@@ -169,8 +172,8 @@ impl Context {
         self.public.clone().for_client(client)
     }
 
-    /// The store handle for a stream that was opened with `credentials`. Each call of this function resolves the credentials to a caller
-    /// again.
+    /// The store handle for a stream that was opened with `credentials`. Each call of this function resolves
+    /// the credentials to a caller again.
     pub(super) fn asked_with(&self, credentials: &Credentials, client: Client) -> Store {
         if self.public.has_auth() {
             let caller = self.logins.caller_now(credentials, &self.store);
@@ -209,13 +212,15 @@ pub(super) struct Endings {
     stopping: Flag,
     /// Raised while the member sheds its clients; `None` for a stream that shedding does not end.
     shedding: Option<Flag>,
-    /// The flag for the loss of the leader, and the store that confirms it; `None` if the client does not require a leader.
+    /// The flag for the loss of the leader, and the store that confirms it; `None` if the client does not
+    /// require a leader.
     leaderless: Option<(Flag, Store)>,
 }
 
 impl Endings {
-    /// Keeps the stream open while the member sheds its clients. Used for snapshots and backups, which check their own freshness and cannot
-    /// resume on another member, and for lease renewals, which do not depend on this member's log.
+    /// Keeps the stream open while the member sheds its clients. Used for snapshots and backups, which check
+    /// their own freshness and cannot resume on another member, and for lease renewals, which do not depend
+    /// on this member's log.
     pub(super) fn without_shedding(self) -> Endings {
         Endings { shedding: None, ..self }
     }
@@ -243,8 +248,8 @@ impl Endings {
     }
 }
 
-/// Waits until `flag` is raised and the member has no leader. The flag stays raised for up to an election timeout after
-/// a leader is back. That must not end the streams that start meanwhile.
+/// Waits until `flag` is raised and the member has no leader. The flag stays raised for up to an election
+/// timeout after a leader is back. That must not end the streams that start meanwhile.
 async fn until_leaderless(flag: &mut Flag, has_leader: impl Fn() -> bool) {
     const RECHECK: std::time::Duration = std::time::Duration::from_millis(100);
     flag.raised().await;

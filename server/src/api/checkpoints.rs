@@ -1,7 +1,7 @@
 //! Streams a checkpoint of a running member to a backup client, file by file.
 //!
-//! One task on a thread of its own catches up with the log, flushes, has the engine hard-link its files into a
-//! subdirectory of the data directory, and sends them at the client's pace. Immutable files are named by
+//! One task on a thread of its own catches up with the log, flushes, has the engine hard-link its files into
+//! a subdirectory of the data directory, and sends them at the client's pace. Immutable files are named by
 //! their content, so a client can skip those that it has. The member keeps serving, but the checkpoint's
 //! files are not reused or freed until the call ends. On a volume without hard links, the engine keeps the
 //! files open instead.
@@ -34,22 +34,28 @@ use crate::protocol::pb::keelsonpb as pb;
 pub(crate) const WANTED_SET: &str = "keelson-replica-set";
 /// The metadata key under which a rejection lists the [`NeededSets`], as JSON.
 pub(crate) const SETS: &str = "keelson-replica-sets";
-/// The response metadata key that announces support for partial file reads, which are requested as `NAME/OFFSET/LENGTH`.
+/// The response metadata key that announces support for partial file reads, which are requested as
+/// `NAME/OFFSET/LENGTH`.
 pub(crate) const SERVES_RANGES: &str = "keelson-checkpoint-ranges";
-/// The response metadata key that announces support for the pseudo-files [`IS_CONFIRMED`] and [`IS_INTACT`]. Each is one byte, 0 or 1.
+/// The response metadata key that announces support for the pseudo-files [`IS_CONFIRMED`] and [`IS_INTACT`].
+/// Each is one byte, 0 or 1.
 pub(crate) const VERIFIES: &str = "keelson-checkpoint-verifies";
-/// The name of the pseudo-file that reports whether a quorum confirmed that the checkpoint has every acknowledged write.
+/// The name of the pseudo-file that reports whether a quorum confirmed that the checkpoint has every
+/// acknowledged write.
 pub(crate) const IS_CONFIRMED: &str = "/confirmed";
-/// The suffix that a client appends to a file's name to query whether the file passes the store's own checksums.
+/// The suffix that a client appends to a file's name to query whether the file passes the store's own
+/// checksums.
 pub(crate) const IS_INTACT: &str = "/intact";
-/// How long a checkpoint request waits for the previous checkpoint to be removed, which happens after that one's client has left.
+/// How long a checkpoint request waits for the previous checkpoint to be removed, which happens after that
+/// one's client has left.
 const TURN_WAIT: Duration = Duration::from_secs(30);
 /// Maximum bytes of a file in one response.
 const PART_BYTES: u64 = 256 * 1024;
 /// Maximum number of responses queued for the client.
 const WAITING_MAX: usize = 4;
 
-/// The replica sets that a backup must cover, with their member IDs: the first set, and every other set that has keys or key history.
+/// The replica sets that a backup must cover, with their member IDs: the first set, and every other set that
+/// has keys or key history.
 pub(crate) type NeededSets = BTreeMap<SetId, Vec<u64>>;
 
 type Answer = Result<pb::CheckpointResponse, Status>;
@@ -112,7 +118,8 @@ impl Checkpoints {
     /// Queues a job that sends a checkpoint of `store` to a client. Returns the channel of its responses.
     ///
     /// # Errors
-    /// [`Refusal::CheckpointUnderWay`] if another client is still being served after [`TURN_WAIT`]; any error of [`check_set`].
+    /// [`Refusal::CheckpointUnderWay`] if another client is still being served after [`TURN_WAIT`]; any error
+    /// of [`check_set`].
     pub(crate) async fn begin(
         &self,
         store: Store,
@@ -154,7 +161,8 @@ fn check_set(store: &Store, wanted: Option<SetId>) -> Result<(), Status> {
     Err(refusal)
 }
 
-/// Creates the checkpoint in `folder` and sends the requested files, until the client finishes or disconnects.
+/// Creates the checkpoint in `folder` and sends the requested files, until the client finishes or
+/// disconnects.
 async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     if job.asked().await?.is_none() {
         return Ok(());
@@ -231,8 +239,8 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
 struct Verification<'a> {
     checkpoint: &'a HeldCheckpoint,
     verifier: FileVerifier,
-    /// The checksum of each file that was found intact. It is sent with the file, so that the client detects corruption after the
-    /// verification.
+    /// The checksum of each file that was found intact. It is sent with the file, so that the client detects
+    /// corruption after the verification.
     crcs: BTreeMap<String, u32>,
 }
 
@@ -246,7 +254,8 @@ impl<'a> Verification<'a> {
         Ok(Verification { checkpoint, verifier, crcs: BTreeMap::new() })
     }
 
-    /// Returns whether a file passes verification. If it is corrupt or on a bad sector, requests a repair from `store`.
+    /// Returns whether a file passes verification. If it is corrupt or on a bad sector, requests a repair
+    /// from `store`.
     async fn is_intact(&mut self, file: &CheckpointFile, store: &Store) -> Result<bool, Status> {
         let Err(error) = self.verify(file) else { return Ok(true) };
         store.heal(&error.clone().into());

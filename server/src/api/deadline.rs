@@ -67,8 +67,8 @@ pub(crate) fn duration(text: &[u8]) -> Option<Duration> {
     }
 }
 
-/// A response body that is cut off at a deadline. A message that has begun is completed first: grpc-go reports a status within a message as
-/// `Internal: unexpected EOF`.
+/// A response body that is cut off at a deadline. A message that has begun is completed first: grpc-go
+/// reports a status within a message as `Internal: unexpected EOF`.
 pub(crate) struct Limited {
     /// The wrapped body; `None` once the deadline has passed.
     body: Option<Body>,

@@ -12,8 +12,8 @@ use crate::protocol::version;
 /// Handles a Downgrade request. The response has no header yet.
 ///
 /// # Errors
-/// [`Refusal::DowngradeVersionFormat`], [`Refusal::DowngradeTarget`], [`Refusal::NotImplemented`], and for an unknown action
-/// [`Refusal::UnknownAction`].
+/// [`Refusal::DowngradeVersionFormat`], [`Refusal::DowngradeTarget`], [`Refusal::NotImplemented`], and for an
+/// unknown action [`Refusal::UnknownAction`].
 pub(super) fn answer(request: &DowngradeRequest) -> Result<DowngradeResponse, Refusal> {
     match DowngradeAction::try_from(request.action).map_err(|_| Refusal::UnknownAction)? {
         DowngradeAction::Validate => check(&request.version)?,

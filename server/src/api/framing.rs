@@ -20,7 +20,8 @@ const COMPRESSED_BYTES_MAX: usize = 256 * 1024;
 /// The longest message that etcd's gRPC sends, bytes.
 pub(super) const MESSAGE_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// Allocates a buffer that holds the gRPC prefix for a message of `len` bytes, with capacity for `room` bytes of that message.
+/// Allocates a buffer that holds the gRPC prefix for a message of `len` bytes, with capacity for `room` bytes
+/// of that message.
 ///
 /// # Errors
 /// [`Refusal::AnswerTooLarge`].

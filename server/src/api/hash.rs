@@ -47,7 +47,8 @@ impl AskedHashes {
         }
     }
 
-    /// If the store was compacted at exactly `revision`, returns the hash of that revision that was cached before the compaction, if any.
+    /// If the store was compacted at exactly `revision`, returns the hash of that revision that was cached
+    /// before the compaction, if any.
     pub(super) fn before_compaction(&self, revision: i64, compacted: i64) -> Option<HashOfRevision> {
         let known = self.0.lock();
         let before = |hash: &&HashOfRevision| hash.revision == revision && hash.compacted < revision;
@@ -71,8 +72,9 @@ pub(super) async fn hash_kv(mut history: HistoryRead) -> raft::Result<(u32, Hist
     Ok((hasher.crc, history))
 }
 
-/// A checksum of the history, leases, alarms and members, and the newest revision that it covers. etcd hashes the bytes of its database,
-/// which cannot be reproduced here; like etcd's hash, this one shows whether anything changed.
+/// A checksum of the history, leases, alarms and members, and the newest revision that it covers. etcd hashes
+/// the bytes of its database, which cannot be reproduced here; like etcd's hash, this one shows whether
+/// anything changed.
 ///
 /// # Errors
 /// As [`HistoryRead::next`] and [`Store::leases`].
@@ -110,8 +112,8 @@ pub(crate) struct Hasher {
     /// The checksum of the changes added so far.
     pub(crate) crc: u32,
     compacted: i64,
-    /// Whether any key exists at the hashed revision. If none does, etcd skips nothing below the compaction revision: it treats an empty
-    /// set of revisions to keep as no filter.
+    /// Whether any key exists at the hashed revision. If none does, etcd skips nothing below the compaction
+    /// revision: it treats an empty set of revisions to keep as no filter.
     live_keys: bool,
     buffer: Vec<u8>,
 }

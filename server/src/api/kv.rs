@@ -17,11 +17,13 @@ use crate::protocol::pb::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, TxnResponse,
 };
 
-/// Overhead in bytes of etcd's raft entry beyond the request and its length prefix: a ten-byte ID, three tags and a length.
+/// Overhead in bytes of etcd's raft entry beyond the request and its length prefix: a ten-byte ID, three tags
+/// and a length.
 const LOG_BYTES: usize = 15;
 
 impl Context {
-    /// Rejects a request of `len` bytes that is too large for etcd's log. A validation error takes precedence.
+    /// Rejects a request of `len` bytes that is too large for etcd's log. A validation error takes
+    /// precedence.
     fn refuse_large(&self, len: usize, request: impl FnOnce() -> TxnOp) -> Result<(), Status> {
         if len + encoding::encoded_len_varint(len as u64) + LOG_BYTES <= self.limits.max_request_bytes {
             return Ok(());
@@ -86,8 +88,8 @@ impl Unary for CompactionRequest {
     const METHOD: Method = Method::KvCompact;
 
     async fn answer(self, context: &Arc<Context>, store: &Store) -> Result<Bytes, Status> {
-        // Versions below the revision are unreadable once this returns. Table merges reclaim their disk space later, so `physical` has
-        // nothing to wait for.
+        // Versions below the revision are unreadable once this returns. Table merges reclaim their disk space
+        // later, so `physical` has nothing to wait for.
         let at = store.compact(self.revision).await.map_err(|error| status(&error))?;
         Ok(encoded(&CompactionResponse { header: context.header(at.revision) })?)
     }

@@ -25,8 +25,8 @@ use crate::protocol::pb::etcdserverpb::{
 
 /// Maximum number of lease renewals in flight per stream.
 const UNDER_WAY_MAX: usize = 256;
-/// The timeout of a lease renewal while the member sheds its clients. Exceeding it ends the stream, so that the client tries another
-/// member.
+/// The timeout of a lease renewal while the member sheds its clients. Exceeding it ends the stream, so that
+/// the client tries another member.
 const SHEDDING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
@@ -131,8 +131,9 @@ impl LeaseApi {
 
 /// The state of a keep-alive stream.
 ///
-/// A client has one stream for all its leases, and each renewal waits for the disks of a quorum. Sequential renewals would be too slow for
-/// a client with hundreds of leases, so they run concurrently. Responses keep the order of the requests.
+/// A client has one stream for all its leases, and each renewal waits for the disks of a quorum. Sequential
+/// renewals would be too slow for a client with hundreds of leases, so they run concurrently. Responses keep
+/// the order of the requests.
 struct Session {
     context: Arc<Context>,
     call: Call,
@@ -147,7 +148,8 @@ struct Session {
 type Renewed = Result<LeaseKeepAliveResponse, Status>;
 
 impl Session {
-    /// Returns the next response and the remaining stream state. The stream ends after the client's last request or an error.
+    /// Returns the next response and the remaining stream state. The stream ends after the client's last
+    /// request or an error.
     async fn answer(session: Option<Session>) -> Option<(Renewed, Option<Session>)> {
         let mut session = session?;
         match session.next().await {

@@ -200,8 +200,8 @@ impl MaintenanceApi {
     }
 }
 
-/// The `errors` field of a Status response, as etcd fills it. It must not contain mere warnings: Cluster API and kubeadm treat a member
-/// with any entry as unhealthy.
+/// The `errors` field of a Status response, as etcd fills it. It must not contain mere warnings: Cluster API
+/// and kubeadm treat a member with any entry as unhealthy.
 fn errors(status: &State) -> Vec<String> {
     let mut errors = Vec::new();
     if status.leader == 0 {

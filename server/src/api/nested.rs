@@ -1,7 +1,8 @@
 //! Decodes transactions that contain transactions.
 //!
-//! prost stops at 100 nested messages, which is 50 transactions, and that limit can only be turned off for all messages at once. So the two
-//! fields by which a transaction contains itself are decoded here, with a limit of their own; every other field is left to prost.
+//! prost stops at 100 nested messages, which is 50 transactions, and that limit can only be turned off for
+//! all messages at once. So the two fields by which a transaction contains itself are decoded here, with a
+//! limit of their own; every other field is left to prost.
 //!
 //! INVARIANT: nothing deeper than [`TXN_DEPTH_MAX`] is decoded, so code that walks a transaction recursively
 //! uses a bounded amount of stack.
@@ -24,7 +25,8 @@ const REQUEST_TXN: u32 = 4;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct NestedTxn {
     pub(crate) request: TxnRequest,
-    /// Whether the nesting limit was exceeded. The deeper transactions are then empty in `request`, which must not be executed.
+    /// Whether the nesting limit was exceeded. The deeper transactions are then empty in `request`, which
+    /// must not be executed.
     pub(crate) is_too_deep: bool,
 }
 

@@ -85,7 +85,8 @@ fn counted(store: &Store) -> BTreeMap<String, QuotaUsage> {
     store.quota_usage().into_iter().map(|usage| (usage.quota.prefix.clone(), usage)).collect()
 }
 
-/// Converts the usage of `quota` to protobuf. If `counted` is `None`, the usage is zero and marked as inexact.
+/// Converts the usage of `quota` to protobuf. If `counted` is `None`, the usage is zero and marked as
+/// inexact.
 fn usage(quota: &Quota, counted: Option<&QuotaUsage>) -> pb::QuotaUsage {
     let (bytes, keys, exact) =
         counted.map_or((0, 0, false), |usage| (usage.bytes, usage.keys, usage.is_exact));

@@ -6,7 +6,8 @@ const PREFIX_BYTES: usize = 5;
 /// The read position within the current gRPC message.
 #[derive(Debug, Default)]
 pub(crate) struct Position {
-    /// Number of bytes of the gRPC message prefix seen so far. `len` accumulates the message length from them.
+    /// Number of bytes of the gRPC message prefix seen so far. `len` accumulates the message length from
+    /// them.
     prefix: usize,
     len: u64,
     /// Number of bytes of the current message that have not been seen yet.

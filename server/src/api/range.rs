@@ -78,7 +78,8 @@ pub(super) async fn answer_stream<B: Received>(
     })
 }
 
-/// Receives a range request with [`AdmittedRequest::receive`], and rejects it if it is linearizable and this member is a learner.
+/// Receives a range request with [`AdmittedRequest::receive`], and rejects it if it is linearizable and this
+/// member is a learner.
 async fn receive<B: Received>(
     context: &Context,
     method: Method,
@@ -194,8 +195,8 @@ impl Rows {
         self.failure.is_none() && (!self.ended || self.rest.is_some())
     }
 
-    /// Returns the next chunk of the response body, or `None` at the end. After a failure, pads the current message before it returns the
-    /// error.
+    /// Returns the next chunk of the response body, or `None` at the end. After a failure, pads the current
+    /// message before it returns the error.
     async fn next(&mut self, context: &Context) -> Result<Option<Bytes>, Status> {
         match self.next_encoded(context).await {
             Some(Ok(bytes)) => return Ok(Some(bytes)),
@@ -208,7 +209,8 @@ impl Rows {
         self.failure.as_mut().map(Failure::fill).transpose()
     }
 
-    /// Returns the next encoded chunk, and reads ahead if there is room. `None` once no more chunks can be read.
+    /// Returns the next encoded chunk, and reads ahead if there is room. `None` once no more chunks can be
+    /// read.
     async fn next_encoded(&mut self, context: &Context) -> Option<Result<Bytes, Failure>> {
         while self.has_unread() && self.ahead.has_room() {
             match self.read(context).await {
@@ -242,7 +244,8 @@ impl Rows {
     }
 }
 
-/// Computes the row limit that brings the next message close to `target` bytes, given that the previous one had `rows` rows in `len` bytes.
+/// Computes the row limit that brings the next message close to `target` bytes, given that the previous one
+/// had `rows` rows in `len` bytes.
 fn adjusted(rows: usize, len: u64, target: u64) -> usize {
     if len < target / 2 {
         rows.saturating_mul(2)

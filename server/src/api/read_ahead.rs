@@ -34,7 +34,8 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    /// Returns the handle and one worker future per core, up to [`WORKERS_MAX`]. The workers exit when all handles are dropped.
+    /// Returns the handle and one worker future per core, up to [`WORKERS_MAX`]. The workers exit when all
+    /// handles are dropped.
     pub(crate) fn new(cores: usize) -> (Workers, Vec<impl Future<Output = ()> + Send + 'static>) {
         let (queues, jobs): (Vec<_>, Vec<_>) =
             (0..cores.min(WORKERS_MAX)).map(|_| mpsc::channel(QUEUE_MAX)).unzip();
@@ -77,7 +78,8 @@ impl<T: Send + 'static> ReadAhead<T> {
                 && self.budget.allows_read_ahead()
     }
 
-    /// Queues `make` as a job whose result takes `bytes` of memory. `make` may run twice, so it must have no side effects.
+    /// Queues `make` as a job whose result takes `bytes` of memory. `make` may run twice, so it must have no
+    /// side effects.
     pub(super) fn push(&mut self, bytes: usize, make: impl Fn() -> T + Send + Sync + 'static) {
         let job = Arc::new(Job {
             make: Box::new(make),
@@ -99,8 +101,8 @@ impl<T: Send + 'static> ReadAhead<T> {
         Some(result)
     }
 
-    /// Runs at most one job on this thread, and returns the oldest job's result if it is ready. If any job is queued, at most [`JOBS_MAX`]
-    /// calls are needed to get a result.
+    /// Runs at most one job on this thread, and returns the oldest job's result if it is ready. If any job is
+    /// queued, at most [`JOBS_MAX`] calls are needed to get a result.
     pub(super) fn step(&mut self) -> Option<T> {
         self.pop_ready().or_else(|| {
             if self.jobs.iter().any(|job| job.run()) {

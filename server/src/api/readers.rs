@@ -10,8 +10,8 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Maximum number of queued or running jobs, apart from those of [`Readers::finish`]. Three API servers have up to
-/// 1,800 requests in flight.
+/// Maximum number of queued or running jobs, apart from those of [`Readers::finish`]. Three API servers have
+/// up to 1,800 requests in flight.
 const JOBS_MAX: usize = 2048;
 
 type Reading = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -82,7 +82,8 @@ impl Readers {
     /// Runs `reading` as a job, and returns its result. Dropping the future cancels the job.
     ///
     /// # Errors
-    /// Those of `reading`; [`raft::Error::TooManyRequests`]; [`raft::Error::Stopped`] if the worker has exited.
+    /// Those of `reading`; [`raft::Error::TooManyRequests`]; [`raft::Error::Stopped`] if the worker has
+    /// exited.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         reading: impl Future<Output = raft::Result<T>> + Send + 'static,
@@ -90,7 +91,8 @@ impl Readers {
         self.run(Some(self.reserve()?), reading).await
     }
 
-    /// Like [`Readers::read`], but never rejected: for the response to a request that has already taken effect.
+    /// Like [`Readers::read`], but never rejected: for the response to a request that has already taken
+    /// effect.
     ///
     /// # Errors
     /// Those of `reading`; [`raft::Error::Stopped`].

@@ -51,8 +51,8 @@ pub(super) async fn policy(context: &Context) -> Result<pb::RangePolicyGetRespon
     Ok(pb::RangePolicyGetResponse { header: context.header(revision), policy })
 }
 
-/// Validates the range policy, and stores it unless this is a dry run. Of two concurrent requests, the later one
-/// replaces the whole policy, even if it is partial.
+/// Validates the range policy, and stores it unless this is a dry run. Of two concurrent requests, the later
+/// one replaces the whole policy, even if it is partial.
 pub(super) async fn set_policy(
     context: &Context,
     request: &pb::RangePolicySetRequest,

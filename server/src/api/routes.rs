@@ -1,7 +1,8 @@
 //! Dispatches each gRPC method to its handler.
 //!
-//! The servers that tonic generates are not used here, to save build time. They instantiate tonic for every method (see `erased`), and
-//! the lifetime bounds of `async_trait` keep rustc from caching its proofs that the store is `Send`.
+//! The servers that tonic generates are not used here, to save build time. They instantiate tonic for every
+//! method (see `erased`), and the lifetime bounds of `async_trait` keep rustc from caching its proofs that
+//! the store is `Send`.
 
 use std::sync::Arc;
 

@@ -47,13 +47,15 @@ pub(super) struct Begun {
     pub(super) piece: Piece,
     /// Length of the whole message.
     pub(super) len: u64,
-    /// The unread remainder of the message, if any. It must be read from the same `RangePieces` as the first chunk.
+    /// The unread remainder of the message, if any. It must be read from the same `RangePieces` as the first
+    /// chunk.
     pub(super) rest: Option<Rest>,
     /// Whether this is the last message, which carries `header`, `count` and `more`.
     pub(super) is_last: bool,
 }
 
-/// Reads the first chunk of a response message from `pieces`, and computes the message's length. `pieces` limits the rows per message.
+/// Reads the first chunk of a response message from `pieces`, and computes the message's length. `pieces`
+/// limits the rows per message.
 ///
 /// # Errors
 /// Those of [`RangePieces::next`] and [`Refusal::AnswerTooLarge`], as gRPC statuses.
@@ -70,7 +72,8 @@ pub(super) async fn begin(
         None => pieces.measure(row_len).await.map_err(failed)?,
     };
     let is_last = !more || !pieces.is_cut();
-    // protobuf allows any field order, but etcd encodes by field number, which puts the rows between these two parts.
+    // protobuf allows any field order, but etcd encodes by field number, which puts the rows between these
+    // two parts.
     let mut begin = RangeResponse::default();
     let mut end = Bytes::new();
     if is_last {
@@ -101,8 +104,8 @@ pub(super) fn whole(response: &RangeResponse, form: Form) -> Result<Bytes, Refus
     Ok(framing::packed(message.freeze(), form.compression))
 }
 
-/// Starts a message for a `RangeResponse` of `len` bytes. Returns a buffer with the prefix and `room` bytes of spare capacity, and the
-/// length of the whole message.
+/// Starts a message for a `RangeResponse` of `len` bytes. Returns a buffer with the prefix and `room` bytes
+/// of spare capacity, and the length of the whole message.
 fn prefixed(len: u64, room: usize, is_chunk: bool) -> Result<(BytesMut, u64), Refusal> {
     let around = if is_chunk { 1 + encoding::encoded_len_varint(len) } else { 0 };
     let all = len + around as u64;
@@ -122,7 +125,8 @@ pub(super) struct Piece {
     end: Bytes,
     /// The gRPC compression to apply; set only if the chunk is a whole message.
     compression: Option<CompressionEncoding>,
-    /// Number of message bytes to pad if encoding fails: this chunk and all later ones. 0 if this chunk begins the message.
+    /// Number of message bytes to pad if encoding fails: this chunk and all later ones. 0 if this chunk
+    /// begins the message.
     missing: u64,
 }
 
@@ -195,14 +199,15 @@ impl Rest {
 
 /// An error that ends a response, possibly in the middle of a message.
 pub(super) struct Failure {
-    /// Number of bytes that the current message still lacks, and that must be padded before the error is sent.
+    /// Number of bytes that the current message still lacks, and that must be padded before the error is
+    /// sent.
     pub(super) missing: u64,
     pub(super) status: Status,
 }
 
 impl Failure {
-    /// The next chunk of padding, or the error status once the message is complete. Every field has at least two bytes, so `missing` is
-    /// never 1.
+    /// The next chunk of padding, or the error status once the message is complete. Every field has at least
+    /// two bytes, so `missing` is never 1.
     pub(super) fn fill(&mut self) -> Result<Bytes, Status> {
         let filler = match self.missing {
             0 => return Err(self.status.clone()),
@@ -226,7 +231,8 @@ pub(super) fn put_row(rows: &StoredRows, row: &StoredRow, out: &mut Vec<u8>) -> 
     put_pair(&row.key, &row.size, |out| rows.append_value(row, out), out)
 }
 
-/// Appends a key-value pair in protobuf. Writes the same bytes as prost, which would need the value in a buffer of its own.
+/// Appends a key-value pair in protobuf. Writes the same bytes as prost, which would need the value in a
+/// buffer of its own.
 fn put_pair(
     key: &[u8],
     size: &RowSize,

@@ -1,4 +1,5 @@
-//! Aborts a snapshot or backup stream whose client has stopped reading, for example because its own disk hangs.
+//! Aborts a snapshot or backup stream whose client has stopped reading, for example because its own disk
+//! hangs.
 //!
 //! Otherwise the stream would keep its files from being deleted, and block the next client's request.
 

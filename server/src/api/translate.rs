@@ -10,7 +10,8 @@ use raft::request::{
 use crate::protocol::pb::etcdserverpb::{self as pb, compare, range_request, request_op, response_op};
 use crate::protocol::pb::mvccpb;
 
-/// Keelson's own compare target: the revision of the last put or deletion in the range. Only `LESS` is defined for it.
+/// Keelson's own compare target: the revision of the last put or deletion in the range. Only `LESS` is
+/// defined for it.
 const LAST_CHANGE: i32 = 1000;
 
 pub(super) fn range(request: pb::RangeRequest) -> Range {
@@ -73,8 +74,8 @@ fn operation(operation: pb::RequestOp) -> TxnOp {
     }
 }
 
-/// Converts a protobuf comparison. As in etcd, the union's value is used only if it matches the target; otherwise the
-/// operand is 0 or empty.
+/// Converts a protobuf comparison. As in etcd, the union's value is used only if it matches the target;
+/// otherwise the operand is 0 or empty.
 fn condition(condition: pb::Compare) -> Compare {
     use compare::{CompareTarget as Target, TargetUnion as Union};
     let pb::Compare { result, target, key, range_end, target_union } = condition;
@@ -83,7 +84,8 @@ fn condition(condition: pb::Compare) -> Compare {
         return Compare::unchanged_since(key, range_end, bound.saturating_sub(1));
     }
     let target = match (Target::try_from(target), target_union) {
-        // All negative numbers compare alike with a version, and the lowest encode `Compare::unchanged_since`.
+        // All negative numbers compare alike with a version, and the lowest encode
+        // `Compare::unchanged_since`.
         (Ok(Target::Version), Some(Union::Version(n))) => CompareTarget::Version(n.max(-1)),
         (Ok(Target::Version), _) => CompareTarget::Version(0),
         (Ok(Target::Create), Some(Union::CreateRevision(n))) => CompareTarget::Create(n),
@@ -129,8 +131,8 @@ pub(super) fn delete_range_answer(header: Header, answer: DeleteRangeAnswer) -> 
     pb::DeleteRangeResponse { header, deleted: answer.deleted, prev_kvs: pairs(answer.prev_kvs) }
 }
 
-/// Converts a transaction's result to protobuf. The header of an operation's response has only a revision; that of a
-/// nested transaction is empty.
+/// Converts a transaction's result to protobuf. The header of an operation's response has only a revision;
+/// that of a nested transaction is empty.
 pub(super) fn txn_answer(header: Header, answer: TxnAnswer) -> pb::TxnResponse {
     let TxnAnswer { succeeded, answers, revisions } = answer;
     let operation = |(answer, revision)| {

@@ -74,7 +74,8 @@ pub(super) async fn answer<M: Unary, B: Received>(
 pub(super) enum Until {
     /// Wait only for the request message, which is enough for a read.
     Message,
-    /// Also wait for the end of the stream, so that a write does not start if the client disconnects after the message.
+    /// Also wait for the end of the stream, so that a write does not start if the client disconnects after
+    /// the message.
     End,
 }
 
@@ -89,7 +90,8 @@ impl<M: Message + Default + 'static> AdmittedRequest<M> {
     /// Receives a request for `method`, of up to `largest` bytes.
     ///
     /// # Errors
-    /// [`Refusal::Undecodable`], those of [`Context::begin`], and tonic's errors for a body that is not valid gRPC.
+    /// [`Refusal::Undecodable`], those of [`Context::begin`], and tonic's errors for a body that is not valid
+    /// gRPC.
     pub(super) async fn receive<B: Received>(
         context: &Context,
         method: Method,

@@ -111,16 +111,18 @@ struct Answer {
 
 /// The size in bytes at which a body frame is sent, even if more watch responses are ready to be added.
 const FRAME_BYTES: usize = 32 * 1024;
-/// Maximum bytes to preallocate for a frame. A longer frame holds one large response, and reserves its exact size: growing a buffer by a
-/// few bytes would double it, and that memory would be held until the client reads.
+/// Maximum bytes to preallocate for a frame. A longer frame holds one large response, and reserves its exact
+/// size: growing a buffer by a few bytes would double it, and that memory would be held until the client
+/// reads.
 const FRAME_BYTES_AHEAD: usize = FRAME_BYTES + 4 * 1024;
 
-/// Sizes at which events shared with other watchers are sent without a copy. Smaller ones are copied, since a separate frame would cost
-/// more. Larger ones are copied too, since the slowest watcher would keep the shared buffer alive.
+/// Sizes at which events shared with other watchers are sent without a copy. Smaller ones are copied, since a
+/// separate frame would cost more. Larger ones are copied too, since the slowest watcher would keep the
+/// shared buffer alive.
 const SHARED_BYTES: Range<usize> = 4 * 1024..4 * FRAME_BYTES;
 
-/// Batches `items` into HTTP body frames. Each frame holds the responses that are ready when the connection polls; the last carries the
-/// gRPC status.
+/// Batches `items` into HTTP body frames. Each frame holds the responses that are ready when the connection
+/// polls; the last carries the gRPC status.
 fn frames(
     mut items: BoxStream<'static, Result<Item, Status>>,
     compression: Option<CompressionEncoding>,
@@ -170,7 +172,8 @@ fn frames(
     })
 }
 
-/// Appends `answer` to `buffer` as a gRPC message. If its events can be sent without a copy, returns them instead of appending them.
+/// Appends `answer` to `buffer` as a gRPC message. If its events can be sent without a copy, returns them
+/// instead of appending them.
 fn put(answer: Answer, compression: Option<CompressionEncoding>, buffer: &mut BytesMut) -> Option<Bytes> {
     let start = buffer.len();
     buffer.put_bytes(0, PREFIX_BYTES);
@@ -186,7 +189,8 @@ fn put(answer: Answer, compression: Option<CompressionEncoding>, buffer: &mut By
     shared
 }
 
-/// Appends a response. If `may_share`, shared events that are worth a separate frame are returned instead of appended.
+/// Appends a response. If `may_share`, shared events that are worth a separate frame are returned instead of
+/// appended.
 fn put_answer(answer: Answer, may_share: bool, buffer: &mut BytesMut) -> Option<Bytes> {
     match answer.events {
         Events::Shared(shared) => {
@@ -327,7 +331,8 @@ impl Session {
         }
     }
 
-    /// The reason why the client may not watch these keys, if any. Permission is checked only when a watch is created.
+    /// The reason why the client may not watch these keys, if any. Permission is checked only when a watch is
+    /// created.
     fn refusal(&self, request: &WatchCreateRequest) -> Option<&'static str> {
         let store = self.context.asked_with(&self.credentials, self.client);
         // An empty key means the smallest key.

@@ -6,7 +6,8 @@ use crate::tls::Session;
 
 /// Metadata fields that may carry a token, in order of precedence.
 const TOKEN_FIELDS: [&str; 2] = ["token", "authorization"];
-/// The metadata field that a gateway sets on forwarded requests. The connection's certificate is then the gateway's, not the caller's.
+/// The metadata field that a gateway sets on forwarded requests. The connection's certificate is then the
+/// gateway's, not the caller's.
 const GATEWAY_FIELD: &str = "grpcgateway-accept";
 
 /// The unverified token and the client certificate name of a request.

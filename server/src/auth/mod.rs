@@ -85,8 +85,8 @@ impl Logins {
     /// Checks a user's password, and issues a token.
     ///
     /// # Errors
-    /// [`Error::AuthFailed`], [`Error::NoPasswordUser`], [`Error::AuthNotEnabled`]; [`Error::TooManyRequests`] if the password queue is
-    /// full; [`Refusal::VerifyOnly`].
+    /// [`Error::AuthFailed`], [`Error::NoPasswordUser`], [`Error::AuthNotEnabled`];
+    /// [`Error::TooManyRequests`] if the password queue is full; [`Refusal::VerifyOnly`].
     pub(crate) async fn log_in(
         &self,
         store: &Store,
@@ -94,7 +94,8 @@ impl Logins {
         password: String,
     ) -> Result<At<String>, LoginError> {
         loop {
-            // Read the auth revision before checking the password, so that a concurrent password change makes the token stale.
+            // Read the auth revision before checking the password, so that a concurrent password change makes
+            // the token stale.
             let At { revision, answer: AuthStatus { revision: auth_revision, .. } } =
                 store.auth_status().await?;
             let (hash, since) = store.password_of(&user).await?;
@@ -127,14 +128,16 @@ impl Logins {
         }
     }
 
-    /// Resolves `credentials` to a caller. If the token is newer than this member's applied index, catches up first.
+    /// Resolves `credentials` to a caller. If the token is newer than this member's applied index, catches up
+    /// first.
     pub(crate) async fn caller(&self, credentials: &Credentials, store: &Store) -> Caller {
         let caller = self.caller_now(credentials, store);
         if caller == Caller::Impostor
             && self.jwt.is_none()
             && let Some((_, index)) = credentials.token.as_deref().and_then(tokens::parts)
             && index > store.applied_index()
-            // Use a barrier, since the index itself may never be reached: the log of a restored cluster starts over.
+            // Use a barrier, since the index itself may never be reached: the log of a restored cluster
+            // starts over.
             && store.linearizable_barrier().await.is_ok()
         {
             return self.caller_now(credentials, store);

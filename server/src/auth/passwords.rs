@@ -1,6 +1,6 @@
-//! Hashes and verifies passwords with bcrypt. Each takes about 50 ms of CPU, so they run on a thread of
-//! their own. It has normal priority, since a client waits for it. While the member's writes or watches lack CPU, it
-//! pauses between two hashes.
+//! Hashes and verifies passwords with bcrypt. Each takes about 50 ms of CPU, so they run on a thread of their
+//! own. It has normal priority, since a client waits for it. While the member's writes or watches lack CPU,
+//! it pauses between two hashes.
 //!
 //! At most [`WAITING_MAX`] requests are queued, each until its client cancels; further ones are rejected.
 
@@ -19,13 +19,17 @@ use crate::protocol::error::Refusal;
 const PASSWORD_BYTES_MAX: usize = 72;
 /// Capacity of the password queue, in slots. A full queue is minutes of work at the default bcrypt cost.
 const WAITING_MAX: usize = 4096;
-/// Number of password bytes per additional queue slot. Charging long passwords more slots bounds the queue's memory.
+/// Number of password bytes per additional queue slot. Charging long passwords more slots bounds the queue's
+/// memory.
 const SLOT_BYTES: usize = 16 * 1024;
-/// Maximum pause after a hash, as a multiple of the hash's duration. The thread pauses only while other requests lack CPU.
+/// Maximum pause after a hash, as a multiple of the hash's duration. The thread pauses only while other
+/// requests lack CPU.
 const PAUSE_FACTOR: u32 = 4;
-/// Minimum duration of a hash that is followed by a pause. A shorter job, such as a cancelled one, needs no pause.
+/// Minimum duration of a hash that is followed by a pause. A shorter job, such as a cancelled one, needs no
+/// pause.
 const HASH_TIME_MIN: Duration = Duration::from_millis(1);
-/// Maximum hashing time that counts towards a pause. A hash that takes longer has probably waited for a core, and so has yielded already.
+/// Maximum hashing time that counts towards a pause. A hash that takes longer has probably waited for a core,
+/// and so has yielded already.
 const HASH_TIME_MAX: Duration = Duration::from_millis(100);
 
 enum Job {
@@ -49,8 +53,9 @@ impl std::fmt::Debug for Passwords {
 }
 
 impl Passwords {
-    /// Returns the handle and the worker future, which runs until all handles are dropped. Each increment of `cost` doubles the hashing
-    /// time. `is_short_of_cpu` tells whether other requests are late for lack of CPU.
+    /// Returns the handle and the worker future, which runs until all handles are dropped. Each increment of
+    /// `cost` doubles the hashing time. `is_short_of_cpu` tells whether other requests are late for lack of
+    /// CPU.
     pub(crate) fn new(
         cost: u32,
         note_shed: impl Fn() + Send + Sync + 'static,
@@ -111,7 +116,8 @@ impl Passwords {
     }
 }
 
-/// Pauses after a hash while other requests lack CPU. `took` is the duration of the hash, and scales the pause.
+/// Pauses after a hash while other requests lack CPU. `took` is the duration of the hash, and scales the
+/// pause.
 async fn pause_after(took: Duration, is_short_of_cpu: &(impl Fn() -> bool + Sync)) {
     for _ in 0..PAUSE_FACTOR {
         if took < HASH_TIME_MIN || !is_short_of_cpu() {

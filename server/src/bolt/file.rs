@@ -27,7 +27,8 @@ impl Bucket {
     }
 }
 
-/// The layout of a bbolt file with one large bucket, which is written leaf by leaf. Holds the encoded pages before and after those leaves.
+/// The layout of a bbolt file with one large bucket, which is written leaf by leaf. Holds the encoded pages
+/// before and after those leaves.
 #[derive(Debug)]
 pub(crate) struct Database {
     /// The pages before the large bucket's leaves.
@@ -41,7 +42,8 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// Lays out a file with the large bucket `name`, whose leaves are given by `plan`, followed by the buckets in `others`.
+    /// Lays out a file with the large bucket `name`, whose leaves are given by `plan`, followed by the
+    /// buckets in `others`.
     pub(crate) fn new(name: &'static str, plan: Plan, others: Vec<Bucket>) -> Self {
         let large = plan.place(FIRST_TREE);
         let mut tail = Vec::new();

@@ -170,7 +170,8 @@ impl Layout {
             });
             let mut count = fitting.count().max(BRANCH_CHILDREN_MIN);
             if rest.len() == count + 1 {
-                // One child would be left over: leave it a sibling if this branch can spare one, else take it too.
+                // One child would be left over: leave it a sibling if this branch can spare one, else take it
+                // too.
                 count = if count > BRANCH_CHILDREN_MIN { count - 1 } else { count + 1 };
             }
             let (taken, behind) = rest.split_at(count);

@@ -21,8 +21,8 @@ const PAGE_BYTES_MIN: u64 = 1024;
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Maximum size in bytes of a leaf with its overflow pages. It leaves room for etcd's largest request.
 const LEAF_BYTES_MAX: u64 = 1 << 30;
-/// Maximum size in bytes of a branch with its overflow pages. Real branches are smaller: bbolt splits an oversized branch once it has more
-/// than four keys, and a key is at most 32 KiB.
+/// Maximum size in bytes of a branch with its overflow pages. Real branches are smaller: bbolt splits an
+/// oversized branch once it has more than four keys, and a key is at most 32 KiB.
 const BRANCH_BYTES_MAX: u64 = 16 << 20;
 /// Maximum depth of a tree, including the leaves. A terabyte of etcd's keys needs six levels.
 const DEPTH_MAX: usize = 32;
@@ -65,8 +65,8 @@ impl Reader {
     /// [`ReadError::Foreign`] if neither meta page is intact.
     pub(crate) fn open(file: Arc<dyn File>, len: u64) -> Result<Reader> {
         let first = Meta::read(&file, len, 0)?;
-        // The second copy is on page 1. Other offsets hold users' values, which may look like a meta page: they are tried only
-        // if the first copy is corrupt, so that the page size is unknown.
+        // The second copy is on page 1. Other offsets hold users' values, which may look like a meta page:
+        // they are tried only if the first copy is corrupt, so that the page size is unknown.
         let sizes = match first {
             Ok(first) => first.page_bytes..=first.page_bytes,
             Err(_) => PAGE_BYTES_MIN..=PAGE_BYTES_MAX,
@@ -203,7 +203,8 @@ struct Page {
     items: usize,
     /// Index of the next item.
     at: usize,
-    /// Number of page bytes left for the keys and values of the unread items. Exceeding it means that items overlap.
+    /// Number of page bytes left for the keys and values of the unread items. Exceeding it means that items
+    /// overlap.
     room: usize,
 }
 
@@ -229,7 +230,8 @@ fn kind_of(head: &[u8]) -> std::result::Result<Kind, &'static str> {
     kind.ok_or("it is neither branch nor leaf")
 }
 
-/// A sparse bitmap of page numbers: it grows with the pages that were read, not with the size that a file claims.
+/// A sparse bitmap of page numbers: it grows with the pages that were read, not with the size that a file
+/// claims.
 #[derive(Default)]
 struct Visited(BTreeMap<u64, u64>);
 

@@ -123,7 +123,8 @@ fn check(large: &Items, small: &Items) -> usize {
     found["large"].1
 }
 
-/// One item a leaf. A branch page holds 123 of etcd's 17-byte keys, four of 1,004 bytes, three of 1,344, two of 2,024, one of 4,064.
+/// One item a leaf. A branch page holds 123 of etcd's 17-byte keys, four of 1,004 bytes, three of 1,344, two
+/// of 2,024, one of 4,064.
 #[test]
 fn every_count_of_leaves_gives_a_valid_tree() {
     for (key_len, leaves_max) in [

@@ -29,8 +29,8 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The HTTP/2 flow-control window of one stream.
 const WINDOW_BYTES: u32 = 4 << 20;
-/// The HTTP/2 flow-control window of the whole connection. It must exceed a stream's window, or a watch that is not being read would block
-/// all other responses.
+/// The HTTP/2 flow-control window of the whole connection. It must exceed a stream's window, or a watch that
+/// is not being read would block all other responses.
 const ALL_WINDOWS_BYTES: u32 = 4 * WINDOW_BYTES;
 
 /// An HTTP/2 connection to one endpoint. Cheap to clone.
@@ -53,8 +53,8 @@ impl Connection {
         connection.map_err(|error| ClientError::Unreachable(error.to_string()))
     }
 
-    /// Connects, and makes one call to check that the endpoint accepts this client and serves gRPC. `has_tls` says whether any TLS option
-    /// is set.
+    /// Connects, and makes one call to check that the endpoint accepts this client and serves gRPC. `has_tls`
+    /// says whether any TLS option is set.
     ///
     /// # Errors
     /// As [`Connection::open`]. If the check fails, the error describes the likely cause.
@@ -83,7 +83,8 @@ impl Connection {
         Err(ClientError::Unreachable(cause))
     }
 
-    /// Whether a health check, which needs no login and no leader, gets a gRPC response; its status does not matter.
+    /// Whether a health check, which needs no login and no leader, gets a gRPC response; its status does not
+    /// matter.
     async fn serves_grpc(&mut self) -> Result<bool, hyper::Error> {
         let empty_message = Full::new(Bytes::from_static(&[0; 5]));
         let request = http::Request::post("/grpc.health.v1.Health/Check")

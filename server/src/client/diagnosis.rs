@@ -1,7 +1,8 @@
 //! Diagnoses a failed connection to an endpoint, and builds an error message that suggests a fix.
 //!
-//! The HTTP/2 client reports a wrong port, a TLS mismatch and a rejected certificate alike, as a broken connection. So after a
-//! failure a second connection sends one HTTP/1.1 request, and the first bytes of the response show what is listening.
+//! The HTTP/2 client reports a wrong port, a TLS mismatch and a rejected certificate alike, as a broken
+//! connection. So after a failure a second connection sends one HTTP/1.1 request, and the first bytes of the
+//! response show what is listening.
 
 use std::io;
 use std::sync::Arc;
@@ -59,7 +60,8 @@ pub(super) fn cause(error: &io::Error) -> String {
     format!("{remedy} ({error})")
 }
 
-/// Finds out why a gRPC call failed on a connection that was established; `None` if nothing specific is found.
+/// Finds out why a gRPC call failed on a connection that was established; `None` if nothing specific is
+/// found.
 pub(super) async fn examine(endpoint: &Endpoint, tls: Option<&Arc<ClientConfig>>) -> Option<String> {
     let mut stream = endpoint.dial(tls).await.ok()?;
     // A server that has rejected the connection may have closed it already; its reason can still be read.

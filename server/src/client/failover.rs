@@ -1,7 +1,8 @@
 //! A connection to any working member of a cluster, for commands that run for a long time.
 //!
-//! Unlike `retrying`, it gives each request a time limit and dials all endpoints side by side, so a frozen member costs
-//! seconds. A member counts as working once it has served a linearizable read: it follows a quorum, and has every earlier write.
+//! Unlike `retrying`, it gives each request a time limit and dials all endpoints side by side, so a frozen
+//! member costs seconds. A member counts as working once it has served a linearizable read: it follows a
+//! quorum, and has every earlier write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -70,8 +71,8 @@ impl Failover {
         self.call_untimed(async |client| within(REQUEST_TIMEOUT, request(client)).await).await
     }
 
-    /// Runs and retries `request` without a timeout, for a request whose duration grows with the store. It must be safe to repeat. HTTP/2
-    /// pings detect a dead connection.
+    /// Runs and retries `request` without a timeout, for a request whose duration grows with the store. It
+    /// must be safe to repeat. HTTP/2 pings detect a dead connection.
     pub(crate) async fn call_untimed<T>(
         &self,
         mut request: impl AsyncFnMut(Client) -> Result<T>,
@@ -104,7 +105,8 @@ impl Failover {
         Ok(client)
     }
 
-    /// Handles a failed request. If `error` is transient, drops the connection and pauses, so that the caller can retry.
+    /// Handles a failed request. If `error` is transient, drops the connection and pauses, so that the caller
+    /// can retry.
     ///
     /// # Errors
     /// `error` itself, if it is permanent.
@@ -125,8 +127,8 @@ impl Failover {
         Ok(())
     }
 
-    /// Dials the endpoint at `index` until it serves a linearizable read, fails permanently or runs out of retry time. Starts after `rank`
-    /// times `PAUSE`.
+    /// Dials the endpoint at `index` until it serves a linearizable read, fails permanently or runs out of
+    /// retry time. Starts after `rank` times `PAUSE`.
     async fn dial(&self, index: usize, rank: usize) -> Result<Client> {
         let endpoint = &self.cluster.options.endpoints[index];
         let options = ClientOptions { endpoints: vec![endpoint.clone()], ..self.cluster.options.clone() };

@@ -3,8 +3,8 @@
 //! `options` holds the endpoints and credentials, and `endpoint` parses and dials one address. `connection`
 //! runs HTTP/2 over it, and `diagnosis` explains a failed connection. [`rpc`] has the generated gRPC clients.
 //!
-//! A client has one connection and does not reconnect. `retrying` adds reconnection and retries, and `failover` does so for
-//! commands that must outlast an outage.
+//! A client has one connection and does not reconnect. `retrying` adds reconnection and retries, and
+//! `failover` does so for commands that must outlast an outage.
 
 mod connection;
 mod diagnosis;
@@ -122,7 +122,8 @@ impl Client {
         Client::reconnect(options, 0).await
     }
 
-    /// Connects like [`Client::connect`], but doubles the dial timeout for each of the earlier `failures`, up to 16 times the default.
+    /// Connects like [`Client::connect`], but doubles the dial timeout for each of the earlier `failures`, up
+    /// to 16 times the default.
     pub(crate) async fn reconnect(options: &ClientOptions, failures: u32) -> Result<Client> {
         let dial_timeout = connection::CONNECT_TIMEOUT * (1 << failures.min(4));
         if options.endpoints.is_empty() {
@@ -190,8 +191,8 @@ impl Client {
         &self.endpoint
     }
 
-    /// If `status` says that the server lacks one of Keelson's own services, rewrites it to say that the endpoint is not a Keelson server.
-    /// Returns any other status unchanged.
+    /// If `status` says that the server lacks one of Keelson's own services, rewrites it to say that the
+    /// endpoint is not a Keelson server. Returns any other status unchanged.
     #[must_use]
     pub fn explain(&self, status: Status) -> Status {
         if status.code() != tonic::Code::Unimplemented || !status.message().starts_with("unknown service") {
@@ -271,7 +272,8 @@ impl Client {
         VersionsClient::new(self.connection.clone())
     }
 
-    /// The Space service (space usage and key histories), with no limit on response size. etcd has no such service.
+    /// The Space service (space usage and key histories), with no limit on response size. etcd has no such
+    /// service.
     #[must_use]
     pub fn space(&self) -> SpaceClient<Connection> {
         SpaceClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)

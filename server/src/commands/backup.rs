@@ -48,11 +48,13 @@ struct Flags {
     /// Keep only the N backups with the newest data, and this one
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Keep only the backups of this period, like 36h or 7d, and the two with the newest data. With --keep, keep both sets
+    /// Keep only the backups of this period, like 36h or 7d, and the two with the newest data. With --keep,
+    /// keep both sets
     #[arg(long, value_name = "DURATION", value_parser = retention)]
     #[arg(conflicts_with_all = ["list", "check", "from_data_dir", "newest_keys"])]
     keep_for: Option<Duration>,
-    /// Back up a cluster that has started empty since the earlier backups, and let it displace them. Pass it once, never in a periodic job
+    /// Back up a cluster that has started empty since the earlier backups, and let it displace them. Pass it
+    /// once, never in a periodic job
     #[arg(long, conflicts_with_all = ["list", "check"])]
     accept_fresh_start: bool,
     /// Encrypt to this age public key (age1...); repeatable
@@ -64,11 +66,12 @@ struct Flags {
     /// Store only retained data, without remains of compacted values. Not incremental; needs space in TMPDIR
     #[arg(long, conflicts_with_all = ["list", "check"])]
     clean: bool,
-    /// Read this data directory of a stopped member instead of --endpoints; repeat it for one member of each replica set. Changes
-    /// nothing in it; needs space in TMPDIR
+    /// Read this data directory of a stopped member instead of --endpoints; repeat it for one member of each
+    /// replica set. Changes nothing in it; needs space in TMPDIR
     #[arg(long, value_name = "DIR", conflicts_with_all = ["list", "check", "keep"])]
     from_data_dir: Vec<PathBuf>,
-    /// With --from-data-dir, take each replica set's newest keys, even if a set is missing. Transactions over sets may be partial
+    /// With --from-data-dir, take each replica set's newest keys, even if a set is missing. Transactions over
+    /// sets may be partial
     #[arg(long, requires = "from_data_dir", conflicts_with_all = ["list", "check", "keep"])]
     newest_keys: bool,
     /// List existing backups instead of creating one
@@ -214,7 +217,8 @@ fn warn_if_stale(catalogue: &Catalogue) {
     }
 }
 
-/// Reports the stored backup to the member, which updates its last-backup metric. A failure is only a warning: the backup is still valid.
+/// Reports the stored backup to the member, which updates its last-backup metric. A failure is only a
+/// warning: the backup is still valid.
 async fn report_stored(client: &Client) {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let mut reports = client.backup_reports();
@@ -247,7 +251,8 @@ fn warn(catalogue: &Catalogue) {
     }
 }
 
-/// Implements `keelson check` for backups: reads every backup at `path`. Returns the report, and whether all are intact.
+/// Implements `keelson check` for backups: reads every backup at `path`. Returns the report, and whether all
+/// are intact.
 pub(super) fn check_all(
     path: &Path,
     identities: &[PathBuf],

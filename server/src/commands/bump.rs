@@ -11,10 +11,12 @@ const BUMP_MAX: u64 = 1_000_000_000_000_000;
 /// How far the revision of the new store is raised.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct BumpFlags {
-    /// Add N to the revision, so that clients never see it decrease. Use the same N on every member. Requires --mark-compacted
+    /// Add N to the revision, so that clients never see it decrease. Use the same N on every member. Requires
+    /// --mark-compacted
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=BUMP_MAX))]
     bump_revision: Option<u64>,
-    /// Mark the bumped revision as compacted, so that older watches are canceled and clients list again. Requires --bump-revision
+    /// Mark the bumped revision as compacted, so that older watches are canceled and clients list again.
+    /// Requires --bump-revision
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     mark_compacted: Option<bool>,
 }

@@ -1,5 +1,5 @@
-//! `keelson check DIR`: verifies a whole data directory, and reports corruption by file and offset. It also lists keys whose
-//! lease does not exist.
+//! `keelson check DIR`: verifies a whole data directory, and reports corruption by file and offset. It also
+//! lists keys whose lease does not exist.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Write as _};
@@ -56,8 +56,8 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
     Ok((text, whole))
 }
 
-/// The keys whose lease does not exist, each with the lease ID. Writes made while opening the store stay in memory, so the directory is not
-/// modified.
+/// The keys whose lease does not exist, each with the lease ID. Writes made while opening the store stay in
+/// memory, so the directory is not modified.
 fn keys_without_lease(disk: &Arc<dyn Disk>) -> engine::Result<Vec<(Bytes, i64)>> {
     let failed = |error| engine::Error::io("data directory", &error);
     let names = disk.list().map_err(failed)?.into_iter().filter(|name| engine::is_store_file(name));

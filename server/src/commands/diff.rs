@@ -20,7 +20,8 @@ use super::identity::IdentityFlags;
 use super::moment::Moment;
 use super::selection::SelectionFlags;
 
-/// List the keys that differ between two points of a running cluster or its backups: + created, ~ changed, - deleted
+/// List the keys that differ between two points of a running cluster or its backups: + created, ~ changed, -
+/// deleted
 #[derive(Debug, Parser)]
 #[command(name = "keelson diff", bin_name = "keelson diff")]
 struct Flags {
@@ -30,7 +31,8 @@ struct Flags {
     /// Compare this revision or time, as `keelson restore` takes it, with the newest data
     #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
     at: Option<Moment>,
-    /// Read the backups in this directory or s3://BUCKET/PREFIX instead of a cluster; B defaults to the newest backup
+    /// Read the backups in this directory or s3://BUCKET/PREFIX instead of a cluster; B defaults to the
+    /// newest backup
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
     #[command(flatten)]
@@ -63,7 +65,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     Ok(format!("{created} created, {changed} changed, {deleted} deleted\n"))
 }
 
-/// Compares the two points that `flags` select, and prints each changed key as it is found. Returns the numbers of changes.
+/// Compares the two points that `flags` select, and prints each changed key as it is found. Returns the
+/// numbers of changes.
 async fn compare(flags: &Flags) -> Result<Counts, Failure> {
     let selection = flags.keys.selection()?.unwrap_or_else(|| Selection::default().prefix(b""));
     let from = match flags.rev {

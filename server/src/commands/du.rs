@@ -13,7 +13,8 @@ use super::space::{ListFlags, NO_SLASH, failure};
 use super::table::table;
 use super::{Failure, bytes};
 
-/// Show keys, live bytes and history bytes by prefix and by Kubernetes resource and namespace, and the largest keys
+/// Show keys, live bytes and history bytes by prefix and by Kubernetes resource and namespace, and the
+/// largest keys
 #[derive(Debug, Parser)]
 #[command(name = "keelson du", bin_name = "keelson du")]
 struct Flags {
@@ -88,7 +89,8 @@ fn report(response: &SpaceUsageResponse) -> String {
     text
 }
 
-/// Formats one usage table, preceded by a blank line; empty if there are no rows. The name column comes last, since names may be long.
+/// Formats one usage table, preceded by a blank line; empty if there are no rows. The name column comes last,
+/// since names may be long.
 fn section(head: &str, rows: Option<&SpaceUsageTable>, name: &dyn Fn(&[u8]) -> String) -> String {
     let Some(SpaceUsageTable { rows, more }) = rows.filter(|table| !table.rows.is_empty()) else {
         return String::new();

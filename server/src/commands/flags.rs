@@ -50,7 +50,8 @@ pub(super) struct AccessFlags {
     /// Password, if --user does not include one; prompted for on a terminal if neither does
     #[arg(long, global = true, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
     password: Option<String>,
-    /// Caches the password from the prompt, so that a command that connects to two clusters prompts only once.
+    /// Caches the password from the prompt, so that a command that connects to two clusters prompts only
+    /// once.
     #[arg(skip)]
     prompted: OnceLock<String>,
 }

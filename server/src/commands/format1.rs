@@ -10,7 +10,8 @@ use serde_json::json;
 
 const HEADING: &str = "format 1: the server converts this directory when it starts";
 
-/// Checks a data directory of format 1. Returns the report and whether the directory is intact, or `None` for any other format.
+/// Checks a data directory of format 1. Returns the report and whether the directory is intact, or `None` for
+/// any other format.
 ///
 /// # Errors
 /// [`engine::Error`] if the directory cannot be read, or its conversion was interrupted.

@@ -36,11 +36,13 @@ enum Change {
         /// Group number
         #[arg(long)]
         group: u32,
-        /// Member ID, as shown by `etcdctl member list`; 0 restores the default, which is chosen by group number
+        /// Member ID, as shown by `etcdctl member list`; 0 restores the default, which is chosen by group
+        /// number
         #[arg(long, value_name = "MEMBER", value_parser = member)]
         to: u64,
     },
-    /// Move a group's ranges to the remaining groups, and end it. While a member is down, the group stays listed without ranges
+    /// Move a group's ranges to the remaining groups, and end it. While a member is down, the group stays
+    /// listed without ranges
     Retire {
         /// Group number
         group: u32,

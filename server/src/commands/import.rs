@@ -23,7 +23,8 @@ All other flags are server flags; start the member with the same ones afterwards
 For a multi-member cluster, import the same FILE, or a copy of the same DIR, on every member, each with its own --name,
 --initial-cluster and --initial-advertise-peer-urls.";
 
-/// Create a data directory from an etcd snapshot or data directory, including revisions, history, leases, users and roles
+/// Create a data directory from an etcd snapshot or data directory, including revisions, history, leases,
+/// users and roles
 #[derive(Debug, Parser)]
 #[command(
     name = "keelson import",
@@ -32,8 +33,8 @@ For a multi-member cluster, import the same FILE, or a copy of the same DIR, on 
     after_help = HOW
 )]
 struct Flags {
-    /// Snapshot from `etcdctl snapshot save` (of etcd or Keelson; may be zip or gzip), or the data directory of a stopped or
-    /// crashed etcd
+    /// Snapshot from `etcdctl snapshot save` (of etcd or Keelson; may be zip or gzip), or the data directory
+    /// of a stopped or crashed etcd
     #[arg(long, value_name = "FILE|DIR")]
     from: PathBuf,
     /// Do not verify the checksum of FILE. Required for a copy of member/snap/db, which has none

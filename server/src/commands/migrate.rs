@@ -13,7 +13,8 @@ use super::flags::{AccessFlags, parse_own};
 use super::progress::{Progress, Unit, log_to_stderr};
 use super::waiting::{asked, interrupted};
 
-/// Number of cutover attempts that find the source still changing before the user is notified. The first few may be due to expiring leases.
+/// Number of cutover attempts that find the source still changing before the user is notified. The first few
+/// may be due to expiring leases.
 const WAITS_BEFORE_NOTICE: u64 = 5;
 
 /// The help text after the flags.
@@ -46,7 +47,8 @@ struct Flags {
     /// Cut over as soon as the copy has caught up, without waiting for confirmation
     #[arg(long)]
     at_once: bool,
-    /// Raise the NOSPACE alarm on the source at cutover, so that it rejects puts. Undo with `etcdctl alarm disarm` on the source
+    /// Raise the NOSPACE alarm on the source at cutover, so that it rejects puts. Undo with
+    /// `etcdctl alarm disarm` on the source
     #[arg(long)]
     stop_writes: bool,
     #[command(flatten)]

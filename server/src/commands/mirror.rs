@@ -1,4 +1,5 @@
-//! `keelson mirror --to ENDPOINTS`: continuously replicates a running cluster to an etcd or a standby Keelson.
+//! `keelson mirror --to ENDPOINTS`: continuously replicates a running cluster to an etcd or a standby
+//! Keelson.
 
 use std::cell::Cell;
 use std::ffi::OsString;

@@ -45,8 +45,8 @@ fn before(text: &str, now: Timestamp) -> Option<Timestamp> {
     Some(now.to_zoned(TimeZone::UTC).checked_add(span).ok()?.timestamp())
 }
 
-/// Parses an absolute time: RFC 3339, RFC 2822 and the output of `date -u`; a date and a time followed by a zone, as
-/// journalctl, PostgreSQL and Go print them.
+/// Parses an absolute time: RFC 3339, RFC 2822 and the output of `date -u`; a date and a time followed by a
+/// zone, as journalctl, PostgreSQL and Go print them.
 fn absolute(text: &str) -> Option<Timestamp> {
     if let Ok(time) = text.parse() {
         return Some(time);

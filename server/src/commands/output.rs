@@ -1,4 +1,5 @@
-//! Writes to stdout and stderr. Unlike `print!`, it does not panic if the reader has gone, as in `keelson policy | head -1`.
+//! Writes to stdout and stderr. Unlike `print!`, it does not panic if the reader has gone, as in
+//! `keelson policy | head -1`.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -25,7 +26,8 @@ pub(super) fn print(text: &str) -> io::Result<()> {
     }
 }
 
-/// Writes to stdout on a dedicated thread, so the caller never blocks on a slow reader. Unwritten output is queued in memory.
+/// Writes to stdout on a dedicated thread, so the caller never blocks on a slow reader. Unwritten output is
+/// queued in memory.
 pub(super) struct Printer {
     texts: mpsc::Sender<String>,
     thread: JoinHandle<()>,

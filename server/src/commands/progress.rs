@@ -42,7 +42,8 @@ impl Progress {
         Progress { bar, stage: "" }
     }
 
-    /// Updates the progress bar. `done` is the work completed in `stage`, and `unit` gives its unit and total.
+    /// Updates the progress bar. `done` is the work completed in `stage`, and `unit` gives its unit and
+    /// total.
     pub(super) fn tell(&mut self, stage: &'static str, done: u64, unit: Unit) {
         let Some(bar) = &self.bar else { return };
         if self.stage != stage {

@@ -42,7 +42,8 @@ history or --from backups. Keys that are modified concurrently are skipped.
   keelson restore --exact-key /app/colour --before-delete
   keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --prefix /registry/secrets/shop/ --dry-run";
 
-/// Restore a data directory from a backup, or a namespace or keys in a running cluster from its history or a backup
+/// Restore a data directory from a backup, or a namespace or keys in a running cluster from its history or a
+/// backup
 #[derive(Debug, Parser)]
 #[command(
     name = "keelson restore",
@@ -53,11 +54,12 @@ history or --from backups. Keys that are modified concurrently are skipped.
     after_help = HOW
 )]
 struct Flags {
-    /// Directory or s3://BUCKET/PREFIX written by `keelson backup`. Without it, a selection comes from the cluster's history
+    /// Directory or s3://BUCKET/PREFIX written by `keelson backup`. Without it, a selection comes from the
+    /// cluster's history
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
-    /// Revision or time to restore, such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; or REVISION@BACKUP,
-    /// with a time from `keelson backup --list`. Defaults to the newest data in the backups
+    /// Revision or time to restore, such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; or
+    /// REVISION@BACKUP, with a time from `keelson backup --list`. Defaults to the newest data in the backups
     #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
     at: Option<Moment>,
     #[command(flatten)]

@@ -15,33 +15,39 @@ use super::{Failure, diff, output};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct WriteFlags {
-    /// Print the changes without applying them: + recreated, ~ reverted, - deleted; and their number by resource
+    /// Print the changes without applying them: + recreated, ~ reverted, - deleted; and their number by
+    /// resource
     #[arg(long, requires = "selection")]
     dry_run: bool,
     /// Also delete keys that were created after the restore point
     #[arg(long, requires = "selection")]
     delete_new: bool,
-    /// Also restore keys whose lease has expired or been revoked, without that lease. By default they are skipped and listed
+    /// Also restore keys whose lease has expired or been revoked, without that lease. By default they are
+    /// skipped and listed
     #[arg(long, requires = "selection")]
     include_expired: bool,
-    /// Also make changes that Kubernetes never would, such as overwriting an object with another UID. This can delete volumes and crash
-    /// controllers. By default such objects, and live ones that are encrypted at rest, are skipped and listed
+    /// Also make changes that Kubernetes never would, such as overwriting an object with another UID. This
+    /// can delete volumes and crash controllers. By default such objects, and live ones that are encrypted at
+    /// rest, are skipped and listed
     #[arg(long, requires = "selection")]
     overwrite_objects: bool,
-    /// Also restore values whose encryption key no live object of their resource uses. kube-apiserver must still have that key
+    /// Also restore values whose encryption key no live object of their resource uses. kube-apiserver must
+    /// still have that key
     #[arg(long, requires = "selection")]
     allow_unused_encryption_keys: bool,
-    /// Confirm that every kube-controller-manager is stopped. By default, a restore that recreates Kubernetes objects restarts it, by
-    /// taking its leader lease
+    /// Confirm that every kube-controller-manager is stopped. By default, a restore that recreates Kubernetes
+    /// objects restarts it, by taking its leader lease
     #[arg(long, requires = "selection")]
     controllers_stopped: bool,
-    /// Leave kube-controller-manager running, although its garbage collector may delete restored objects at any later time
+    /// Leave kube-controller-manager running, although its garbage collector may delete restored objects at
+    /// any later time
     #[arg(long, requires = "selection", conflicts_with = "controllers_stopped")]
     no_controller_restart: bool,
     /// How long to wait for kube-controller-manager to come back
     #[arg(long, value_name = "DURATION", default_value = "6m", value_parser = humantime::parse_duration, requires = "selection")]
     restart_timeout: Duration,
-    /// How long controllers run before recreated Kubernetes objects are verified. The command fails if any has gone again
+    /// How long controllers run before recreated Kubernetes objects are verified. The command fails if any
+    /// has gone again
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration, requires = "selection")]
     verify_after: Duration,
 }

@@ -28,7 +28,8 @@ pub(super) struct SelectionFlags {
     /// Decode \xNN and \\ in keys and prefixes, as they are printed
     #[arg(long, requires = "selection")]
     escaped: bool,
-    /// Use the point just before the selection, or KEY, was last deleted or began to terminate. The default with --namespace
+    /// Use the point just before the selection, or KEY, was last deleted or began to terminate. The default
+    /// with --namespace
     #[arg(long, value_name = "KEY", require_equals = true, requires = "selection", conflicts_with = "at")]
     before_delete: Option<Option<OsString>>,
 }

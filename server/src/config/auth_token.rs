@@ -17,7 +17,8 @@ const TTL: Duration = Duration::from_secs(300);
 /// The JWT settings; `None` for simple tokens.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`]. The message quotes no option value, which may be a key that was given in place of its path.
+/// [`ConfigError::Invalid`]. The message quotes no option value, which may be a key that was given in place
+/// of its path.
 pub(super) fn jwt(
     token: &str,
     given: &[Given],

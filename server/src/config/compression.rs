@@ -1,4 +1,5 @@
-//! Builds the compression options from `--value-compression` and the list of key prefixes that are excluded from it.
+//! Builds the compression options from `--value-compression` and the list of key prefixes that are excluded
+//! from it.
 //!
 //! Excluding too much only costs space, but excluding too little can leak secrets through compressed sizes.
 //! So the list is interpreted broadly. If the flag is repeated, all its values apply. A value with wildcards,
@@ -54,8 +55,8 @@ pub(super) fn options(
     Ok(prefixes.into_iter().fold(options, |options, prefix| options.excluding(prefix.to_owned())))
 }
 
-/// Guesses the prefixes that the operator meant by `word`: splits it at quotes, brackets and separators, and truncates each part at its
-/// first wildcard.
+/// Guesses the prefixes that the operator meant by `word`: splits it at quotes, brackets and separators, and
+/// truncates each part at its first wildcard.
 fn meant_prefixes(word: &str) -> Vec<&str> {
     let is_separator =
         |letter: char| letter.is_whitespace() || "\"'`“”‘’\\;|^$[]{}()\u{feff}\u{200b}".contains(letter);

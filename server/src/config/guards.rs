@@ -37,7 +37,8 @@ pub(super) fn is_guard(flag: &str) -> bool {
     DENY_LISTS.contains(&flag) || OTHERS.contains(&flag)
 }
 
-/// Warns of security flags that are overridden by another value, or were parsed as the value of the preceding flag.
+/// Warns of security flags that are overridden by another value, or were parsed as the value of the preceding
+/// flag.
 ///
 /// # Errors
 /// [`ConfigError::Invalid`] if a CRL flag is set to several different files.

@@ -8,7 +8,8 @@ pub(crate) fn request_budget() -> Option<usize> {
     usize::try_from(platform::memory_limit_bytes()? / 3).ok()
 }
 
-/// Caps the memtable, caches and response memory at fixed fractions of the memory limit, except sizes that are set explicitly in `given`.
+/// Caps the memtable, caches and response memory at fixed fractions of the memory limit, except sizes that
+/// are set explicitly in `given`.
 pub(super) fn fit_caches(config: &mut Config, given: &[Given], limit_bytes: u64) {
     let fit = |bytes: u64, flag: &str, parts: u64| {
         if given.iter().any(|one| one.flag == flag) { bytes } else { bytes.min(limit_bytes / parts) }
@@ -19,7 +20,8 @@ pub(super) fn fit_caches(config: &mut Config, given: &[Given], limit_bytes: u64)
     config.answer_memory_bytes = fit(config.answer_memory_bytes as u64, "answer-memory-bytes", 8) as usize;
 }
 
-/// If there is a cgroup memory limit, logs it and the resulting sizes of the memtable, caches and response memory.
+/// If there is a cgroup memory limit, logs it and the resulting sizes of the memtable, caches and response
+/// memory.
 pub(crate) fn log_limit(config: &Config) {
     let Some(limit_bytes) = platform::memory_limit_bytes() else { return };
     tracing::info!(

@@ -1,7 +1,8 @@
 //! Checks whether two lists of peer URLs identify the same member, by etcd's rules.
 //!
-//! Order, the case of a name and the notation of an address do not matter. If the lists still differ, names are resolved, except
-//! `localhost`. Where etcd compares only the first address of each name, any common address counts here.
+//! Order, the case of a name and the notation of an address do not matter. If the lists still differ, names
+//! are resolved, except `localhost`. Where etcd compares only the first address of each name, any common
+//! address counts here.
 //!
 //! INVARIANTS
 //! * A host name is resolved only if that could change the result.
@@ -47,8 +48,8 @@ impl Resolver {
         self.pair(&[one], &[other]) == [Some(0)]
     }
 
-    /// Matches members by their peer URLs. For each entry of `ours`, returns the index of its unique match in `theirs`, if any. No index
-    /// occurs twice.
+    /// Matches members by their peer URLs. For each entry of `ours`, returns the index of its unique match in
+    /// `theirs`, if any. No index occurs twice.
     pub(crate) fn pair(
         self,
         ours: &[impl AsRef<[String]>],

@@ -40,8 +40,8 @@ pub(super) fn protocol(flags: &Flags, given: &[Given]) -> Result<Protocol, Confi
         .map_err(|reason| broken_rule(given, culprit, format!("--{culprit}: {reason}")))
 }
 
-/// The TLS settings for clients; `None` if no client listener uses TLS. `metrics` and `status` are the listeners for metrics and for the
-/// status page.
+/// The TLS settings for clients; `None` if no client listener uses TLS. `metrics` and `status` are the
+/// listeners for metrics and for the status page.
 ///
 /// # Errors
 /// [`ConfigError::Invalid`] if a listener lacks a certificate, or two flags conflict.
@@ -109,7 +109,8 @@ pub(super) fn for_clients(
     port_flags.settings(protocol(flags, given)?, own, given, notices).map(Some)
 }
 
-/// Validates `--listen-status-urls`. The status page shows key names, so it must not bypass the client port's certificates.
+/// Validates `--listen-status-urls`. The status page shows key names, so it must not bypass the client port's
+/// certificates.
 fn check_status(
     flags: &Flags,
     given: &[Given],
@@ -141,13 +142,14 @@ fn check_status(
     Ok(())
 }
 
-/// TLS between members; `None` if this member has no peer certificate. `others` are the peer URLs of all members.
+/// TLS between members; `None` if this member has no peer certificate. `others` are the peer URLs of all
+/// members.
 ///
 /// A member with `http` URLs uses its certificate too: a peer's URL may change to `https` while it runs.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`] if a required certificate is missing, or two flags conflict; [`ConfigError::Unsupported`] if a restriction
-/// cannot be enforced.
+/// [`ConfigError::Invalid`] if a required certificate is missing, or two flags conflict;
+/// [`ConfigError::Unsupported`] if a restriction cannot be enforced.
 pub(super) fn for_peers<'a>(
     flags: &Flags,
     given: &[Given],
@@ -253,7 +255,8 @@ fn warn_of_clear<'a>(
     }
 }
 
-/// Warns if a certificate restriction is set although a listener accepts plaintext, which bypasses it. `restrictions` are the flag names.
+/// Warns if a certificate restriction is set although a listener accepts plaintext, which bypasses it.
+/// `restrictions` are the flag names.
 fn warn_of_unenforced<'a>(
     listeners: impl IntoIterator<Item = &'a ListenUrl>,
     restrictions: [&str; 4],
@@ -287,7 +290,8 @@ struct PortFlags<'a> {
 }
 
 impl PortFlags<'_> {
-    /// Builds the port's TLS settings. Uses `own` as the certificate if the flags name no certificate and key files.
+    /// Builds the port's TLS settings. Uses `own` as the certificate if the flags name no certificate and key
+    /// files.
     fn settings(
         &self,
         protocol: Protocol,

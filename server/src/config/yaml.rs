@@ -1,7 +1,8 @@
 //! Parses the YAML configuration file into an untyped tree, as etcd's YAML library does.
 //!
-//! The file must be UTF-8, or UTF-16 with a byte order mark. Only the first document counts. Keys may repeat and `<<` merges
-//! mappings; the last value of a key wins. Tags are ignored. The module `file` interprets the keys.
+//! The file must be UTF-8, or UTF-16 with a byte order mark. Only the first document counts. Keys may repeat
+//! and `<<` merges mappings; the last value of a key wins. Tags are ignored. The module `file` interprets the
+//! keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -60,7 +61,8 @@ pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Node, Confi
     Ok(first.unwrap_or(Node::Null))
 }
 
-/// Applies YAML's `<<` merges to a mapping's entries, and keeps one value per key. Appends duplicate keys to `repeated`.
+/// Applies YAML's `<<` merges to a mapping's entries, and keeps one value per key. Appends duplicate keys to
+/// `repeated`.
 pub(super) fn resolve(entries: &[(String, Node)], repeated: &mut Vec<String>) -> Vec<(String, Node)> {
     let mut resolved = BTreeMap::new();
     merge(entries, None, &mut resolved, repeated);
@@ -69,8 +71,8 @@ pub(super) fn resolve(entries: &[(String, Node)], repeated: &mut Vec<String>) ->
     resolved.into_iter().map(|(key, (_, value))| (key.clone(), value.clone())).collect()
 }
 
-/// Adds `entries` to `resolved`, each with its position in the mapping. Entries from a YAML merge get `merged_at`, the position of the
-/// outermost `<<`.
+/// Adds `entries` to `resolved`, each with its position in the mapping. Entries from a YAML merge get
+/// `merged_at`, the position of the outermost `<<`.
 fn merge<'a>(
     entries: &'a [(String, Node)],
     merged_at: Option<usize>,
@@ -100,7 +102,8 @@ fn merge<'a>(
     }
 }
 
-/// A hint about the first copy-and-paste artifact in `text`, such as a no-break space, that a parser's message would not reveal.
+/// A hint about the first copy-and-paste artifact in `text`, such as a no-break space, that a parser's
+/// message would not reveal.
 #[must_use]
 pub fn pasted_text_hint(text: &str) -> Option<String> {
     text.lines().zip(1..).find_map(|(line, number)| {

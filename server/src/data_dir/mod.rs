@@ -22,8 +22,8 @@ const MANIFEST_POINTER: &str = "CURRENT";
 const IDENTITY: &str = "IDENTITY";
 /// The file that a running member locks.
 const LOCK: &str = "LOCK";
-/// Marks a directory into which a tool is writing a store, until the store has its identity. A partial store may otherwise look like an
-/// unused directory.
+/// Marks a directory into which a tool is writing a store, until the store has its identity. A partial store
+/// may otherwise look like an unused directory.
 const UNFINISHED: &str = "UNFINISHED";
 /// Marks a store that is being copied from a peer.
 pub(crate) const JOINING: &str = "JOINING";
@@ -35,16 +35,19 @@ pub(crate) const MIGRATING: &str = "MIGRATING";
 pub(crate) const UNPACKING: &str = "UNPACKING";
 /// Records which state of etcd's database `--import-etcd-data` imported.
 pub(crate) const ETCD_SOURCE: &str = "ETCD-SOURCE";
-/// The file with the raft vote of a member that switches from etcd in place. It must outlive an interrupted import, so [`clear`] leaves it.
+/// The file with the raft vote of a member that switches from etcd in place. It must outlive an interrupted
+/// import, so [`clear`] leaves it.
 pub(crate) const ETCD_VOTE: &str = "ETCD-VOTE";
 /// The subdirectory of etcd's data directory into which `--import-etcd-data` writes the store.
 pub(crate) const IMPORTED_STORE: &str = "keelson-store";
-/// The subdirectory with the checkpoint of a running backup. One that a killed process left is removed at the next start.
+/// The subdirectory with the checkpoint of a running backup. One that a killed process left is removed at the
+/// next start.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 /// Files that an interrupted first start may leave.
 const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", JOINING, "MANIFEST-", "LOG-END"];
 
-/// One message for each kind of file outside the live store that may still contain deleted values, with the remedy.
+/// One message for each kind of file outside the live store that may still contain deleted values, with the
+/// remedy.
 pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
     let has_backup = data_dir.join(CHECKPOINT).exists();
     let has_etcd = data_dir.ends_with(IMPORTED_STORE) && data_dir.with_file_name("member").exists();
@@ -85,7 +88,8 @@ fn is_ours(name: &str) -> bool {
 /// Rejects a directory that holds another program's data.
 ///
 /// # Errors
-/// [`ServeError::Config`] naming the directory and its contents; [`ServeError::DataDir`] if it cannot be read.
+/// [`ServeError::Config`] naming the directory and its contents; [`ServeError::DataDir`] if it cannot be
+/// read.
 pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
@@ -167,7 +171,8 @@ fn strangers(names: &[String]) -> Option<String> {
     })
 }
 
-/// Waits until no other process holds the directory's lock. Ignores other errors, which [`take_existing`] reports.
+/// Waits until no other process holds the directory's lock. Ignores other errors, which [`take_existing`]
+/// reports.
 #[allow(clippy::disallowed_methods, reason = "a simulation has no other processes")]
 pub(crate) async fn released(path: &Path) {
     let Ok(lock) = std::fs::File::open(path.join(LOCK)) else { return };
@@ -203,8 +208,9 @@ pub(crate) fn make(path: &Path) -> Result<DirDisk, ServeError> {
     DirDisk::open(path).map_err(ServeError::Open)
 }
 
-/// Creates and locks a directory for a store that a tool writes, and marks it as unfinished until [`finish_new`]. Removes the remains of an
-/// earlier unfinished store. Apart from those, the directory must have none of Keelson's files, except the lock file of a rejected start.
+/// Creates and locks a directory for a store that a tool writes, and marks it as unfinished until
+/// [`finish_new`]. Removes the remains of an earlier unfinished store. Apart from those, the directory must
+/// have none of Keelson's files, except the lock file of a rejected start.
 ///
 /// # Errors
 /// [`ServeError::Config`] if the directory is in use; else as [`make`].
@@ -231,7 +237,8 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
     Ok(disk)
 }
 
-/// Removes the `UNFINISHED` marker that [`make_new`] created. Call it once the store's identity file is written.
+/// Removes the `UNFINISHED` marker that [`make_new`] created. Call it once the store's identity file is
+/// written.
 pub(crate) fn finish_new(disk: &DirDisk) -> std::io::Result<()> {
     disk.remove(UNFINISHED)?;
     disk.sync_dir()
@@ -245,8 +252,8 @@ pub(crate) fn finish_interrupted(path: &Path, disk: &DirDisk) -> Result<(), Serv
     Ok(())
 }
 
-/// Removes Keelson's files from a directory that had none before. The `UNFINISHED` mark is removed last, since without it the remaining
-/// files may look like an interrupted first start.
+/// Removes Keelson's files from a directory that had none before. The `UNFINISHED` mark is removed last,
+/// since without it the remaining files may look like an interrupted first start.
 pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
@@ -261,8 +268,8 @@ pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Removes a backup's checkpoint directory, if it exists. If `path` is not a directory or has foreign files, logs a warning and removes
-/// nothing.
+/// Removes a backup's checkpoint directory, if it exists. If `path` is not a directory or has foreign files,
+/// logs a warning and removes nothing.
 pub(crate) fn remove_checkpoint(path: &Path) {
     let is_generated = |entry: &std::fs::DirEntry| {
         entry.file_name().to_str().is_some_and(|name| name == LOCK || engine::is_store_file(name))

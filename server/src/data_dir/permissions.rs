@@ -2,7 +2,8 @@
 
 use engine::disk::{DirDisk, PermissionWarning};
 
-/// The files of a member's data directory other than the engine's. Small files are replaced through `NAME.new`.
+/// The files of a member's data directory other than the engine's. Small files are replaced through
+/// `NAME.new`.
 const MEMBER_FILES: [&str; 13] = [
     "IDENTITY",
     "PEERS",
@@ -27,7 +28,8 @@ pub(crate) fn restrict_for_server(disk: DirDisk) -> DirDisk {
     disk
 }
 
-/// Makes the data directory that a subcommand writes accessible to its owner only. Subcommands have no log, so warnings go to stderr.
+/// Makes the data directory that a subcommand writes accessible to its owner only. Subcommands have no log,
+/// so warnings go to stderr.
 pub(super) fn restrict_for_command(disk: DirDisk) -> DirDisk {
     for warning in restrict(&disk) {
         eprintln!("keelson: warning: {warning}");

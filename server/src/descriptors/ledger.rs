@@ -21,9 +21,11 @@ use std::time::Duration;
 
 use super::process::Usage;
 
-/// Number of file descriptors that client connections may never use, as in etcd. Capped at half of the process's limit.
+/// Number of file descriptors that client connections may never use, as in etcd. Capped at half of the
+/// process's limit.
 const NOT_FOR_CLIENTS: usize = 150;
-/// Maximum number of connections of each class in [`DISPLACEABLE`]. It bounds the work of choosing one to close.
+/// Maximum number of connections of each class in [`DISPLACEABLE`]. It bounds the work of choosing one to
+/// close.
 const DISPLACEABLE_MAX: usize = 1024;
 const DISPLACEABLE: [Class; 2] = [Class::Unidentified, Class::Metrics];
 
@@ -103,7 +105,8 @@ impl<C: Staged> Ledger<C> {
         Verdict::Admitted { id: self.last_id, displaced }
     }
 
-    /// Moves connection `id` to the class `Peer`. Returns the connections that must be closed to stay within the limit.
+    /// Moves connection `id` to the class `Peer`. Returns the connections that must be closed to stay within
+    /// the limit.
     pub(super) fn promote(&mut self, id: u64) -> Vec<C> {
         if let Some(entry) = self.remove(id) {
             self.open[Class::Peer as usize].insert(id, entry);
@@ -115,14 +118,16 @@ impl<C: Staged> Ledger<C> {
         self.open.iter_mut().find_map(|open| open.remove(&id))
     }
 
-    /// Records a new measurement of the descriptor limit and usage. Returns the connections that must be closed to stay within the limit.
+    /// Records a new measurement of the descriptor limit and usage. Returns the connections that must be
+    /// closed to stay within the limit.
     pub(super) fn update(&mut self, Usage { limit, open }: Usage) -> Vec<C> {
         self.limit = limit;
         self.files = open.map_or(limit / 2, |open| open.saturating_sub(self.counts().iter().sum()));
         self.shed()
     }
 
-    /// The interval at which the open descriptors are counted. Assumes that storage opens less than one file per millisecond.
+    /// The interval at which the open descriptors are counted. Assumes that storage opens less than one file
+    /// per millisecond.
     pub(super) fn count_interval(&self) -> Duration {
         Duration::from_millis(self.limit.saturating_sub(self.committed()).clamp(20, 60_000) as u64)
     }
@@ -148,8 +153,8 @@ impl<C: Staged> Ledger<C> {
         (self.limit / 8).clamp(16, 1024)
     }
 
-    /// The number of descriptors reserved for each class other than peers. It shrinks when storage nears the limit, but
-    /// never to 0, so that an operator can always connect.
+    /// The number of descriptors reserved for each class other than peers. It shrinks when storage nears the
+    /// limit, but never to 0, so that an operator can always connect.
     fn reserve(&self) -> usize {
         (self.limit / 32).clamp(8, 256).min(self.limit.saturating_sub(self.files) / 8).max(1)
     }
@@ -185,8 +190,9 @@ impl<C: Staged> Ledger<C> {
         closed
     }
 
-    /// Evicts a connection of `class` from the host with the most connections, choosing the one at the earliest `Stage`. The newer half of
-    /// that host's connections is spared, since they have had no time to advance.
+    /// Evicts a connection of `class` from the host with the most connections, choosing the one at the
+    /// earliest `Stage`. The newer half of that host's connections is spared, since they have had no time to
+    /// advance.
     fn displace(&mut self, class: Class) -> Option<C> {
         let hosts = self.hosts(class);
         let most = *hosts.values().max()?;

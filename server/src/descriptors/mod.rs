@@ -1,5 +1,5 @@
-//! Shares the process's file descriptor limit among storage and the connections of all ports. Storage has priority, then peers, then
-//! all other connections.
+//! Shares the process's file descriptor limit among storage and the connections of all ports. Storage has
+//! priority, then peers, then all other connections.
 //!
 //! Storage and outgoing connections open descriptors without reserving them here. Instead, a task counts the
 //! open descriptors periodically, and more often as free ones get scarce. Accepted connections may use the
@@ -60,8 +60,8 @@ impl Budget {
         budget
     }
 
-    /// Records that the store is open. Until then, each connection class may use only its reserved descriptors, because a store opens all
-    /// its files at once.
+    /// Records that the store is open. Until then, each connection class may use only its reserved
+    /// descriptors, because a store opens all its files at once.
     pub(crate) fn store_opened(&self) {
         self.ledger.lock().has_store = true;
         self.recount();

@@ -23,7 +23,8 @@ use crate::values::url::Url;
 pub struct Records {
     /// The domain of the records.
     pub domain: String,
-    /// A suffix for the service name, which follows `etcd-server` or `etcd-server-ssl` after a dash; empty for none.
+    /// A suffix for the service name, which follows `etcd-server` or `etcd-server-ssl` after a dash; empty
+    /// for none.
     pub service: String,
 }
 

@@ -48,7 +48,8 @@ pub enum ServeError {
     Storage(#[from] engine::Error),
 }
 
-/// Advice to append to the error of a corrupt store. Empty for other engine errors, whose messages already include advice.
+/// Advice to append to the error of a corrupt store. Empty for other engine errors, whose messages already
+/// include advice.
 fn remedy(error: &engine::Error) -> &'static str {
     match error {
         engine::Error::Corrupt { .. } => {

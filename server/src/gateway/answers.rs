@@ -81,8 +81,8 @@ impl Writer {
         Writer { kind, readers }
     }
 
-    /// Appends a message to `text`. A long one is converted on the thread for long reads, so that it does not delay the shard's other
-    /// clients.
+    /// Appends a message to `text`. A long one is converted on the thread for long reads, so that it does not
+    /// delay the shard's other clients.
     async fn write(&self, message: Bytes, text: &mut Vec<u8>) -> Result<(), Status> {
         if message.len() <= SHORT_BYTES {
             return json::write(&self.kind, message, text);
@@ -159,7 +159,8 @@ pub(super) async fn streamed(messages: Messages, writer: Writer) -> Response {
     response
 }
 
-/// Converts each message to a JSON line, and an error to a final line. Yields each line with its gRPC status code.
+/// Converts each message to a JSON line, and an error to a final line. Yields each line with its gRPC status
+/// code.
 pub(super) fn lines(messages: Messages, writer: Writer) -> impl Stream<Item = (Code, Bytes)> + Send {
     stream::unfold((messages, writer), async |(mut messages, writer)| {
         let mut line = br#"{"result":"#.to_vec();

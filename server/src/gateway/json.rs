@@ -29,9 +29,11 @@ static POOL: LazyLock<DescriptorPool> =
 const READING: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
 const WRITING: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
 
-/// Maximum JSON nesting depth of a message. Each nested transaction adds three levels: list, `RequestOp`, request.
+/// Maximum JSON nesting depth of a message. Each nested transaction adds three levels: list, `RequestOp`,
+/// request.
 const DEPTH_MAX: usize = 3 * (TXN_DEPTH_MAX + 1);
-/// Number of JSON nesting levels after which parsing continues with a new parser, since serde_json stops at 128.
+/// Number of JSON nesting levels after which parsing continues with a new parser, since serde_json stops
+/// at 128.
 const PARSER_DEPTH: usize = 100;
 
 /// The protobuf descriptor of a method.
@@ -67,7 +69,8 @@ pub(super) fn read(kind: &MessageDescriptor, value: &[u8]) -> Result<Vec<u8>, St
     Ok(encode(message))
 }
 
-/// Encodes a message bottom-up. prost would recompute the length of a nested message once for every enclosing message.
+/// Encodes a message bottom-up. prost would recompute the length of a nested message once for every enclosing
+/// message.
 fn encode(mut message: DynamicMessage) -> Vec<u8> {
     let mut encoded = Vec::new();
     for field in message.descriptor().fields().filter(has_messages) {
@@ -110,8 +113,9 @@ fn has_messages(field: &FieldDescriptor) -> bool {
     matches!(field.kind(), Kind::Message(_)) && !field.is_map()
 }
 
-/// Deserializes the JSON value of a protobuf field of type `kind`, single or repeated. Applies the protobuf JSON rules that the libraries
-/// omit: no field may occur twice, under either of its names, and a quoted number may use any JSON number syntax.
+/// Deserializes the JSON value of a protobuf field of type `kind`, single or repeated. Applies the protobuf
+/// JSON rules that the libraries omit: no field may occur twice, under either of its names, and a quoted
+/// number may use any JSON number syntax.
 struct Fitting<'a> {
     kind: &'a Kind,
     /// The value's JSON nesting depth.

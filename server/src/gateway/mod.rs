@@ -38,7 +38,8 @@ use crate::runtime::executor::Executor;
 
 /// The prefix of HTTP headers that become gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
-/// Marks a call as made by a gateway, so that the connection's certificate is not taken as the caller's identity.
+/// Marks a call as made by a gateway, so that the connection's certificate is not taken as the caller's
+/// identity.
 const ACCEPT: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// The call's timeout.
@@ -47,18 +48,19 @@ const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Length of a gRPC message prefix: the compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
-/// Makes in-process gRPC calls. The connection's server puts it into the extensions of each request. The connection counts as open while
-/// any clone exists.
+/// Makes in-process gRPC calls. The connection's server puts it into the extensions of each request. The
+/// connection counts as open while any clone exists.
 #[derive(Clone)]
 pub(crate) struct Calls {
     /// Largest request message, bytes.
     pub(crate) message_bytes_max: usize,
-    /// Creates the handle that charges a request's bytes to the memory budget. Returns `None` if there is no budget.
+    /// Creates the handle that charges a request's bytes to the memory budget. Returns `None` if there is no
+    /// budget.
     pub(crate) charge: Arc<dyn Fn() -> Option<raft::MemoryCharge> + Send + Sync>,
     /// Runs the conversion of long messages to JSON.
     pub(crate) readers: Readers,
-    /// Whether the client would authenticate by its certificate's common name. Gateway calls do not carry that name, so the request is
-    /// rejected.
+    /// Whether the client would authenticate by its certificate's common name. Gateway calls do not carry
+    /// that name, so the request is rejected.
     pub(crate) loses_name: bool,
     /// Runs the tasks that make calls.
     pub(crate) executor: Executor,

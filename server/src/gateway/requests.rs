@@ -37,8 +37,8 @@ impl Values {
         Values { pieces, kind, bytes_max, come: BytesMut::new(), may_be_whole: false }
     }
 
-    /// Reads and converts the first message of the body. Its JSON text is charged to the memory budget through `charge` until it is
-    /// converted.
+    /// Reads and converts the first message of the body. Its JSON text is charged to the memory budget
+    /// through `charge` until it is converted.
     pub(super) async fn into_first(
         mut self,
         charge: Option<impl FnMut(usize) -> raft::Result<()> + Send + 'static>,

@@ -13,7 +13,8 @@ use super::requests::Values;
 use super::routes::Route;
 use super::{Calls, Piece, call};
 
-/// A web page cannot set WebSocket headers, so it sends its token as two subprotocols: this name, then the token.
+/// A web page cannot set WebSocket headers, so it sends its token as two subprotocols: this name, then the
+/// token.
 const BEARER: &str = "Bearer";
 
 /// Upgrades the connection to a WebSocket, and serves the call on it.
@@ -40,8 +41,8 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_str(&format!("{BEARER} {token}")).ok()
 }
 
-/// Relays messages between a WebSocket and a gRPC call, until the call ends or the client closes the socket. Holds `calls` meanwhile, so
-/// the connection still counts as open.
+/// Relays messages between a WebSocket and a gRPC call, until the call ends or the client closes the socket.
+/// Holds `calls` meanwhile, so the connection still counts as open.
 async fn talk(socket: WebSocket, route: &'static Route, calls: Calls, metadata: HeaderMap) {
     let (mut answers, mut requests) = socket.split();
     let (ask, asked) = mpsc::channel::<Piece>(1);

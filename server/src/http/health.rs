@@ -20,8 +20,8 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
 enum Check {
     DataCorruption,
     SerializableRead,
-    /// The serializable read for liveness. It also passes while the member waits for its first leader, or for a leader to confirm its log,
-    /// since a restart would not help.
+    /// The serializable read for liveness. It also passes while the member waits for its first leader, or for
+    /// a leader to confirm its log, since a restart would not help.
     Alive,
     LinearizableRead,
     NonLearner,
@@ -72,7 +72,8 @@ impl Check {
     }
 }
 
-/// Fails with the reason if the member currently rejects all reads of this kind, serializable or linearizable.
+/// Fails with the reason if the member currently rejects all reads of this kind, serializable or
+/// linearizable.
 fn available(view: &View, serializable: bool) -> Result<(), String> {
     let checked = if serializable { view.store.check_recovered() } else { view.store.check_available() };
     checked.map_err(|error| crate::protocol::error::answer(&error).1.into_owned())?;

@@ -70,8 +70,8 @@ pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
     router.layer(axum::middleware::from_fn_with_state(access, access::control))
 }
 
-/// Passes a request to the JSON gateway. Rejects it if the client would authenticate by its certificate's common name, which gateway calls
-/// do not carry.
+/// Passes a request to the JSON gateway. Rejects it if the client would authenticate by its certificate's
+/// common name, which gateway calls do not carry.
 async fn to_gateway(request: axum::extract::Request) -> Response {
     if request.extensions().get::<gateway::Calls>().is_some_and(|calls| calls.loses_name) {
         return error(
@@ -138,7 +138,8 @@ async fn probing() -> String {
     format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", crate::logging::time_text(crate::util::clock::since_epoch()))
 }
 
-/// Responds with 404, or, as in Go, redirects a path with repeated slashes. Those come from endpoints configured with a trailing slash.
+/// Responds with 404, or, as in Go, redirects a path with repeated slashes. Those come from endpoints
+/// configured with a trailing slash.
 async fn not_found(uri: Uri) -> Response {
     // A browser would read a backslash as a slash, and what follows as a host.
     if !uri.path().contains("//") || uri.path().contains('\\') {

@@ -1,5 +1,6 @@
-//! Serves `/debug/vars` with the variables that etcd publishes there: the file descriptor limit and the raft status. Go's
-//! `memstats` has no counterpart, and `cmdline` is left out because a command line can hold passwords and this page needs no login.
+//! Serves `/debug/vars` with the variables that etcd publishes there: the file descriptor limit and the raft
+//! status. Go's `memstats` has no counterpart, and `cmdline` is left out because a command line can hold
+//! passwords and this page needs no login.
 
 use axum::extract::State;
 use axum::http::{HeaderValue, Method, header};

@@ -1,7 +1,8 @@
 //! Writes log lines to the systemd journal over its native protocol, one datagram for each line.
 //!
-//! LAYOUT of a datagram: `PRIORITY=n\n`, `SYSLOG_IDENTIFIER=keelson\n`, then `MESSAGE\n`, the length of the line as a
-//! little-endian u64, the line and `\n`. With the length in front, no text in a line can become a field of its own.
+//! LAYOUT of a datagram: `PRIORITY=n\n`, `SYSLOG_IDENTIFIER=keelson\n`, then `MESSAGE\n`, the length of the
+//! line as a little-endian u64, the line and `\n`. With the length in front, no text in a line can become a
+//! field of its own.
 //!
 //! A line that the journal does not accept goes to a fallback output, as in etcd.
 

@@ -63,7 +63,8 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Queues a line if there is room. `line` gets the number of lines that were dropped before it, and runs without the lock.
+    /// Queues a line if there is room. `line` gets the number of lines that were dropped before it, and runs
+    /// without the lock.
     pub(super) fn push(&self, priority: Priority, line: impl FnOnce(u64) -> String) {
         let mut state = self.state.lock();
         if state.bytes >= priority.queued_bytes_max() {
@@ -84,7 +85,8 @@ impl Queue {
             .timed_out()
     }
 
-    /// Flushes before an exit. If the output is too slow, drops all but the last two lines, which give the reason, and flushes those.
+    /// Flushes before an exit. If the output is too slow, drops all but the last two lines, which give the
+    /// reason, and flushes those.
     pub(super) fn finish(&self) {
         if self.flush() {
             return;

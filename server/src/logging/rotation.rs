@@ -254,7 +254,8 @@ impl Backups {
     }
 }
 
-/// Replaces a file by its compressed copy. An existing copy is from an interrupted attempt, and is overwritten.
+/// Replaces a file by its compressed copy. An existing copy is from an interrupted attempt, and is
+/// overwritten.
 fn compress(path: &Path) -> io::Result<()> {
     let mut copy = path.as_os_str().to_owned();
     copy.push(COMPRESSED);

@@ -15,7 +15,8 @@ pub(crate) fn descriptions(table: &Table) -> Vec<Desc> {
     table.iter().map(describe).collect()
 }
 
-/// Builds the metric families in `table`. `value` looks up a family's value by name; a family without a value is omitted.
+/// Builds the metric families in `table`. `value` looks up a family's value by name; a family without a value
+/// is omitted.
 pub(crate) fn families(table: &Table, value: impl Fn(&'static str) -> Option<f64>) -> Vec<MetricFamily> {
     let mut families = Vec::with_capacity(table.len());
     for &(name, kind, help) in table {
@@ -59,7 +60,8 @@ pub(crate) fn labelled<const N: usize>(labels: [(&str, String); N]) -> Metric {
     metric
 }
 
-/// Builds a gauge family with one series of value 1 per item of `children`. Each item holds the values for `labels`.
+/// Builds a gauge family with one series of value 1 per item of `children`. Each item holds the values for
+/// `labels`.
 pub(crate) fn ones<const N: usize>(
     name: &str,
     help: &str,
@@ -80,7 +82,8 @@ pub(crate) fn ones<const N: usize>(
     family
 }
 
-/// A metric family's name, type and help text, and a function that builds its series for one item, such as a class or a quota.
+/// A metric family's name, type and help text, and a function that builds its series for one item, such as a
+/// class or a quota.
 pub(super) type Family<T> = (&'static str, MetricType, &'static str, fn(&T) -> Vec<Metric>);
 
 /// Descriptions of `table` for the registry.
@@ -88,7 +91,8 @@ pub(super) fn described<T>(table: &[Family<T>]) -> Vec<Desc> {
     descriptions(&table.iter().map(|&(name, kind, help, _)| (name, kind, help)).collect::<Vec<_>>())
 }
 
-/// Builds the metric families in `table`, each with the series of all `items`. The registry omits a family without series.
+/// Builds the metric families in `table`, each with the series of all `items`. The registry omits a family
+/// without series.
 pub(super) fn filled<T>(table: &[Family<T>], items: &[T]) -> Vec<MetricFamily> {
     let fill = |&(name, kind, help, series): &Family<T>| {
         let mut family = family(name, kind, help);

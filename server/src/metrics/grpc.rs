@@ -249,7 +249,8 @@ impl GrpcMetrics {
         self.methods[method as usize].outcomes.last()
     }
 
-    /// The counter of messages received by `method`. For streaming requests, where [`Method::has_one_request`] is false.
+    /// The counter of messages received by `method`. For streaming requests, where
+    /// [`Method::has_one_request`] is false.
     #[must_use]
     pub fn received(&self, method: Method) -> IntCounter {
         self.methods[method as usize].received.clone()
@@ -388,7 +389,8 @@ impl Families {
 #[derive(Debug)]
 pub struct Handling {
     counters: Arc<MethodCounters>,
-    /// The code to record on drop. It defaults to `Canceled`, since tonic drops the calls that clients abandon.
+    /// The code to record on drop. It defaults to `Canceled`, since tonic drops the calls that clients
+    /// abandon.
     code: Code,
     began: Instant,
 }

@@ -93,7 +93,8 @@ struct Process {
 }
 
 impl Process {
-    /// Field `n` of `/proc/self/stat`, numbered as in proc(5). Parsing starts after the process name, which may contain any character.
+    /// Field `n` of `/proc/self/stat`, numbered as in proc(5). Parsing starts after the process name, which
+    /// may contain any character.
     fn stat<T: FromStr>(&self, n: usize) -> Option<T> {
         let (_, fields) = self.stat.rsplit_once(')')?;
         fields.split_whitespace().nth(n - 3)?.parse().ok()
@@ -124,7 +125,8 @@ impl Process {
         }
     }
 
-    /// The `IpExt` counter `name`. One line has the names, and the next has the values. It covers the whole network namespace, as in etcd.
+    /// The `IpExt` counter `name`. One line has the names, and the next has the values. It covers the whole
+    /// network namespace, as in etcd.
     fn network_bytes(&self, name: &str) -> Option<f64> {
         let mut lines = self.network.lines().filter_map(|line| line.strip_prefix("IpExt:"));
         let (names, values) = (lines.next()?, lines.next()?);

@@ -1,8 +1,8 @@
-//! Exports metrics of the size and load of raft groups and key ranges, and of the range reconciler's actions. A member exports
-//! those of its own replica set.
+//! Exports metrics of the size and load of raft groups and key ranges, and of the range reconciler's actions.
+//! A member exports those of its own replica set.
 //!
-//! Metrics are served without authentication, and a range's first key may be a user's key. So single ranges are exported only with
-//! `--metrics=extensive`, and only the [`TOP`] largest and the [`TOP`] busiest.
+//! Metrics are served without authentication, and a range's first key may be a user's key. So single ranges
+//! are exported only with `--metrics=extensive`, and only the [`TOP`] largest and the [`TOP`] busiest.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

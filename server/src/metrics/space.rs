@@ -1,7 +1,7 @@
 //! Exports the number of keys and bytes of each Kubernetes resource as metrics, measured as by `keelson du`.
 //!
-//! A scrape never waits: it gets the last result, and starts the next measurement unless there was one within [`PAUSE`]. A member that
-//! nobody scrapes measures nothing.
+//! A scrape never waits: it gets the last result, and starts the next measurement unless there was one within
+//! [`PAUSE`]. A member that nobody scrapes measures nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,8 @@ impl SpaceCollector {
         SpaceCollector { rows: Arc::default(), scraped: Arc::default(), descriptions: described(TABLE) }
     }
 
-    /// Measures space usage whenever a scrape triggers it, and never returns. A failure clears the series, and the next scrape retries.
+    /// Measures space usage whenever a scrape triggers it, and never returns. A failure clears the series,
+    /// and the next scrape retries.
     pub(crate) async fn run<F: Future<Output = raft::Result<Usage>>>(
         self,
         measure: impl Fn(UsageQuery) -> F,
@@ -106,8 +107,8 @@ fn rows(usage: &Usage) -> Vec<Row> {
     rows.into_iter().chain([(OTHER.to_owned(), other)]).collect()
 }
 
-/// The label for a resource: its name as in kubectl. Returns `None` for a name that Kubernetes would not write, so that the unauthenticated
-/// `/metrics` does not reveal other key names.
+/// The label for a resource: its name as in kubectl. Returns `None` for a name that Kubernetes would not
+/// write, so that the unauthenticated `/metrics` does not reveal other key names.
 fn label(path: &[u8]) -> Option<String> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
     String::from_utf8(Resource { path }.name())

@@ -11,8 +11,8 @@ use crate::config::FeatureGates;
 const G: MetricType = MetricType::GAUGE;
 const C: MetricType = MetricType::COUNTER;
 
-/// The metric family for keys removed by compaction. Like `PENDING_EVENTS`, it is not in `TABLE`, since it has no field in the store's
-/// [`Metrics`].
+/// The metric family for keys removed by compaction. Like `PENDING_EVENTS`, it is not in `TABLE`, since it
+/// has no field in the store's [`Metrics`].
 const COMPACTED_KEYS: &Table = &[(
     "etcd_debugging_mvcc_db_compaction_keys_total",
     C,
@@ -189,8 +189,9 @@ fn value(name: &str, status: &Status, metrics: &Metrics, member: u64, facts: Fac
     }
 }
 
-/// Bytes in use, as `Status` and the metrics report them. The first 4 KiB count as in use for the store's own state, so that the result is
-/// never 0, as in etcd: the JSON gateway omits a field that is 0, and defragmentation tools divide by this value.
+/// Bytes in use, as `Status` and the metrics report them. The first 4 KiB count as in use for the store's own
+/// state, so that the result is never 0, as in etcd: the JSON gateway omits a field that is 0, and
+/// defragmentation tools divide by this value.
 pub(crate) fn size_in_use(status: &raft::request::Status) -> i64 {
     status.db_size_in_use.max(status.db_size.min(4096))
 }

@@ -32,8 +32,8 @@ pub(crate) async fn tcp_from(source: Option<IpAddr>, host: &str, port: u16) -> i
     Ok(stream)
 }
 
-/// Races the connection attempts in `ways`, and returns the first success. Each attempt starts when an earlier one fails, or after a delay,
-/// since a network that is down drops packets without an error.
+/// Races the connection attempts in `ways`, and returns the first success. Each attempt starts when an
+/// earlier one fails, or after a delay, since a network that is down drops packets without an error.
 pub(crate) async fn first<T>(
     ways: impl Iterator<Item = impl Future<Output = io::Result<T>>>,
 ) -> io::Result<T> {

@@ -25,8 +25,9 @@ pub(crate) async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAdd
     detached(move || Ok((host, port).to_socket_addrs()?.collect())).await
 }
 
-/// Whether any name of `address` satisfies `is_wanted`. The system's reverse lookup returns only one, but a pod has a name for each of its
-/// Services, and a host has aliases. As in Go, DNS is queried only for an address that the hosts file lacks.
+/// Whether any name of `address` satisfies `is_wanted`. The system's reverse lookup returns only one, but a
+/// pod has a name for each of its Services, and a host has aliases. As in Go, DNS is queried only for an
+/// address that the hosts file lacks.
 pub(crate) async fn has_name(address: IpAddr, is_wanted: impl Fn(&str) -> bool) -> bool {
     let is_wanted = |name: &str| is_wanted(name.trim_end_matches('.'));
     let first = detached(move || Ok(dns_lookup::lookup_addr(&address)?)).await;

@@ -28,8 +28,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The source address of outgoing peer connections. Set by the binary, which runs one member.
 static SOURCE: OnceLock<IpAddr> = OnceLock::new();
 
-/// Implements the feature gate `SetMemberLocalAddr`: binds outgoing peer connections to the first advertised IP address that is not
-/// loopback.
+/// Implements the feature gate `SetMemberLocalAddr`: binds outgoing peer connections to the first advertised
+/// IP address that is not loopback.
 pub(crate) fn set_source(advertised: &[String]) {
     let Some(address) = source_among(advertised) else {
         return tracing::warn!(

@@ -38,14 +38,16 @@ use crate::tls::Tls;
 pub(crate) const PATH: &str = "/keelson/raft";
 /// The protocol name in the `Upgrade` header.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("keelson-raft");
-/// The timeout for DNS, connecting and the TLS handshake of a one-off request to a peer. Raft's connections have their own deadline.
+/// The timeout for DNS, connecting and the TLS handshake of a one-off request to a peer. Raft's connections
+/// have their own deadline.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a peer's response to `/members`, measured from when the connection is up; as in etcd.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a member that bootstraps a new cluster waits for its peers' member lists; as in etcd. The peers need not be running yet, and
-/// the peer handshake repeats the checks.
+/// How long a member that bootstraps a new cluster waits for its peers' member lists; as in etcd. The peers
+/// need not be running yet, and the peer handshake repeats the checks.
 const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a joining member retries. A peer that lags or has just restarted reports the members from before the addition.
+/// How long a joining member retries. A peer that lags or has just restarted reports the members from before
+/// the addition.
 const JOIN_RETRY_TIME: Duration = Duration::from_secs(3);
 const JOIN_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Advice for when a proxy in front of a peer blocks the upgrade.
@@ -150,7 +152,8 @@ async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connec
     }
 }
 
-/// Connects to the peer at `url` and sends one request. `timeout` runs from when the connection is up until the response is read.
+/// Connects to the peer at `url` and sends one request. `timeout` runs from when the connection is up until
+/// the response is read.
 ///
 /// # Errors
 /// If the request fails or times out, or the response body exceeds `bytes_max`.
@@ -239,8 +242,9 @@ struct Told {
     members: Vec<Shown>,
 }
 
-/// Checks with the other members whether a member without data may start as configured. Returns its IDs and initial cluster configuration,
-/// which a joining member takes from its peers. A joining member retries for [`JOIN_RETRY_TIME`].
+/// Checks with the other members whether a member without data may start as configured. Returns its IDs and
+/// initial cluster configuration, which a joining member takes from its peers. A joining member retries for
+/// [`JOIN_RETRY_TIME`].
 ///
 /// # Errors
 /// The reason for the rejection, with etcd's message where etcd has one.
@@ -309,8 +313,9 @@ async fn agree_once(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, St
     result.await.expect("the thread sends a result").map_err(|reason| reason + &failures)
 }
 
-/// Whether a member that has served `/members` is an etcd. etcd responds to [`PATH`] with 404, whereas Keelson demands an upgrade. The
-/// result only improves an error message, so the timeout is short; it scales with `took`, the duration of the `/members` request.
+/// Whether a member that has served `/members` is an etcd. etcd responds to [`PATH`] with 404, whereas
+/// Keelson demands an upgrade. The result only improves an error message, so the timeout is short; it scales
+/// with `took`, the duration of the `/members` request.
 async fn is_etcd(url: &str, tls: Option<&Arc<Tls>>, took: Duration) -> bool {
     let response = call(url, tls, get(PATH), Duration::from_secs(1) + 2 * took, MEMBERS_BYTES_MAX).await;
     response.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
@@ -326,9 +331,9 @@ async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
     Ok(Told { cluster_id, members })
 }
 
-/// Whether a peer's address is still occupied by another cluster during bootstrap, as when members are replaced one at a time. A cluster
-/// that shares a member ID with ours, or expects a member at our URL, is the intended cluster, and a mismatch is then a mistake in the
-/// flags.
+/// Whether a peer's address is still occupied by another cluster during bootstrap, as when members are
+/// replaced one at a time. A cluster that shares a member ID with ours, or expects a member at our URL, is
+/// the intended cluster, and a mismatch is then a mistake in the flags.
 fn is_unrelated(origin: &Origin, told: &Told) -> bool {
     let is_related = |ours: &Member, theirs: &Shown| {
         let is_awaited = ours.id == origin.member_id && theirs.client_urls.is_empty();
@@ -363,7 +368,8 @@ fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
     Ok(())
 }
 
-/// Rejects a member that was started before: it has lost its data, including its votes and acknowledged entries.
+/// Rejects a member that was started before: it has lost its data, including its votes and acknowledged
+/// entries.
 fn not_started(member: &Shown) -> Result<(), String> {
     if member.client_urls.is_empty() {
         return Ok(());
@@ -371,8 +377,8 @@ fn not_started(member: &Shown) -> Result<(), String> {
     Err(format!("member {:x} has already been bootstrapped", member.id))
 }
 
-/// Derives a joining member's `Origin` from the member lists that its peers reported. Tries each list, since some peers may not know the
-/// newest member yet.
+/// Derives a joining member's `Origin` from the member lists that its peers reported. Tries each list, since
+/// some peers may not know the newest member yet.
 fn joined(origin: &Origin, told: &[Told], resolver: Resolver) -> Result<Origin, String> {
     let mut reason =
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"

@@ -13,8 +13,8 @@ use tonic::server::Grpc;
 use super::traffic::wire_bytes;
 use crate::protocol::error::Refusal;
 
-/// Initial size of a call's receive buffer, and of its send buffer. tonic's default of 8 KiB each is slow to allocate, and with a thousand
-/// concurrent calls it thrashes the CPU caches.
+/// Initial size of a call's receive buffer, and of its send buffer. tonic's default of 8 KiB each is slow to
+/// allocate, and with a thousand concurrent calls it thrashes the CPU caches.
 const FIRST_BYTES: usize = 256;
 
 /// A stream's encoded messages are batched until they reach this many bytes.

@@ -114,8 +114,8 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::LeaderChanged => {
             (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure")
         }
-        // etcd has no message for this, since it exits. The code is one that clients do not retry: retries until the deadline would hide
-        // the cause.
+        // etcd has no message for this, since it exits. The code is one that clients do not retry: retries
+        // until the deadline would hide the cause.
         Error::Storage(_) => return (Code::DataLoss, Cow::Owned(format!("etcdserver: {error}"))),
         // The enum is non-exhaustive; clients cannot act on an error that they do not know.
         _ => return (Code::Unknown, Cow::Owned(format!("etcdserver: {error}"))),
@@ -133,8 +133,8 @@ pub fn status(error: &Error) -> Status {
     Status::new(code, text)
 }
 
-/// The gRPC status for a failed snapshot. An unavailable replica set is reported as `FailedPrecondition`: `etcdctl snapshot save` has no
-/// timeout and retries `Unavailable`, so it would hang while the set is down.
+/// The gRPC status for a failed snapshot. An unavailable replica set is reported as `FailedPrecondition`:
+/// `etcdctl snapshot save` has no timeout and retries `Unavailable`, so it would hang while the set is down.
 pub(crate) fn snapshot_status(error: &Error) -> Status {
     match error {
         Error::SetUnavailable(_) => Status::failed_precondition(answer(error).1),

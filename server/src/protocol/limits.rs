@@ -1,7 +1,7 @@
 //! Limits on client requests that etcd does not have. `docs/reference/limits.md` lists them with all others.
 //!
-//! INVARIANT: limits on stored state are checked where a request is admitted, never when an entry is applied or data is imported. Data that
-//! exceeds them still opens, and can be used and deleted.
+//! INVARIANT: limits on stored state are checked where a request is admitted, never when an entry is applied
+//! or data is imported. Data that exceeds them still opens, and can be used and deleted.
 
 use raft::space::ROWS_MAX;
 use raft::{Store, WatchQuota};

@@ -21,12 +21,12 @@ use tokio::runtime::Handle;
 
 use super::placement::Placement;
 
-/// How long a task waits for the shard's lock while another thread polls a task of the same shard. On timeout, the shards move to their own
-/// threads.
+/// How long a task waits for the shard's lock while another thread polls a task of the same shard. On
+/// timeout, the shards move to their own threads.
 const PATIENCE: Duration = Duration::from_millis(1);
 
-/// Spawns the tasks of one shard. The default is the home shard's executor, whose tasks stay in the runtime that spawns them. Cheap to
-/// clone.
+/// Spawns the tasks of one shard. The default is the home shard's executor, whose tasks stay in the runtime
+/// that spawns them. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Executor(Option<Arc<Movable>>);
 
@@ -40,7 +40,8 @@ struct Movable {
 }
 
 impl Executor {
-    /// Creates an executor whose tasks run on the `home` runtime or the shard's `own` runtime, as `placement` decides.
+    /// Creates an executor whose tasks run on the `home` runtime or the shard's `own` runtime, as `placement`
+    /// decides.
     pub(crate) fn movable(placement: Arc<Placement>, home: Handle, own: Handle) -> Self {
         Executor(Some(Arc::new(Movable { placement, home, own, has_ended: Mutex::new(false) })))
     }
@@ -53,8 +54,8 @@ impl Executor {
         }
     }
 
-    /// Stops polling the shard's tasks. Call it before the shard's own runtime shuts down; tasks on the other runtime are dropped when
-    /// woken.
+    /// Stops polling the shard's tasks. Call it before the shard's own runtime shuts down; tasks on the other
+    /// runtime are dropped when woken.
     pub(crate) fn end(&self) {
         if let Some(shard) = &self.0 {
             *shard.has_ended.lock() = true;
@@ -80,7 +81,8 @@ impl Movable {
             if let Some(task) = task.as_mut().filter(|_| !*has_ended) {
                 ready!(task.as_mut().poll(context));
             }
-            // Drop the task under the lock: its destructors must not run concurrently with other tasks either.
+            // Drop the task under the lock: its destructors must not run concurrently with other tasks
+            // either.
             task = None;
             Poll::Ready(())
         }));

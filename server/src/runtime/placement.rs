@@ -18,11 +18,11 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// The threshold for moving the shards to their own threads, as `(fraction, period)`: their shared thread was busy for that fraction of the
-/// period. Waiting for the disk counts as busy.
+/// The threshold for moving the shards to their own threads, as `(fraction, period)`: their shared thread was
+/// busy for that fraction of the period. Waiting for the disk counts as busy.
 const SPREAD: (f64, Duration) = (0.85, Duration::from_millis(25));
-/// The threshold for moving the shards back to one thread, as `(fraction, period)`: the total busy time of their threads was below that
-/// fraction of the period.
+/// The threshold for moving the shards back to one thread, as `(fraction, period)`: the total busy time of
+/// their threads was below that fraction of the period.
 const PACK: (f64, Duration) = (0.6, Duration::from_millis(250));
 
 /// Decides whether the shards are packed on one thread or spread over their own. Shared by all shards.
@@ -47,7 +47,8 @@ struct Sample {
 /// A thread's cumulative work.
 #[derive(Debug, Clone, Copy)]
 struct Worked {
-    /// The thread's total busy time. Unless the thread is parked, this omits the last few dozen polls, however long they took.
+    /// The thread's total busy time. Unless the thread is parked, this omits the last few dozen polls,
+    /// however long they took.
     busy: Duration,
     /// How often the thread has parked or unparked. An even number means that it is running.
     turns: u64,

@@ -48,7 +48,8 @@ pub(crate) fn runtime() -> Result<Runtime, ServeError> {
 }
 
 impl ShardThreads {
-    /// Starts one thread per shard, except for the home shard, which runs in `home`. There is one shard per core, up to `shards_max`.
+    /// Starts one thread per shard, except for the home shard, which runs in `home`. There is one shard per
+    /// core, up to `shards_max`.
     ///
     /// # Errors
     /// [`ServeError::Thread`]; [`ServeError::Config`] if [`FORCED_SHARDS`] is invalid.

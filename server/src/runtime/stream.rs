@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{self, Handle};
 
-/// A socket that is registered with the runtime of the task that last used it, so that it wakes no other thread. Only one task may use it
-/// at a time.
+/// A socket that is registered with the runtime of the task that last used it, so that it wakes no other
+/// thread. Only one task may use it at a time.
 #[derive(Debug)]
 pub(crate) struct Stream {
     /// The socket; `None` after its registration with a runtime has failed.

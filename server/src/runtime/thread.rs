@@ -4,8 +4,8 @@ use std::thread::JoinHandle;
 
 use crate::errors::ServeError;
 
-/// Stack of each thread, bytes; only the used part takes memory. The deepest transaction needs nearly all of Rust's default of 2 MiB in a
-/// build without optimization.
+/// Stack of each thread, bytes; only the used part takes memory. The deepest transaction needs nearly all of
+/// Rust's default of 2 MiB in a build without optimization.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
 
 /// Starts a named thread.

@@ -10,8 +10,8 @@ use crate::metrics::disk::DiskMetrics;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Periodically measures the data directory and updates its size gauges, until the runtime ends. After an error the gauges keep their last
-/// values.
+/// Periodically measures the data directory and updates its size gauges, until the runtime ends. After an
+/// error the gauges keep their last values.
 #[expect(clippy::disallowed_methods, reason = "a thread of the real process; no simulation runs this")]
 pub(super) async fn keep_measuring(disk: Arc<dyn Disk>, metrics: Arc<DiskMetrics>) {
     let mut was_failing = false;

@@ -91,7 +91,8 @@ pub(super) fn run(
         );
         let end = runtime.block_on(served)?;
         drop((threads, runtime));
-        // A backup or a long read keeps the directory locked until its thread ends. An exit after a signal need not wait for that.
+        // A backup or a long read keeps the directory locked until its thread ends. An exit after a signal
+        // need not wait for that.
         if (end == End::Behind || !settings.signals)
             && ended.recv_timeout(THREADS_WAIT).is_err_and(|it| it.is_timeout())
         {
@@ -151,8 +152,8 @@ async fn serve(
             settings.bootstrap = Ok(agreed);
         }
     }
-    // In this order, a second server with the same directory and ports reports the directory conflict, and a server that cannot bind its
-    // ports creates no directory.
+    // In this order, a second server with the same directory and ports reports the directory conflict, and a
+    // server that cannot bind its ports creates no directory.
     let taken = data_dir::take_existing(&settings.data_dir)?;
     let listeners = bound.map_or_else(|| listen(&settings.listen), Ok)?;
     let disk = match taken {
@@ -221,7 +222,8 @@ async fn serve(
     .await
 }
 
-/// Runs the switch from etcd, and responds to probes and peers until the new store exists. Returns the member's origin.
+/// Runs the switch from etcd, and responds to probes and peers until the new store exists. Returns the
+/// member's origin.
 async fn switch_from_etcd(
     switch: Switch,
     settings: &Settings,
@@ -242,13 +244,14 @@ fn answer_probes(listeners: &Listeners, listen: &ListenSettings) -> FlagPole {
     })
 }
 
-/// Rejects clients while the member waits for its peers, so that they fail over at once instead of timing out in the listen backlog.
+/// Rejects clients while the member waits for its peers, so that they fail over at once instead of timing out
+/// in the listen backlog.
 fn reject_clients(listeners: &Listeners, listen: &ListenSettings) -> FlagPole {
     answer_early(listeners, &CLIENT_SURFACES, listen, |request| pages::without_store(request.uri().path()))
 }
 
-/// With `--auto-join`, waits until the member can found, join or recover a cluster, and updates `settings` accordingly. Returns `recover`
-/// if this member is the only one with data.
+/// With `--auto-join`, waits until the member can found, join or recover a cluster, and updates `settings`
+/// accordingly. Returns `recover` if this member is the only one with data.
 async fn decide_start(
     auto_join: &AutoJoin,
     recover: Option<Force>,
@@ -279,8 +282,8 @@ async fn decide_start(
     Ok(None)
 }
 
-/// Serves the listeners of `surfaces` with `respond` until the returned flag is raised or dropped. The store may take long to open, while
-/// the member waits for its peers or copies their data.
+/// Serves the listeners of `surfaces` with `respond` until the returned flag is raised or dropped. The store
+/// may take long to open, while the member waits for its peers or copies their data.
 fn answer_early(
     listeners: &Listeners,
     surfaces: &[Surface],
@@ -315,8 +318,8 @@ fn answer_early(
 
 /// Starts the shards and accepts connections for them. The returned future ends once they have drained.
 ///
-/// Peers may connect until the shards have drained. Peers connect on first use, so a new leader may need a new connection to commit this
-/// member's last requests.
+/// Peers may connect until the shards have drained. Peers connect on first use, so a new leader may need a
+/// new connection to commit this member's last requests.
 async fn serve_all(
     member: Member,
     settings: &Settings,
@@ -324,7 +327,8 @@ async fn serve_all(
     (Listeners { bound: listeners, budget }, has_member): (Listeners, FlagPole),
     progress: &Progress,
 ) -> Result<impl Future<Output = ()>, ServeError> {
-    // Only after the store exists: otherwise the directory of an interrupted first start would look like another program's.
+    // Only after the store exists: otherwise the directory of an interrupted first start would look like
+    // another program's.
     for tls in [&settings.listen.tls, &settings.listen.peer_tls].into_iter().flatten() {
         tls.keep()?;
     }
@@ -347,7 +351,8 @@ async fn serve_all(
     let addresses = listeners.iter().filter_map(|listener| listener.socket_address()).collect();
     let (for_peers, for_clients): (Vec<_>, Vec<_>) =
         listeners.into_iter().partition(|listener| listener.surface == Surface::Peer);
-    // Others must reach this member before it can serve. The home shard takes their connections, and passes on those of other groups.
+    // Others must reach this member before it can serve. The home shard takes their connections, and passes
+    // on those of other groups.
     let ((late_sender, late_arrivals), drained) = (shard::connection_queue(), FlagPole::new());
     let mut peer_tasks = JoinSet::new();
     peer_tasks.spawn(shard::serve_until(&member, late_arrivals, drained.flag()));
@@ -381,7 +386,8 @@ async fn serve_all(
     let joined = progress.joined.clone();
     peer_tasks.spawn(async move {
         member.until_quorum().await;
-        // Testcontainers for Node.js sends requests as soon as it sees this line of etcd's, so it must follow the listeners and the quorum.
+        // Testcontainers for Node.js sends requests as soon as it sees this line of etcd's, so it must follow
+        // the listeners and the quorum.
         tracing::info!(service = "", status = "SERVING", "grpc service status changed");
         let _ = joined.send(());
     });
@@ -400,7 +406,8 @@ async fn serve_all(
 fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
     let listen =
         |kind| signal(kind).map_err(|source| ServeError::Thread { what: "signals".to_owned(), source });
-    // A Go program survives these, and log rotation scripts send the first two. tokio never removes a handler.
+    // A Go program survives these, and log rotation scripts send the first two. tokio never removes a
+    // handler.
     let signals = [
         libc::SIGUSR1,
         libc::SIGUSR2,
@@ -435,8 +442,8 @@ fn preflight(settings: &Settings) -> Result<(), ServeError> {
     }
 }
 
-/// The error for a directory that has no identity file and cannot start a new member. If it has a store, the message points out the missing
-/// file.
+/// The error for a directory that has no identity file and cannot start a new member. If it has a store, the
+/// message points out the missing file.
 fn not_new(settings: &Settings, reason: String) -> ServeError {
     let has_store = data_dir::has_store(&settings.data_dir);
     ServeError::Config(if has_store { format!("{reason}; {}", member::open::NO_IDENTITY) } else { reason })

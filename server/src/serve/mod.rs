@@ -69,8 +69,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server; it is ready when this returns. Discovery, `--import-etcd-data`, `--auto-join` and the status page are not part
-    /// of the settings: they need [`run`].
+    /// Starts a server; it is ready when this returns. Discovery, `--import-etcd-data`, `--auto-join` and the
+    /// status page are not part of the settings: they need [`run`].
     ///
     /// # Errors
     /// Any of [`ServeError`]; nothing is left running then.
@@ -82,8 +82,8 @@ impl Server {
         started.map(|(server, _)| server).ok_or_else(stopped)
     }
 
-    /// Starts a server. Also returns a channel that gets a message once the member serves with a quorum, and is closed when the server
-    /// ends. `None` if a signal stopped the server before it accepted clients.
+    /// Starts a server. Also returns a channel that gets a message once the member serves with a quorum, and
+    /// is closed when the server ends. `None` if a signal stopped the server before it accepted clients.
     fn start_with(
         mut settings: Settings,
         status_urls: Vec<ListenUrl>,
@@ -138,8 +138,8 @@ fn join(thread: std::thread::JoinHandle<Result<(), ServeError>>) -> Result<(), S
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Starts a server, notifies the service manager once it serves with a quorum, and waits for SIGTERM or SIGINT.
-/// `release_memory` is [`Settings::release_memory`].
+/// Starts a server, notifies the service manager once it serves with a quorum, and waits for SIGTERM or
+/// SIGINT. `release_memory` is [`Settings::release_memory`].
 ///
 /// # Errors
 /// As [`Server::start`] and [`Server::wait`].
@@ -184,7 +184,8 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     ended
 }
 
-/// Runs discovery if it is configured and this member has no data yet. Returns the configuration with the discovered members.
+/// Runs discovery if it is configured and this member has no data yet. Returns the configuration with the
+/// discovered members.
 fn discover(config: &Config) -> Result<Option<Config>, ServeError> {
     let Some(discovery) = &config.discovery else { return Ok(None) };
     if data_dir::has_member(&config.data_dir) {

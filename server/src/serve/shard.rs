@@ -21,11 +21,12 @@ use crate::util::flag::Flag;
 /// How long requests in flight have to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// The memory of closed connections is returned to the OS once no connection has opened or closed for this long.
+/// The memory of closed connections is returned to the OS once no connection has opened or closed for this
+/// long.
 const RELEASE_AFTER: Duration = Duration::from_secs(2);
 
-/// A shard that was busy for longer than this during `RELEASE_AFTER` releases no memory. The release would stall its clients for a tenth of
-/// a second, and a busy thread frees unused memory as it allocates anyway.
+/// A shard that was busy for longer than this during `RELEASE_AFTER` releases no memory. The release would
+/// stall its clients for a tenth of a second, and a busy thread frees unused memory as it allocates anyway.
 const WORK_MAX: Duration = Duration::from_millis(100);
 
 /// From this many shards on, the home shard serves no clients. Ordering and applying a write is about a sixth
@@ -40,7 +41,8 @@ pub(super) struct Arrival {
     pub(super) security: Security,
 }
 
-/// The sending side of a shard's connection queue. The queue is bounded by the process's file descriptor limit.
+/// The sending side of a shard's connection queue. The queue is bounded by the process's file descriptor
+/// limit.
 #[derive(Debug, Clone)]
 pub(super) struct ShardSender {
     arrivals: mpsc::UnboundedSender<Arrival>,
@@ -52,7 +54,8 @@ pub(super) struct ShardSender {
 pub(super) struct Arrivals {
     queue: mpsc::UnboundedReceiver<Arrival>,
     open: Arc<AtomicUsize>,
-    /// Notified when a connection that may have run on this shard's thread closes, so that the thread can release its memory.
+    /// Notified when a connection that may have run on this shard's thread closes, so that the thread can
+    /// release its memory.
     departed: Arc<Notify>,
     /// The home shard's `departed`; `None` in the home shard itself.
     home: Option<Arc<Notify>>,
@@ -89,8 +92,8 @@ pub(super) fn give(senders: &[ShardSender], arrival: Arrival) {
     }
 }
 
-/// Serves arriving connections until the member stops, then drains requests in flight for a few seconds at most. Calls `release_memory`
-/// once connections have closed, none has for a while, and the shard is idle.
+/// Serves arriving connections until the member stops, then drains requests in flight for a few seconds at
+/// most. Calls `release_memory` once connections have closed, none has for a while, and the shard is idle.
 pub(super) fn serve(
     member: &Member,
     arrivals: Arrivals,

@@ -35,8 +35,8 @@ pub struct Settings {
     pub listen: ListenSettings,
     /// The identity and cluster of a member that starts without data, or why it cannot start without data.
     pub bootstrap: Result<Origin, String>,
-    /// Connects to other members, and announces this member's build and a new cluster's replication factor. It also carries the value
-    /// compression settings.
+    /// Connects to other members, and announces this member's build and a new cluster's replication factor.
+    /// It also carries the value compression settings.
     pub dialer: Dialer,
     /// The rules by which membership changes are rejected.
     pub member_rules: MemberRules,
@@ -190,11 +190,12 @@ impl Settings {
         ))
     }
 
-    /// Builds the settings from `config`, and reads the TLS files. Before a first start it resolves host names, if this member is
-    /// advertised and listed under different ones.
+    /// Builds the settings from `config`, and reads the TLS files. Before a first start it resolves host
+    /// names, if this member is advertised and listed under different ones.
     ///
     /// # Errors
-    /// [`ServeError::Config`] for an out-of-range number or invalid JWT keys; [`ServeError::Tls`] for an invalid TLS file.
+    /// [`ServeError::Config`] for an out-of-range number or invalid JWT keys; [`ServeError::Tls`] for an
+    /// invalid TLS file.
     pub fn from_config(config: &Config) -> Result<Settings, ServeError> {
         let quota_bytes = match config.quota_bytes() {
             Some(bytes) => i64::try_from(bytes)

@@ -1,4 +1,5 @@
-//! TLS for the subcommands and discovery, which connect to a store as its clients. They verify a server as members verify each other.
+//! TLS for the subcommands and discovery, which connect to a store as its clients. They verify a server as
+//! members verify each other.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -27,7 +27,8 @@ const INSIDE: [&[u8]; 2] = [b"h2", b"http/1.1"];
 /// The ALPN protocol for connections to peers.
 const INSIDE_PEERS: &[u8] = b"http/1.1";
 
-/// A port's parsed certificates, keys and trust roots, from which each connection's TLS configuration is built.
+/// A port's parsed certificates, keys and trust roots, from which each connection's TLS configuration is
+/// built.
 pub(super) struct Material {
     protocol: Protocol,
     provider: Arc<CryptoProvider>,
@@ -107,8 +108,8 @@ impl Material {
         self.servers.as_ref().map(|trust| Arc::new(Check::new(Arc::clone(trust))))
     }
 
-    /// Builds the TLS configuration for one incoming connection. It cannot be shared, since `check` records the certificate that the client
-    /// presents.
+    /// Builds the TLS configuration for one incoming connection. It cannot be shared, since `check` records
+    /// the certificate that the client presents.
     pub(super) fn server_config(&self, check: Option<Arc<Check>>) -> ServerConfig {
         let builder = ServerConfig::builder_with_details(Arc::clone(&self.provider), Arc::new(Calendar));
         let builder = builder

@@ -10,7 +10,8 @@
 //!    failed handshakes; `client`: TLS for the subcommands.
 //! 5. This file: [`Tls`], one for each kind of port.
 //!
-//! The crate `keelson-tls` verifies chains and loads keys. Sockets, HTTP and authorization are left to the callers.
+//! The crate `keelson-tls` verifies chains and loads keys. Sockets, HTTP and authorization are left to the
+//! callers.
 //!
 //! INVARIANTS
 //! * The last valid version of each key pair, CA file and revocation file stays in use. An invalid one does
@@ -66,7 +67,8 @@ const PEER_BUFFER_BYTES: usize = 64 * 1024;
 /// Minimum time between two checks for changed TLS files. Only handshakes trigger a check.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The TLS state of one port. Its files are reloaded as connections arrive, at most once a second. Existing connections are not affected.
+/// The TLS state of one port. Its files are reloaded as connections arrive, at most once a second. Existing
+/// connections are not affected.
 pub struct Tls {
     settings: TlsSettings,
     reload_state: Mutex<ReloadState>,
@@ -85,7 +87,8 @@ struct ReloadState {
 /// The remote side's identity on a TLS connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// The names in the client's verified certificate; `None` if none was requested, or if names do not identify users.
+    /// The names in the client's verified certificate; `None` if none was requested, or if names do not
+    /// identify users.
     pub client: Option<Arc<Names>>,
 }
 
@@ -114,8 +117,8 @@ impl Tls {
         })
     }
 
-    /// Saves a certificate that was generated at startup, so that clients can be configured to trust it and the next start reuses it. Call
-    /// this once the data directory exists.
+    /// Saves a certificate that was generated at startup, so that clients can be configured to trust it and
+    /// the next start reuses it. Call this once the data directory exists.
     ///
     /// # Errors
     /// [`FileError`] if it cannot be written.
@@ -137,15 +140,17 @@ impl Tls {
         self.material().expiries.clone()
     }
 
-    /// Adds a read buffer to a peer's socket before the handshake. rustls reads 4 KiB at a time, and tokio allows a task 128 reads per
-    /// poll, so without a buffer a busy member could not keep up with the events of other sets. Client sockets are too numerous to buffer.
+    /// Adds a read buffer to a peer's socket before the handshake. rustls reads 4 KiB at a time, and tokio
+    /// allows a task 128 reads per poll, so without a buffer a busy member could not keep up with the events
+    /// of other sets. Client sockets are too numerous to buffer.
     pub(crate) fn buffered<S: AsyncRead>(&self, socket: S) -> BufReader<S> {
         let is_peer = matches!(self.settings.audience, Audience::Peers);
         // Every read bypasses the smallest buffer.
         BufReader::with_capacity(if is_peer { PEER_BUFFER_BYTES } else { 1 }, socket)
     }
 
-    /// Performs the server handshake with a client at `address`, if it has one. A failure is logged with `remote`, and returns `None`.
+    /// Performs the server handshake with a client at `address`, if it has one. A failure is logged with
+    /// `remote`, and returns `None`.
     pub async fn accept<S>(
         &self,
         stream: S,
@@ -248,7 +253,8 @@ impl Tls {
         Arc::clone(&reload_state.in_use)
     }
 
-    /// Reloads the files that have changed and are valid. They are a few KiB, so reading them takes microseconds.
+    /// Reloads the files that have changed and are valid. They are a few KiB, so reading them takes
+    /// microseconds.
     fn reload_changed(&self, reload_state: &mut ReloadState) {
         let port = self.settings.audience.name();
         let parts = Part::read_all(&self.settings);

@@ -33,7 +33,8 @@ async fn check_with<N: Future<Output = bool>, A: Future<Output = Vec<IpAddr>>>(
         let valid: Vec<String> = ip_addresses.iter().map(ToString::to_string).collect();
         return Err(format!("x509: certificate is valid for {}, not {address}", valid.join(", ")));
     }
-    // The reverse lookup, then each forward one. Many name servers drop some queries, so none waits long for the one before.
+    // The reverse lookup, then each forward one. Many name servers drop some queries, so none waits long for
+    // the one before.
     let forward = dns_names.iter().filter(|name| !name.starts_with("*.")).cloned().map(Some);
     let lookups: Vec<_> = std::iter::once(None)
         .chain(forward)

@@ -24,7 +24,8 @@ const CERTIFICATE: &str = "cert.pem";
 const KEY: &str = "key.pem";
 const YEAR_SECONDS: i64 = 365 * 24 * 60 * 60;
 
-/// Loads the self-signed certificate and key in `dir`. Generates new ones for `hosts` if they are missing or have expired.
+/// Loads the self-signed certificate and key in `dir`. Generates new ones for `hosts` if they are missing or
+/// have expired.
 ///
 /// # Errors
 /// [`FileError`] if the existing files cannot be read, or a host is not a valid name.
@@ -78,7 +79,8 @@ pub(super) fn keep(dir: &Path, pair: &Pair) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Whether a PEM certificate has not expired. An unparsable one counts as current, so that the error is reported when it is used.
+/// Whether a PEM certificate has not expired. An unparsable one counts as current, so that the error is
+/// reported when it is used.
 fn is_current(pem: &[u8]) -> bool {
     let Ok(der) = CertificateDer::from_pem_slice(pem) else { return true };
     let Ok((_, certificate)) = X509Certificate::from_der(&der) else { return true };

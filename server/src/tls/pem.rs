@@ -27,7 +27,8 @@ pub(super) fn certified(paths: &PemFiles, pair: &Pair) -> Result<Arc<SingleCertA
     Ok(Arc::new(SingleCertAndKey::from(certified)))
 }
 
-/// Parses a CA bundle. Weak and unsupported certificates are skipped with a warning, provided that a usable one remains.
+/// Parses a CA bundle. Weak and unsupported certificates are skipped with a warning, provided that a usable
+/// one remains.
 pub(super) fn roots(path: &Path, bytes: &[u8]) -> Result<Roots, FileError> {
     let (roots, skipped) = pem::roots(bytes).map_err(|reason| FileError::new(path, reason))?;
     for Skipped { subject, reason } in skipped {

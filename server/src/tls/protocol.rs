@@ -1,7 +1,7 @@
 //! Parses the TLS versions and cipher suites that etcd's flags name, and maps them to those of rustls.
 //!
-//! rustls speaks TLS 1.2 and 1.3, with forward secrecy and authenticated encryption alone. Go's other suites are skipped with a
-//! warning, and never negotiated.
+//! rustls speaks TLS 1.2 and 1.3, with forward secrecy and authenticated encryption alone. Go's other suites
+//! are skipped with a warning, and never negotiated.
 
 use std::sync::Arc;
 
@@ -48,7 +48,8 @@ const MISSING: [&str; 16] = [
 ];
 
 impl Protocol {
-    /// Parses the version range from `oldest` to `newest` (such as `TLS1.2`; empty for the default), and `suites` (empty for all).
+    /// Parses the version range from `oldest` to `newest` (such as `TLS1.2`; empty for the default), and
+    /// `suites` (empty for all).
     ///
     /// # Errors
     /// Why the combination is invalid, with etcd's message where it has one.

@@ -52,7 +52,8 @@ impl Revoked {
         bytes
     }
 
-    /// Adds the lists in PEM text. The PEM parser skips unrecognized text as comments, so this also checks that no list was skipped.
+    /// Adds the lists in PEM text. The PEM parser skips unrecognized text as comments, so this also checks
+    /// that no list was skipped.
     fn add_pem(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
         if bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace()) {
             return Err("binary data is malformed, truncated or follows text");

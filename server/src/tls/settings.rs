@@ -15,8 +15,8 @@ pub struct TlsSettings {
     pub certificate: Certificate,
     /// The certificate for outgoing connections, if it differs from `certificate`.
     pub shown_to_servers: Option<PemFiles>,
-    /// The CA certificates that verify incoming connections. Without them no client certificate is requested, unless `allowed` restricts
-    /// the names: then every connection is rejected.
+    /// The CA certificates that verify incoming connections. Without them no client certificate is requested,
+    /// unless `allowed` restricts the names: then every connection is rejected.
     pub trusted_ca: Option<PathBuf>,
     /// A file of certificate revocation lists. Serial numbers on them are rejected, regardless of the issuer.
     pub revoked: Option<PathBuf>,

@@ -1,5 +1,5 @@
-//! Handshakes with the certificates in `server/testdata/certificates`, compared with the verdicts that etcd gave on them.
-//! `scripts/tests/compat/certificate-verdicts.sh` records those.
+//! Handshakes with the certificates in `server/testdata/certificates`, compared with the verdicts that etcd
+//! gave on them. `scripts/tests/compat/certificate-verdicts.sh` records those.
 
 use std::path::{Path, PathBuf};
 
@@ -199,7 +199,8 @@ fn settings(audience: Audience, files: PemFiles, trusted_ca: Option<&PathBuf>) -
     }
 }
 
-/// Presents `files` without checking them. A key that cannot be loaded is replaced; the script covers those with OpenSSL.
+/// Presents `files` without checking them. A key that cannot be loaded is replaced; the script covers those
+/// with OpenSSL.
 fn unchecked(files: &PemFiles) -> Arc<SingleCertAndKey> {
     let chain = CertificateDer::pem_file_iter(&files.certificate).and_then(Iterator::collect).expect("PEM");
     let load = |path: &Path| key::load(PrivateKeyDer::from_pem_file(path).expect("PEM").secret_der());

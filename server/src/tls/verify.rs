@@ -101,7 +101,8 @@ pub(super) struct Presented {
 }
 
 impl Presented {
-    /// Explains in one line why the certificate was rejected, with its subject and issuer if known. `None` if it was not rejected.
+    /// Explains in one line why the certificate was rejected, with its subject and issuer if known. `None` if
+    /// it was not rejected.
     pub(super) fn explanation(&self) -> Option<String> {
         let rejection = self.rejection.as_ref()?;
         Some(match (&self.subject, &self.issuer) {
@@ -134,8 +135,8 @@ impl Check {
     }
 }
 
-/// Implements the rustls verifier methods that check handshake signatures, which prove that the remote side has its certificate's private
-/// key.
+/// Implements the rustls verifier methods that check handshake signatures, which prove that the remote side
+/// has its certificate's private key.
 macro_rules! verifies_signatures {
     () => {
         fn verify_tls12_signature(

@@ -9,7 +9,8 @@ const VERSIONS: &str = "enable a common version, TLS 1.2 or 1.3; see --tls-min-v
 const SUITES: &str = "enable a common cipher suite with ECDHE and GCM or ChaCha20; see --cipher-suites";
 const NO_CERTIFICATE: &str = "give the client a certificate and key from a trusted CA";
 
-/// The reason for a failed handshake, in Go's wording if it has one and otherwise rustls', and the remedy if one is known.
+/// The reason for a failed handshake, in Go's wording if it has one and otherwise rustls', and the remedy if
+/// one is known.
 pub(super) fn failure(error: &io::Error) -> (String, Option<&'static str>) {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => return ("EOF".to_owned(), None),

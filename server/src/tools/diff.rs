@@ -15,7 +15,8 @@ use crate::protocol::pb::mvccpb::KeyValue;
 pub enum Change {
     /// The key exists only at the later revision.
     Created(KeyValue),
-    /// The key was written in between. Holds the old and the new pair, whose create revisions differ if it was also deleted.
+    /// The key was written in between. Holds the old and the new pair, whose create revisions differ if it
+    /// was also deleted.
     Changed(KeyValue, KeyValue),
     /// The key exists only at the earlier revision.
     Deleted(KeyValue),
@@ -73,7 +74,8 @@ pub async fn diff(
     compare(&at(from), &at(to), &[prefix_range(prefix)], each).await
 }
 
-/// Calls `each`, in key order, for the keys in `ranges` that differ between two snapshots. `ranges` must be sorted and disjoint.
+/// Calls `each`, in key order, for the keys in `ranges` that differ between two snapshots. `ranges` must be
+/// sorted and disjoint.
 pub(crate) async fn compare<S: Snapshot>(
     before: &S,
     after: &S,

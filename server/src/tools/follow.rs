@@ -3,8 +3,8 @@
 //! A watch of all keys delivers each revision in one response. After a disconnect, a new watch resumes at the
 //! next revision, on any member, so no change is lost or duplicated.
 //!
-//! The watch runs on a thread of its own and reads ahead into a queue (`backlog`), so the cluster may compact what the
-//! consumer has not reached yet.
+//! The watch runs on a thread of its own and reads ahead into a queue (`backlog`), so the cluster may compact
+//! what the consumer has not reached yet.
 
 mod backlog;
 
@@ -21,7 +21,8 @@ use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::protocol::pb::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use crate::protocol::pb::mvccpb;
 
-/// After this long without a response, the member is probed: one that is cut off from its peers keeps its watches open.
+/// After this long without a response, the member is probed: one that is cut off from its peers keeps its
+/// watches open.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// A silent watch is replaced once this many probes have found the member's revision ahead of it.
 const SILENT_PROBES_MAX: u32 = 30;
@@ -52,8 +53,8 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Starts streaming the changes after `revision`. A backlog that exceeds the memory limit spills to unnamed files in `spool`; without
-    /// `spool`, the watch pauses.
+    /// Starts streaming the changes after `revision`. A backlog that exceeds the memory limit spills to
+    /// unnamed files in `spool`; without `spool`, the watch pauses.
     #[allow(clippy::disallowed_methods, reason = "a command's, which no simulation runs")]
     pub(crate) fn start(cluster: &Failover, revision: i64, spool: Option<PathBuf>) -> Result<Follower> {
         let (sender, backlog) = backlog::channel(backlog::MEMORY_BYTES, spool);

@@ -100,7 +100,8 @@ pub struct ImportOptions {
     pub wal_dir: Option<PathBuf>,
 }
 
-/// The directory that holds the store of `data_dir`: itself, or the subdirectory that `--import-etcd-data` created.
+/// The directory that holds the store of `data_dir`: itself, or the subdirectory that `--import-etcd-data`
+/// created.
 #[must_use]
 pub fn store_dir(data_dir: &Path) -> PathBuf {
     let imported = data_dir.join(IMPORTED_STORE);
@@ -153,7 +154,8 @@ pub fn run_with(
     write(&opened, disk, identity, settings, options, progress)
 }
 
-/// Rejects a source that is neither a snapshot file nor etcd's current data directory. The error says what to do instead.
+/// Rejects a source that is neither a snapshot file nor etcd's current data directory. The error says what to
+/// do instead.
 fn check_kind(source: &Path) -> Result<(), String> {
     if store_dir(source) != source {
         return Err(format!(
@@ -174,7 +176,8 @@ fn check_kind(source: &Path) -> Result<(), String> {
     Err(reason.to_owned())
 }
 
-/// Writes the imported store to the new data directory `disk`, and marks it complete. Empties the directory if that fails.
+/// Writes the imported store to the new data directory `disk`, and marks it complete. Empties the directory
+/// if that fails.
 fn write(
     source: &Source,
     disk: Arc<DirDisk>,
@@ -230,7 +233,8 @@ pub(crate) struct Keys {
     pub(crate) changes: u64,
     /// Number of leases that were imported.
     leases: u64,
-    /// The newest marker of `etcdutl snapshot restore --bump-revision`. Markers are not imported; the compaction revision has their effect.
+    /// The newest marker of `etcdutl snapshot restore --bump-revision`. Markers are not imported; the
+    /// compaction revision has their effect.
     pub(crate) bump_marker: Option<Revision>,
 }
 

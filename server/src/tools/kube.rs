@@ -1,8 +1,8 @@
 //! Parses Kubernetes objects as kube-apiserver stores them. Nothing here does I/O.
 //!
 //! `layout` handles the keys. `object` decodes the values into types, and `field` extracts any field for a
-//! comparison. `transition` knows the changes that Kubernetes never makes, `encryption` the names of encryption
-//! keys, and `lease` the record of a leader election.
+//! comparison. `transition` knows the changes that Kubernetes never makes, `encryption` the names of
+//! encryption keys, and `lease` the record of a leader election.
 
 mod encryption;
 mod field;

@@ -13,8 +13,8 @@ use crate::protocol::pb::etcdserverpb::{
 /// Maximum number of lease requests in flight.
 pub(super) const CONCURRENCY: usize = 128;
 
-/// The IDs of all leases, soonest expiry first, and the cluster's revision after they were listed. The keys of any unlisted lease have been
-/// deleted by that revision.
+/// The IDs of all leases, soonest expiry first, and the cluster's revision after they were listed. The keys
+/// of any unlisted lease have been deleted by that revision.
 pub(super) async fn list(cluster: &Failover) -> Result<(Vec<i64>, i64), ClientError> {
     let listed = cluster.call(async |client| {
         // etcd lists what the member has applied, so a linearizable read goes first.
@@ -25,7 +25,8 @@ pub(super) async fn list(cluster: &Failover) -> Result<(Vec<i64>, i64), ClientEr
     listed.await
 }
 
-/// The state of each lease in `ids`, in that order; `None` if there is no such lease. An expired lease exists until it is revoked.
+/// The state of each lease in `ids`, in that order; `None` if there is no such lease. An expired lease exists
+/// until it is revoked.
 pub(super) async fn describe(
     cluster: &Failover,
     ids: &[i64],
@@ -45,8 +46,8 @@ pub(super) async fn describe(
     Ok(leases)
 }
 
-/// Whether `changes`, which follow `revision`, only delete the keys of leases that have expired or been revoked. `false` also if
-/// `revision` has been compacted.
+/// Whether `changes`, which follow `revision`, only delete the keys of leases that have expired or been
+/// revoked. `false` also if `revision` has been compacted.
 pub(super) async fn are_expiries(
     cluster: &Failover,
     changes: &[ImportedChange],

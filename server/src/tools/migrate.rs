@@ -1,13 +1,17 @@
 //! `keelson migrate`: a live migration from a running etcd.
 //!
-//! 1. A watch of all keys ([`crate::follow`]) starts, and queues the changes. So a compaction during the copy does no harm.
+//! 1. A watch of all keys ([`crate::follow`]) starts, and queues the changes. So a compaction during the copy
+//!    does no harm.
 //! 2. A snapshot of the source (`copy`) is imported, as by `keelson import`.
-//! 3. The later changes are written with the same revisions, versions and create revisions, so the store catches up and stays
-//!    current. Every check of the cutover is rehearsed before the user is told to stop the writers.
-//! 4. Cutover: once writes to the source have stopped, the last changes and the leases of that very revision are copied. If users
-//!    (`accounts`) and history (`verify`) match, the data directory is ready for a member.
+//! 3. The later changes are written with the same revisions, versions and create revisions, so the store
+//!    catches up and stays current. Every check of the cutover is rehearsed before the user is told to stop
+//!    the writers.
+//! 4. Cutover: once writes to the source have stopped, the last changes and the leases of that very revision
+//!    are copied. If users (`accounts`) and history (`verify`) match, the data directory is ready for a
+//!    member.
 //!
-//! `steps` implements them. The source is only read, unless the user chooses to block its puts at cutover with a NOSPACE alarm.
+//! `steps` implements them. The source is only read, unless the user chooses to block its puts at cutover
+//! with a NOSPACE alarm.
 //!
 //! INVARIANT: until the cutover has succeeded, the directory is marked as incomplete and has no member
 //! identity. No member starts on it, and the next migration into it starts over.
@@ -64,7 +68,8 @@ pub enum MigrateError {
     /// The data directory or the flags cannot be used.
     #[error(transparent)]
     Target(#[from] ServeError),
-    /// The new store cannot be written, or lacks a write that the source took while the store was being finished.
+    /// The new store cannot be written, or lacks a write that the source took while the store was being
+    /// finished.
     #[error("{0}")]
     Store(String),
 }
@@ -92,7 +97,8 @@ pub enum Progress {
     Waiting(i64),
     /// Both stores hash their history up to this revision.
     Verifying(i64),
-    /// The cutover failed, and the source still rejects puts. Holds the reason why its NOSPACE alarm could not be cleared.
+    /// The cutover failed, and the source still rejects puts. Holds the reason why its NOSPACE alarm could
+    /// not be cleared.
     LeftStopped(String),
 }
 

@@ -1,18 +1,22 @@
-//! `keelson mirror`: replicates a cluster to an etcd or to another Keelson, as the way back from a migration or as a warm standby.
+//! `keelson mirror`: replicates a cluster to an etcd or to another Keelson, as the way back from a migration
+//! or as a warm standby.
 //!
-//! The target starts from a snapshot of the source. Each later revision of the source becomes one request to the target, which
-//! makes the same changes and so gets the same revision. The histories stay identical, and clients can switch at any time. Users
-//! and roles remain those of the snapshot.
+//! The target starts from a snapshot of the source. Each later revision of the source becomes one request to
+//! the target, which makes the same changes and so gets the same revision. The histories stay identical, and
+//! clients can switch at any time. Users and roles remain those of the snapshot.
 //!
 //! READING ORDER
-//! 1. `request` makes the request of a revision, `guard` its comparisons, and `writer` sends them at the rate of `pace`.
-//! 2. `leases` grants, renews and revokes the target's leases, in the order of `schedule`. `ttls` reads ahead for it.
-//! 3. `history` compares and compacts; `checks` finds the wrong cluster and other writers; `lag` and `metrics` report.
+//! 1. `request` makes the request of a revision, `guard` its comparisons, and `writer` sends them at the rate
+//!    of `pace`.
+//! 2. `leases` grants, renews and revokes the target's leases, in the order of `schedule`. `ttls` reads ahead
+//!    for it.
+//! 3. `history` compares and compacts; `checks` finds the wrong cluster and other writers; `lag` and
+//!    `metrics` report.
 //!
 //! These run side by side on their own connections, and retry for as long as a cluster is unavailable.
 //!
-//! INVARIANT: revision N is applied only when the target is at N - 1. If another client writes to the target, the mirror stops:
-//! revisions that have diverged cannot be realigned.
+//! INVARIANT: revision N is applied only when the target is at N - 1. If another client writes to the target,
+//! the mirror stops: revisions that have diverged cannot be realigned.
 
 mod checks;
 mod guard;
@@ -138,7 +142,8 @@ pub struct MirrorOptions {
     pub ops_max: usize,
     /// Where `/metrics` is served, without TLS.
     pub metrics_listener: Option<TcpListener>,
-    /// Whether the cutover waits until writes to the source have stopped. Otherwise it logs a warning if they have not.
+    /// Whether the cutover waits until writes to the source have stopped. Otherwise it logs a warning if they
+    /// have not.
     pub waits_for_writers: bool,
 }
 
@@ -148,11 +153,12 @@ impl Default for MirrorOptions {
     }
 }
 
-/// Replicates `source` to `target` until `asked` completes. Then waits until writes have stopped and the target has caught up, and
-/// compares both. `ops_max` is the target's `--max-txn-ops`.
+/// Replicates `source` to `target` until `asked` completes. Then waits until writes have stopped and the
+/// target has caught up, and compares both. `ops_max` is the target's `--max-txn-ops`.
 ///
 /// # Errors
-/// [`MirrorError`]. The source is only read. Once the mirror has started, an unavailable cluster is logged and retried.
+/// [`MirrorError`]. The source is only read. Once the mirror has started, an unavailable cluster is logged
+/// and retried.
 pub async fn run(
     source: &ClientOptions,
     target: &ClientOptions,
@@ -199,7 +205,8 @@ pub async fn run_with(
     }
 }
 
-/// Connects `cluster` to any working member. Fails if no endpoint can be reached, whereas `Failover::client` would retry forever.
+/// Connects `cluster` to any working member. Fails if no endpoint can be reached, whereas `Failover::client`
+/// would retry forever.
 async fn connect(cluster: &Failover, options: &ClientOptions) -> std::result::Result<(), ClientError> {
     tokio::select! {
         connected = Box::pin(cluster.client()) => connected.map(drop),

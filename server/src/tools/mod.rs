@@ -1,5 +1,6 @@
-//! The offline tools: what the subcommands of `keelson` do. They work on files, or as clients of a running store, and import nothing
-//! from `serve`. The binary's `commands` parses their flags and prints their results.
+//! The offline tools: what the subcommands of `keelson` do. They work on files, or as clients of a running
+//! store, and import nothing from `serve`. The binary's `commands` parses their flags and prints their
+//! results.
 //!
 //! READING ORDER
 //! 1. [`backup`]: save a running member, and restore a data directory or some keys.
@@ -9,7 +10,8 @@
 //! 5. [`diff`]: what changed between two revisions.
 //! 6. [`salvage`]: create a data directory from the intact parts of a corrupt one.
 //!
-//! `scan` reads key ranges, and `kube` reads Kubernetes objects, for `diff` and `backup`. `leases` reads a cluster's leases.
+//! `scan` reads key ranges, and `kube` reads Kubernetes objects, for `diff` and `backup`. `leases` reads a
+//! cluster's leases.
 //!
 //! The crate root re-exports the public modules: users write `server::backup`.
 

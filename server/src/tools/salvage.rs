@@ -51,7 +51,8 @@ pub enum SalvageError {
     Write(PathBuf, raft::Error),
 }
 
-/// Salvages the stopped member in `source` into the data directory of `settings`. `progress` receives the number of keys written.
+/// Salvages the stopped member in `source` into the data directory of `settings`. `progress` receives the
+/// number of keys written.
 ///
 /// # Errors
 /// See [`SalvageError`]. Lost data is no error: the result lists it.

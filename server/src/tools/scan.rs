@@ -66,8 +66,8 @@ impl<'a, S: Snapshot> Scan<'a, S> {
         Ok(self.page.pop_front())
     }
 
-    /// One step of a merge join: takes the lowest key of the two scans, and returns its pair from each that has it.
-    /// Both are `None` at the end.
+    /// One step of a merge join: takes the lowest key of the two scans, and returns its pair from each that
+    /// has it. Both are `None` at the end.
     pub(crate) async fn join(
         &mut self,
         other: &mut Self,
@@ -118,7 +118,8 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
 }
 
-/// The `key` and `range_end` of a request for `range`. A single key gets an empty `range_end`, so that a permission for that key is enough.
+/// The `key` and `range_end` of a request for `range`. A single key gets an empty `range_end`, so that a
+/// permission for that key is enough.
 pub(crate) fn on_wire(range: &KeyRange) -> (Bytes, Bytes) {
     let end = if is_one_key(range) { Some(Bytes::new()) } else { range.end.clone() };
     (range.start.clone(), end.unwrap_or(Bytes::from_static(b"\0")))

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 /// The replacement for a redacted credential.
 pub(crate) const MASK: &str = "***";
 
-/// Masks the passwords of URLs, web identity tokens in their queries, and age's private keys. If all of `text` is a variable
-/// like `ETCD_ROOT_PASSWORD=value`, masks its value.
+/// Masks the passwords of URLs, web identity tokens in their queries, and age's private keys. If all of
+/// `text` is a variable like `ETCD_ROOT_PASSWORD=value`, masks its value.
 #[must_use]
 pub fn credentials(text: &str) -> Cow<'_, str> {
     if let Some((name, value)) = text.split_once('=')

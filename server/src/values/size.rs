@@ -1,7 +1,9 @@
-//! Parses byte sizes: a plain number as Go parses it, or a decimal number with a unit (`8GiB`, `16Mi`, `1.5GB`).
+//! Parses byte sizes: a plain number as Go parses it, or a decimal number with a unit (`8GiB`, `16Mi`,
+//! `1.5GB`).
 //!
-//! Units are those of Kubernetes, with an optional `B`: `Ki`, `Mi`, `Gi` and `Ti` are powers of 1024, `K`, `M`, `G` and `T`
-//! powers of 1000. A single lower-case letter other than `k` is rejected: `m` is a thousandth to Kubernetes and 2^20 to Docker.
+//! Units are those of Kubernetes, with an optional `B`: `Ki`, `Mi`, `Gi` and `Ti` are powers of 1024, `K`,
+//! `M`, `G` and `T` powers of 1000. A single lower-case letter other than `k` is rejected: `m` is a
+//! thousandth to Kubernetes and 2^20 to Docker.
 
 use std::str::FromStr;
 

@@ -83,7 +83,8 @@ enum Outage {
     Close,
 }
 
-/// Starts a TCP proxy for `server`. Returns its address, and a queue of outages of which each hits one connection.
+/// Starts a TCP proxy for `server`. Returns its address, and a queue of outages of which each hits one
+/// connection.
 async fn tcp_proxy(server: SocketAddr) -> (String, Arc<Mutex<VecDeque<Outage>>>) {
     async fn forward(
         mut client: TcpStream,

@@ -23,7 +23,8 @@ async fn put(connection: &Connection, key: &str, lease: i64) -> i64 {
     KvClient::new(connection.clone()).put(put).await.unwrap().into_inner().header.unwrap().revision
 }
 
-/// A snapshot with `k02` to `k50`, each put at the revision in its name and compacted at 20, and what clients saw in that store.
+/// A snapshot with `k02` to `k50`, each put at the revision in its name and compacted at 20, and what clients
+/// saw in that store.
 fn example() -> (Vec<u8>, Vec<String>) {
     let mut example = None;
     served(async |running| {

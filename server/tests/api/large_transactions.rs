@@ -1,4 +1,5 @@
-//! Serializable transactions that read more keys than one request can compare. They need Keelson's condition on a whole range.
+//! Serializable transactions that read more keys than one request can compare. They need Keelson's condition
+//! on a whole range.
 
 use client::{Client, Error, Isolation, KeyRange, Transaction};
 
@@ -37,7 +38,8 @@ fn a_prefix_of_100_000_keys_is_read_and_checked() {
             }
             assert_eq!(conflicts(transaction).await, concurrent.is_some(), "{concurrent:?}");
         }
-        // Comparing these keys one by one, and then deleting them, would exceed the keys that a write may read.
+        // Comparing these keys one by one, and then deleting them, would exceed the keys that a write may
+        // read.
         let mut transaction = client.begin(Isolation::Serializable);
         assert_eq!(transaction.range("c"..).limit(1).keys().await.expect("read").len(), 1);
         transaction.delete_range(.."c");

@@ -1,7 +1,8 @@
-//! Seeded mutations of valid requests against a whole member: HTTP/1, HTTP/2, gRPC, the JSON gateway and the handlers behind them.
+//! Seeded mutations of valid requests against a whole member: HTTP/1, HTTP/2, gRPC, the JSON gateway and the
+//! handlers behind them.
 //!
-//! The member runs in the test's thread, on a disk in memory and with paused time. Whatever a client sends, no task panics, the
-//! connection ends after the client has gone, and the next client is served.
+//! The member runs in the test's thread, on a disk in memory and with paused time. Whatever a client sends,
+//! no task panics, the connection ends after the client has gone, and the next client is served.
 
 use std::cell::Cell;
 use std::io::Write as _;

@@ -14,7 +14,8 @@ use crate::common::{Connection, RawCodec, served, served_with, settings, soon};
 const DEPTH_MAX: usize = 128;
 const TOO_DEEP: &str = "keelson: txn request is nested more than 128 levels deep; flatten it";
 
-/// A transaction with `depth` transactions inside it, the innermost of which puts `key`. Built without recursion.
+/// A transaction with `depth` transactions inside it, the innermost of which puts `key`. Built without
+/// recursion.
 fn nested(depth: usize, key: &str) -> Bytes {
     let put = PutRequest { key: key.to_owned().into(), ..PutRequest::default() }.encode_to_vec();
     let mut reversed: Vec<u8> = put.into_iter().rev().collect();

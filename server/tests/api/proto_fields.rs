@@ -1,7 +1,7 @@
 //! Our .proto files against etcd's own descriptors, fact by fact.
 //!
-//! `testdata/etcd-fields.txt` is written by `scripts/tests/compat/proto-fields` from the Go packages of etcd; here the same
-//! list is made from the descriptors that `keelson-proto` compiled.
+//! `testdata/etcd-fields.txt` is written by `scripts/tests/compat/proto-fields` from the Go packages of etcd;
+//! here the same list is made from the descriptors that `keelson-proto` compiled.
 
 use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};

@@ -1,4 +1,5 @@
-//! Ranges, batched reads, leases, deadlines and argument types of `keelson-client`. ENDPOINT works as in `transactions`.
+//! Ranges, batched reads, leases, deadlines and argument types of `keelson-client`. ENDPOINT works as in
+//! `transactions`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -15,7 +15,8 @@ pub struct Members {
 }
 
 impl Members {
-    /// Ports for `count` members, of which the first `founders` start a cluster with `flags`. Returns once they serve.
+    /// Ports for `count` members, of which the first `founders` start a cluster with `flags`. Returns once
+    /// they serve.
     pub fn found(founders: usize, count: usize, flags: &str) -> Members {
         let (ports, dir) = ((0..count).map(|_| [port(), port()]).collect(), tempfile::tempdir());
         let mut members =

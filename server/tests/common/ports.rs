@@ -1,8 +1,9 @@
 //! Ports for members that must know their addresses before they start.
 //!
-//! A port is reserved by a socket that is bound with SO_REUSEADDR and never listens. Linux then gives the port to no outgoing
-//! connection and to no socket bound to port 0, in any process. A listener that names the port and sets SO_REUSEADDR, as Keelson, etcd
-//! and the standard library do, still gets it. While there is no listener, connections are refused.
+//! A port is reserved by a socket that is bound with SO_REUSEADDR and never listens. Linux then gives the
+//! port to no outgoing connection and to no socket bound to port 0, in any process. A listener that names the
+//! port and sets SO_REUSEADDR, as Keelson, etcd and the standard library do, still gets it. While there is no
+//! listener, connections are refused.
 
 use std::net::SocketAddr;
 

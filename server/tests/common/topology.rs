@@ -1,4 +1,5 @@
-//! `TEST_TOPOLOGY` runs the same tests on several raft groups or replica sets. `scripts/tests/integration.sh` lists the exceptions.
+//! `TEST_TOPOLOGY` runs the same tests on several raft groups or replica sets. `scripts/tests/integration.sh`
+//! lists the exceptions.
 //!
 //! | value | effect |
 //! | --- | --- |
@@ -57,7 +58,8 @@ pub fn deadline() -> Duration {
     Duration::from_secs(if topology() == Topology::Sets { 60 } else { 20 })
 }
 
-/// With sets, raises the request timeout from 7 s to 35 s, for requests with thousands of keys. An optimized build does not need this.
+/// With sets, raises the request timeout from 7 s to 35 s, for requests with thousands of keys. An optimized
+/// build does not need this.
 pub fn allow_large_requests(settings: &mut Settings) {
     if topology() == Topology::Sets {
         // The request timeout is 5 s plus two election timeouts.
@@ -65,7 +67,8 @@ pub fn allow_large_requests(settings: &mut Settings) {
     }
 }
 
-/// The five members that form two sets with the test's member. That one is in the second set, so it never leads the home group.
+/// The five members that form two sets with the test's member. That one is in the second set, so it never
+/// leads the home group.
 pub struct Peers {
     servers: Vec<Server>,
     /// The peer port of the test's member.

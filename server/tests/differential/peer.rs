@@ -47,7 +47,8 @@ impl Peer {
         }
     }
 
-    /// Waits until the storage version matches the server's version. A new etcd raises it in the background, while it already serves.
+    /// Waits until the storage version matches the server's version. A new etcd raises it in the background,
+    /// while it already serves.
     pub(crate) async fn until_storage_is_upgraded(&mut self) {
         loop {
             let status = self.maintenance.status(pb::StatusRequest {}).await.expect("a status").into_inner();

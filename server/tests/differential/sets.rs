@@ -1,4 +1,5 @@
-//! The recordings of keys, leases and watches against six members in two replica sets, while ranges move between the sets.
+//! The recordings of keys, leases and watches against six members in two replica sets, while ranges move
+//! between the sets.
 
 use std::net::SocketAddr;
 use std::time::Duration;

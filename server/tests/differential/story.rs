@@ -129,7 +129,8 @@ impl Story {
         Bytes::from_static(key)
     }
 
-    /// A key and the end of its range: one key, a prefix, from a key on, all, an interval, one that is reversed.
+    /// A key and the end of its range: one key, a prefix, from a key on, all, an interval, one that is
+    /// reversed.
     fn interval(&mut self) -> (Bytes, Bytes) {
         let key = self.key();
         match self.chance.below(12) {
@@ -357,7 +358,8 @@ impl Story {
         }
         let (key, range_end) = self.interval();
         let start_revision = if self.flag(3) { 0 } else { self.some_revision() };
-        // On a stream that ever had a watcher below the compaction, etcd answers no progress request any more.
+        // On a stream that ever had a watcher below the compaction, etcd answers no progress request any
+        // more.
         let is_off = start_revision > self.revision || start_revision != 0 && start_revision < self.compacted;
         let stream = if is_off {
             self.next_stream += 1;

@@ -96,7 +96,8 @@ impl Cluster {
         ([127, 0, 0, 1], self.ports[n][kind]).into()
     }
 
-    /// The status of a probe; `None` before the port is open, or if the connection is closed as the store takes the port over.
+    /// The status of a probe; `None` before the port is open, or if the connection is closed as the store
+    /// takes the port over.
     async fn probe(&self, n: usize, path: &str) -> Option<u16> {
         let mut stream = TcpStream::connect(self.address(n, 2)).await.ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");

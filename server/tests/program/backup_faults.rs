@@ -1,4 +1,5 @@
-//! The backup commands after corruption, a lost quorum, many backups, and I/O errors. `backup_life` in the API tests combines these at random.
+//! The backup commands after corruption, a lost quorum, many backups, and I/O errors. `backup_life` in the
+//! API tests combines these at random.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
@@ -39,7 +40,8 @@ fn now() -> String {
 #[tokio::test]
 async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
     let kinds = [("plain", "", ""), ("enc", "--recipients-file a.pub", "--identity a")];
-    // Each case has its own member, since a single member frees unneeded corrupt data once a backup has found it.
+    // Each case has its own member, since a single member frees unneeded corrupt data once a backup has found
+    // it.
     for ((to, public, private), is_needed) in kinds.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let place = Place::new();
         std::fs::create_dir(place.path("tmp")).unwrap();

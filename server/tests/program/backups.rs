@@ -1,4 +1,5 @@
-//! `backup`, `restore` and `check` from the command line, on a directory and on a mock of S3. `scripts/tests/compat/s3.sh` uses a real server.
+//! `backup`, `restore` and `check` from the command line, on a directory and on a mock of S3.
+//! `scripts/tests/compat/s3.sh` uses a real server.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 

@@ -1,5 +1,5 @@
-//! What all subcommands share: help, endpoints and `ETCDCTL_*` variables, and errors that name endpoint and cause. And what a
-//! member or a command says when it meets an etcd.
+//! What all subcommands share: help, endpoints and `ETCDCTL_*` variables, and errors that name endpoint and
+//! cause. And what a member or a command says when it meets an etcd.
 
 use std::net::TcpListener;
 

@@ -1,4 +1,5 @@
-//! Connections in real networks: floods, slow paths, proxies, unusual clients, and several spellings of an address.
+//! Connections in real networks: floods, slow paths, proxies, unusual clients, and several spellings of an
+//! address.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 

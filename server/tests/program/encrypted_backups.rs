@@ -1,4 +1,5 @@
-//! Encrypted and clean backups in a directory. `backups` has those in S3, and `backup_of_sets` those of several sets.
+//! Encrypted and clean backups in a directory. `backups` has those in S3, and `backup_of_sets` those of
+//! several sets.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
@@ -32,7 +33,8 @@ pub(crate) fn contains(bytes: &[u8], text: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(text)
 }
 
-/// A working directory with the keys `a` and `b`. `TMPDIR` is its missing subdirectory `tmp`, so staging fails unless a test creates it.
+/// A working directory with the keys `a` and `b`. `TMPDIR` is its missing subdirectory `tmp`, so staging
+/// fails unless a test creates it.
 pub(crate) struct Place(tempfile::TempDir);
 
 impl Place {
@@ -226,7 +228,8 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
         assert!(place.has("enc", &left[0]), "the entry lists it");
 
         let before = place.files("enc");
-        // With the value intact, in the log or in memory, the member would rebuild its tables and be corrupt no longer.
+        // With the value intact, in the log or in memory, the member would rebuild its tables and be corrupt
+        // no longer.
         #[allow(clippy::disallowed_methods, reason = "corrupts a file of the running member")]
         let segment = std::fs::OpenOptions::new().write(true).open(data.join("00000001.seg")).unwrap();
         segment.write_all_at(b"rot", 100_000).unwrap();

@@ -1,5 +1,6 @@
-//! Every setting that protects something, given empty, twice, quoted, as a bundle, unreadable, and at a reload. `guards.txt` has the
-//! table, with etcd's outcomes beside Keelson's. To check those instead, set `GUARDS_ETCD` to the directory of `etcd` and `etcdctl`.
+//! Every setting that protects something, given empty, twice, quoted, as a bundle, unreadable, and at a
+//! reload. `guards.txt` has the table, with etcd's outcomes beside Keelson's. To check those instead, set
+//! `GUARDS_ETCD` to the directory of `etcd` and `etcdctl`.
 
 #![allow(clippy::disallowed_methods, reason = "the real program, seen from outside")]
 

@@ -1,4 +1,5 @@
-//! `keelson migrate` as a process, and what `keelson check` says about a store that an earlier release migrated.
+//! `keelson migrate` as a process, and what `keelson check` says about a store that an earlier release
+//! migrated.
 
 #![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
 

@@ -162,8 +162,8 @@ async fn the_mirror_outlasts_the_restart_of_each_member() {
 #[tokio::test]
 async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
     const ROUND_TRIP: Duration = Duration::from_millis(20);
-    // With groups, a guard on another group's key makes a cross-group transaction. Those commit one at a time, so a smaller burst
-    // makes a longer backlog.
+    // With groups, a guard on another group's key makes a cross-group transaction. Those commit one at a
+    // time, so a smaller burst makes a longer backlog.
     let puts = if topology() == Topology::Groups { 1000 } else { 4000 };
     let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
     let (client, standby) = (connect(source.client(0)).await, connect(target.client(0)).await);

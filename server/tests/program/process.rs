@@ -198,7 +198,8 @@ fn connections_beyond_the_files_that_there_are_wait() {
     assert!(told.len() < 60, "{} lines: {told:?}", told.len());
 }
 
-/// systemd starts services with a limit of 1024 that they may raise, and a large store alone has that many files.
+/// systemd starts services with a limit of 1024 that they may raise, and a large store alone has that many
+/// files.
 #[test]
 fn all_files_that_there_may_be_are_used() {
     let dir = tempfile::tempdir().expect("a directory");

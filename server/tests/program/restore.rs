@@ -184,7 +184,8 @@ pub(super) fn etcd_database(snapshot: &Path) -> (Vec<u8>, u64, u64) {
     (database, index, term)
 }
 
-/// Makes `dir` the data directory of an etcd with the database of `snapshot`, and one more put in its WAL. Returns both files.
+/// Makes `dir` the data directory of an etcd with the database of `snapshot`, and one more put in its WAL.
+/// Returns both files.
 pub(super) fn etcd_directory(snapshot: &Path, dir: &Path) -> [PathBuf; 2] {
     let (database, index, term) = etcd_database(snapshot);
     let put = pb::PutRequest { key: "logged".into(), ..Default::default() }.encode_length_delimited_to_vec();

@@ -1,4 +1,5 @@
-//! `keelson salvage` after each kind of loss. Every result is started, and compared with the writes and with the report.
+//! `keelson salvage` after each kind of loss. Every result is started, and compared with the writes and with
+//! the report.
 
 use std::collections::BTreeMap;
 use std::fs;

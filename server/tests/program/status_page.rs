@@ -1,4 +1,5 @@
-//! The status page's port: who gets its data, and what the data says. `scripts/tests/status-page/check.sh` tests the page in a browser.
+//! The status page's port: who gets its data, and what the data says. `scripts/tests/status-page/check.sh`
+//! tests the page in a browser.
 
 use std::path::Path;
 use std::time::Duration;

@@ -48,8 +48,8 @@ impl Etcd {
         etcd
     }
 
-    /// Writes a WAL that replaces the database's member with these. In `log`, a letter is a put of that key, `+` starts a term, and `|`
-    /// is the commit index.
+    /// Writes a WAL that replaces the database's member with these. In `log`, a letter is a put of that key,
+    /// `+` starts a term, and `|` is the commit index.
     fn write(&mut self, id: u8, log: &str) {
         let (database, mut index, mut term) = etcd_database(&self.dir.path().join("snapshot"));
         let mut wal = WalFile::after(0);
@@ -123,7 +123,8 @@ impl Etcd {
         });
     }
 
-    /// Writes `a`, `b` and `c`, and checks that they are in the three groups of [`GROUPS`]. The last also has the database's key.
+    /// Writes `a`, `b` and `c`, and checks that they are in the three groups of [`GROUPS`]. The last also has
+    /// the database's key.
     fn writes_to_three_groups(&self, id: u8) {
         block_on(async {
             let connection = self.connect(id).await;

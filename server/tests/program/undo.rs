@@ -1,4 +1,5 @@
-//! `keelson restore` and `keelson diff` on selected keys of a running cluster. scripts/tests/kube/undo.sh has real Kubernetes objects.
+//! `keelson restore` and `keelson diff` on selected keys of a running cluster. scripts/tests/kube/undo.sh has
+//! real Kubernetes objects.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 

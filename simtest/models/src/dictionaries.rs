@@ -1,11 +1,12 @@
 //! An exhaustive model of choosing and retiring a compression dictionary (`docs/internals/compression.md`).
 //!
-//! One dictionary is current, and the home log may supersede it. Two members can lead one other group, and apply the home log at their own
-//! pace. Raft is taken as given: logs have only committed entries.
+//! One dictionary is current, and the home log may supersede it. Two members can lead one other group, and
+//! apply the home log at their own pace. Raft is taken as given: logs have only committed entries.
 //!
-//! Another shard of the leader's member may compress a value early. That frame can wait for any time, also across leader changes, so the
-//! model keeps no queue: it offers the evaluator every frame that its member could ever have made. The evaluator reads its applied index,
-//! then chooses an encoding. It keeps the frame if that has the same encoding, and otherwise compresses again.
+//! Another shard of the leader's member may compress a value early. That frame can wait for any time, also
+//! across leader changes, so the model keeps no queue: it offers the evaluator every frame that its member
+//! could ever have made. The evaluator reads its applied index, then chooses an encoding. It keeps the frame
+//! if that has the same encoding, and otherwise compresses again.
 //!
 //! INVARIANTS
 //! * No cut passes a batch that uses the dictionary once it is retired.
@@ -30,7 +31,8 @@ enum Bug {
     FenceNotAwaited,
     /// The evaluator checks whether an early frame has a dictionary, but not which one.
     StaleFrameKept,
-    /// The evaluator keeps an early frame of the current dictionary, whether or not the writer may still read the prefix.
+    /// The evaluator keeps an early frame of the current dictionary, whether or not the writer may still read
+    /// the prefix.
     UnreadableFrameKept,
     /// The evaluator keeps an early frame without checking the exclusions.
     ExcludedFrameKept,

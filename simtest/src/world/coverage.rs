@@ -211,8 +211,8 @@ impl Coverage {
         self.below(seeds, COMPRESSION_FLOORS.iter())
     }
 
-    /// The availability phase's counters that stayed below their required minimum for `seeds` worlds. Those of
-    /// lasting faults are checked only with three or more members.
+    /// The availability phase's counters that stayed below their required minimum for `seeds` worlds. Those
+    /// of lasting faults are checked only with three or more members.
     #[must_use]
     pub fn below_availability_floor(&self, seeds: u64, members: usize) -> Vec<String> {
         let of_faults = if members >= 3 { &LASTING_FAULT_FLOORS[..] } else { &[] };

@@ -1,6 +1,8 @@
-//! The cold case: a start and the first list with an empty page cache on a slow [`volume`], and heartbeats beside that list.
+//! The cold case: a start and the first list with an empty page cache on a slow [`volume`], and heartbeats
+//! beside that list.
 //!
-//! The values are random bytes, as encrypted objects are. Each key is written twice, in random order, and the history is compacted.
+//! The values are random bytes, as encrypted objects are. Each key is written twice, in random order, and the
+//! history is compacted.
 
 mod volume;
 

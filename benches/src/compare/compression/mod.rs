@@ -1,9 +1,12 @@
-//! What value compression saves and costs: etcd, Keelson without it and Keelson with it, under realistic and random values.
+//! What value compression saves and costs: etcd, Keelson without it and Keelson with it, under realistic and
+//! random values.
 //!
-//! Unlike the other comparisons, this one counts bytes that reach the disk, so each server runs alone on a fresh directory. Only
-//! [`overhead`] has two at once. The method is in `method.md`, which becomes the end of the page.
+//! Unlike the other comparisons, this one counts bytes that reach the disk, so each server runs alone on a
+//! fresh directory. Only [`overhead`] has two at once. The method is in `method.md`, which becomes the end of
+//! the page.
 //!
-//! Reading order: [`server`] (what is counted), [`pods`], [`cluster`], [`overhead`] (the three cases), [`page`].
+//! Reading order: [`server`] (what is counted), [`pods`], [`cluster`], [`overhead`] (the three cases),
+//! [`page`].
 
 mod cluster;
 mod overhead;

@@ -1,7 +1,7 @@
 //! The case `overhead`: what compression adds to the CPU time of a put whose value does not compress.
 //!
-//! A few percent drown in the drift of a machine over seconds. So two servers run at once, and take turns at bursts of some tens
-//! of milliseconds, in the order ABBA. Both get the same keys and values.
+//! A few percent drown in the drift of a machine over seconds. So two servers run at once, and take turns at
+//! bursts of some tens of milliseconds, in the order ABBA. Both get the same keys and values.
 
 use super::pods::{KEY_BYTES, PREFIX, put};
 use super::server::{CALLERS_64, Server, TRAINING_PAUSE, drive};

@@ -1,4 +1,5 @@
-//! The case `pods`: a store is filled, read in pages and in whole lists, overwritten by 64 callers, and compacted.
+//! The case `pods`: a store is filled, read in pages and in whole lists, overwritten by 64 callers, and
+//! compacted.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -156,7 +156,8 @@ pub(super) async fn drive<W: Work + 'static>(
     Ok(tally)
 }
 
-/// Waits until all members have a cluster version that allows compression: a new cluster raises it after its first election.
+/// Waits until all members have a cluster version that allows compression: a new cluster raises it after its
+/// first election.
 async fn wait_for_version(members: &Members) -> Result<(), Failure> {
     let has_it = |port| {
         let version = scrape(port).and_then(|metrics| metric_sum(&metrics, "keelson_cluster_version"));

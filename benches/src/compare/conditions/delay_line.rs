@@ -1,4 +1,5 @@
-//! Delays items from a file descriptor by a fixed time each. It blocks its thread: tokio's timers count whole milliseconds.
+//! Delays items from a file descriptor by a fixed time each. It blocks its thread: tokio's timers count whole
+//! milliseconds.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,8 +11,9 @@ use crate::clock;
 /// While this many items wait, no more are read.
 const WAITING_MAX: usize = 1024;
 
-/// Calls `read` whenever `source` is readable, and `deliver` with each item `delay` later. Ends once `read` has returned `None` or `source`
-/// has hung up, and all items are delivered. A `read` that fails with [`io::ErrorKind::Interrupted`] is skipped.
+/// Calls `read` whenever `source` is readable, and `deliver` with each item `delay` later. Ends once `read`
+/// has returned `None` or `source` has hung up, and all items are delivered. A `read` that fails with
+/// [`io::ErrorKind::Interrupted`] is skipped.
 ///
 /// # Errors
 /// The first of `read`, `deliver` or the wait.

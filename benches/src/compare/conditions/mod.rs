@@ -24,7 +24,8 @@ pub(crate) struct Conditions {
     /// Milliseconds to add to each round trip between members. The `distance-` cases set their own.
     #[arg(long, default_value_t = 0, value_name = "MS")]
     pub(crate) peer_round_trip_ms: u16,
-    /// Milliseconds to add to each fsync and fdatasync; needs Linux 5.19. The `distance-` cases set their own.
+    /// Milliseconds to add to each fsync and fdatasync; needs Linux 5.19. The `distance-` cases set their
+    /// own.
     #[arg(long, default_value_t = 0, value_name = "MS")]
     pub(crate) sync_delay_ms: u16,
 }

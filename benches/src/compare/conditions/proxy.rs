@@ -1,4 +1,5 @@
-//! A TCP proxy in front of a member's peer port, which delays both directions. Unlike netem, it needs no privilege or kernel module.
+//! A TCP proxy in front of a member's peer port, which delays both directions. Unlike netem, it needs no
+//! privilege or kernel module.
 
 #![allow(clippy::disallowed_methods, reason = "a load tool runs in real time")]
 
@@ -13,7 +14,8 @@ use super::delay_line;
 
 const READ_BYTES: usize = 64 * 1024;
 
-/// Forwards the connections of `listener` to a loopback port, until it is dropped. Each lasts until one of its ends closes.
+/// Forwards the connections of `listener` to a loopback port, until it is dropped. Each lasts until one of
+/// its ends closes.
 pub(crate) async fn serve(
     listener: TcpListener,
     port: u16,

@@ -1,8 +1,9 @@
 //! Delays the `fsync` and `fdatasync` calls of a child process.
 //!
-//! Go makes system calls without libc, so a preloaded library would miss etcd's. Instead the child inherits a seccomp filter that suspends
-//! the two calls and notifies this process, which lets each continue after the delay (`seccomp_unotify(2)`). Concurrent syncs wait
-//! concurrently, as on a network disk. No other call is stopped, and no privilege is needed.
+//! Go makes system calls without libc, so a preloaded library would miss etcd's. Instead the child inherits a
+//! seccomp filter that suspends the two calls and notifies this process, which lets each continue after the
+//! delay (`seccomp_unotify(2)`). Concurrent syncs wait concurrently, as on a network disk. No other call is
+//! stopped, and no privilege is needed.
 
 #![allow(clippy::disallowed_methods, reason = "a load tool runs in real time")]
 

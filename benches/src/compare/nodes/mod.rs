@@ -1,4 +1,5 @@
-//! Whether a server holds a Kubernetes cluster of a given size: `kubemix` with an API server's restart, against latency bounds.
+//! Whether a server holds a Kubernetes cluster of a given size: `kubemix` with an API server's restart,
+//! against latency bounds.
 
 pub(crate) mod page;
 pub(crate) mod plot;

@@ -1,4 +1,5 @@
-//! scale-out-rates.json, in which the samples of separate runs accumulate, and the page and the plot that are written with it.
+//! scale-out-rates.json, in which the samples of separate runs accumulate, and the page and the plot that are
+//! written with it.
 //!
 //! INVARIANTS
 //! * The page and the plot show samples of one [`Setup`] only, and none from a busy machine.

@@ -1,6 +1,7 @@
 //! CPU limits and weights for the members and the load generator, with cgroups of version 1 or 2.
 //!
-//! It changes only cgroups that it has created, and removes them. It enables no controller, and moves only this process and its children.
+//! It changes only cgroups that it has created, and removes them. It enables no controller, and moves only
+//! this process and its children.
 
 #![allow(clippy::disallowed_methods, reason = "limits of real programs")]
 
@@ -10,7 +11,8 @@ use std::path::{Path, PathBuf};
 use crate::client::Failure;
 use crate::load::cgroup::own;
 
-/// Weights as multiples of the default. Members precede other processes, and the load generator with its proxies precedes members.
+/// Weights as multiples of the default. Members precede other processes, and the load generator with its
+/// proxies precedes members.
 const MEMBER_WEIGHT: u32 = 20;
 const GENERATOR_WEIGHT: u32 = 100;
 

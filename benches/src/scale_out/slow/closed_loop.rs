@@ -1,4 +1,5 @@
-//! Puts or gets by callers at all members, with or without watchers. The warm-up and the last responses are not measured.
+//! Puts or gets by callers at all members, with or without watchers. The warm-up and the last responses are
+//! not measured.
 
 use std::cell::RefCell;
 use std::rc::Rc;

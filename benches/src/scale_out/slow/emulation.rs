@@ -1,4 +1,5 @@
-//! A cluster that starts in real time, and is then switched to slow motion: clocks, CPU limits and the round trip together.
+//! A cluster that starts in real time, and is then switched to slow motion: clocks, CPU limits and the round
+//! trip together.
 
 use std::cell::OnceCell;
 use std::path::Path;
@@ -29,7 +30,8 @@ use crate::scale_out::cost::QUOTA_MIB;
 const BURST_US: u32 = 1000;
 /// A new cluster stays in real time at least this long, for its work after the first election.
 const REAL_TIME_MIN: Duration = Duration::from_secs(2);
-/// Beyond this, the handshakes of a start in real time outlast the default election timeout, and are retried again and again.
+/// Beyond this, the handshakes of a start in real time outlast the default election timeout, and are retried
+/// again and again.
 const CROWDED_MEMBERS_PER_CORE: usize = 9;
 /// The election timeout of such a cluster.
 const CROWDED_ELECTION_MS: u32 = 5000;
@@ -67,7 +69,8 @@ impl Host {
         Ok(Host { cgroups, preload, cores: Machine::this().cores })
     }
 
-    /// Starts an empty cluster in real time. `proxies` must be shut down before the next start, to free their ports.
+    /// Starts an empty cluster in real time. `proxies` must be shut down before the next start, to free their
+    /// ports.
     pub(super) async fn start(
         &self,
         args: &ScaleOutArgs,
@@ -159,7 +162,8 @@ impl Drop for Emulation {
     }
 }
 
-/// Returns their ports; none without a round trip. They are threads of this process, so no member pays for them.
+/// Returns their ports; none without a round trip. They are threads of this process, so no member pays for
+/// them.
 async fn start_proxies(
     args: &ScaleOutArgs,
     members: usize,

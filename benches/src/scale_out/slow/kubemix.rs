@@ -16,7 +16,8 @@ const NODES_PER_OBJECT: usize = 25;
 /// Keys of each resource from which its boundaries are chosen.
 const SAMPLED_KEYS: usize = 2000;
 
-/// Boundaries that give each of `groups` an equal part of every resource. A run is too short for the reconciler to find them.
+/// Boundaries that give each of `groups` an equal part of every resource. A run is too short for the
+/// reconciler to find them.
 pub(super) fn boundaries(groups: usize) -> Vec<String> {
     let (names, mut random, mut boundaries) = (Names::new(), slot_random(0, 0), Vec::new());
     for resource in WRITTEN {
@@ -31,7 +32,8 @@ pub(super) fn boundaries(groups: usize) -> Vec<String> {
     boundaries
 }
 
-/// Fills the cluster, slows it down, and runs the load. Failed requests are in the figures: they show an overload.
+/// Fills the cluster, slows it down, and runs the load. Failed requests are in the figures: they show an
+/// overload.
 pub(super) async fn run(emulation: &Emulation, nodes: u32, seconds: f64) -> Result<(Figures, Cpu), Failure> {
     let options = Options {
         endpoint: emulation.cluster.all_members(),

@@ -1,9 +1,10 @@
-//! Slow motion: each member gets 1/F of a core and a clock that runs F times slower, so it behaves as on a core of its own.
+//! Slow motion: each member gets 1/F of a core and a clock that runs F times slower, so it behaves as on a
+//! core of its own.
 //!
 //! `method.md`, which is part of the generated page, describes the method and its limits.
 //!
-//! Reading order: [`shape`], [`samples`], [`plan`]; [`preload`], [`cgroup`], [`meter`] and [`emulation`]; the loads
-//! [`closed_loop`] and [`kubemix`]; then [`archive`], [`page`] and [`plot`].
+//! Reading order: [`shape`], [`samples`], [`plan`]; [`preload`], [`cgroup`], [`meter`] and [`emulation`]; the
+//! loads [`closed_loop`] and [`kubemix`]; then [`archive`], [`page`] and [`plot`].
 
 pub(crate) mod archive;
 mod cgroup;
@@ -38,7 +39,8 @@ use crate::client::Failure;
 use crate::compare::machine::Machine;
 use crate::load::payload::{Keys, Values};
 
-/// Runs the slow-motion cases of `args`, and saves each sample at once. Returns the failed clusters, samples and validations.
+/// Runs the slow-motion cases of `args`, and saves each sample at once. Returns the failed clusters, samples
+/// and validations.
 ///
 /// # Errors
 /// [`Failure::Usage`] if the options do not fit this machine.

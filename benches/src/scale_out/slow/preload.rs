@@ -4,7 +4,8 @@
 //! | factor i64 | sync_ns i64 | start_ns i64 | is_set i64 |
 //!
 //! INVARIANTS
-//! * A cluster is switched once, and `start_ns` is still in the future when `is_set` is written. So no clock runs backwards.
+//! * A cluster is switched once, and `start_ns` is still in the future when `is_set` is written. So no clock
+//!   runs backwards.
 
 #![allow(clippy::disallowed_methods, clippy::host_endian_bytes, reason = "memory shared with real programs")]
 

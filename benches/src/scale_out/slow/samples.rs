@@ -103,7 +103,8 @@ impl Figures {
         Some([third(1)?, third(4)?, third(7)?])
     }
 
-    /// Whether the last third's lag exceeds the middle one's by a fifth and 10 ms. Steady growth from zero adds 55 %.
+    /// Whether the last third's lag exceeds the middle one's by a fifth and 10 ms. Steady growth from zero
+    /// adds 55 %.
     pub(super) fn lag_grows(&self) -> bool {
         self.lag_thirds_ms().is_some_and(|[_, middle, last]| last > 1.2 * middle + 10.0)
     }

@@ -7,7 +7,8 @@ use crate::db::{Db, DbOptions};
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 
-/// A store whose first values have left the log's tail, and a function that flips a bit in the value of key 5.
+/// A store whose first values have left the log's tail, and a function that flips a bit in the value of
+/// key 5.
 fn store() -> (Db, impl Fn()) {
     let disk = MemoryDisk::new();
     let db = open(&disk);
@@ -85,7 +86,8 @@ fn a_scan_reads_values_of_any_length_from_many_files() {
     assert!(scan().rev().eq(want.into_iter().rev()));
 }
 
-/// A store without a cache whose 2,000 keys, with inline values, are in one table of many blocks. Also returns that table's name.
+/// A store without a cache whose 2,000 keys, with inline values, are in one table of many blocks. Also
+/// returns that table's name.
 fn one_table(disk: &MemoryDisk) -> (Db, String) {
     let mut options = DbOptions { threads: false, ..DbOptions::default() };
     options.engine.block_cache_bytes = 0;

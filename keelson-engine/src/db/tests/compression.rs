@@ -197,8 +197,9 @@ fn a_corrupt_or_missing_dictionary_is_named_and_a_running_store_rewrites_it() {
     assert_eq!(open(&disk).get("jobs/ready/19").unwrap().unwrap(), object(59));
 }
 
-/// `tests/golden/compressed` is a store with one dictionary, a table that uses it, and later entries in the log. `UPDATE_GOLDENFILES=1`
-/// writes it only if it is missing: a store that was once written must keep opening.
+/// `tests/golden/compressed` is a store with one dictionary, a table that uses it, and later entries in the
+/// log. `UPDATE_GOLDENFILES=1` writes it only if it is missing: a store that was once written must keep
+/// opening.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the fixture is in the repository")]
 fn the_golden_store_opens() {

@@ -1,5 +1,5 @@
-//! The memory that results hold and the work that reads do, counted by the allocator. Each short value that a scan decodes, and each
-//! buffered key that it passes, is one allocation.
+//! The memory that results hold and the work that reads do, counted by the allocator. Each short value that a
+//! scan decodes, and each buffered key that it passes, is one allocation.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

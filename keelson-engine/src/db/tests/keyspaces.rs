@@ -202,7 +202,8 @@ fn a_dictionary_stays_while_a_keyspace_has_its_prefix() {
     assert_eq!(stored.compression(), None, "exclusions apply to the key within its keyspace");
 }
 
-/// `tests/golden/keyspaces` has keys in a table, and later changes in the log. `UPDATE_GOLDENFILES=1` writes it only if it is missing.
+/// `tests/golden/keyspaces` has keys in a table, and later changes in the log. `UPDATE_GOLDENFILES=1` writes
+/// it only if it is missing.
 #[test]
 fn the_golden_store_of_format_5_opens() {
     let directory = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/keyspaces"));

@@ -135,7 +135,8 @@ fn fill(db: &Db, keys: impl IntoIterator<Item = u32>) {
     }
 }
 
-/// Checks the size after 30 idle seconds. The log's growth step and the smallest reserve, 1 MiB each, do not scale.
+/// Checks the size after 30 idle seconds. The log's growth step and the smallest reserve, 1 MiB each, do not
+/// scale.
 #[track_caller]
 fn assert_shrinks_to(db: &Db, retained_mib: usize) {
     for _ in 0..30 {

@@ -9,7 +9,8 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 
 use super::{File, Os, Portable, direct};
 
-/// The file operations on Linux, which use `RWF_NOWAIT`, `pwritev`, `sync_file_range`, `fallocate`, `O_DIRECT` and `fstatfs`.
+/// The file operations on Linux, which use `RWF_NOWAIT`, `pwritev`, `sync_file_range`, `fallocate`,
+/// `O_DIRECT` and `fstatfs`.
 #[derive(Debug)]
 pub(super) struct Linux;
 
@@ -69,16 +70,16 @@ fn sync_file_range(file: &std::fs::File, offset: u64, len: u64, flags: libc::c_u
     }
 }
 
-/// Whether a seccomp filter denies `sync_file_range` for all files. Otherwise a permission error comes from the file system and means a
-/// failed write, which the next sync would not report again.
+/// Whether a seccomp filter denies `sync_file_range` for all files. Otherwise a permission error comes from
+/// the file system and means a failed write, which the next sync would not report again.
 fn is_write_out_filtered() -> bool {
     // SAFETY: the call takes no pointer, and -1 is no descriptor.
     let result = unsafe { libc::sync_file_range(-1, 0, 0, 0) };
     result != 0 && io::Error::last_os_error().kind() == io::ErrorKind::PermissionDenied
 }
 
-/// Completes a short write: skips the first `written` bytes of `parts` and writes the remainder. `offset` is the file offset of the first
-/// part.
+/// Completes a short write: skips the first `written` bytes of `parts` and writes the remainder. `offset` is
+/// the file offset of the first part.
 fn write_rest(file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>], written: usize) -> io::Result<()> {
     if written == parts.iter().map(|part| part.len()).sum() {
         return Ok(());

@@ -1,10 +1,11 @@
 //! The file operations that differ between operating systems.
 //!
-//! [`Portable`] needs only what every Unix has. Linux has faster or more exact calls for each, in `linux` and `direct`. The tests run
-//! both on Linux.
+//! [`Portable`] needs only what every Unix has. Linux has faster or more exact calls for each, in `linux` and
+//! `direct`. The tests run both on Linux.
 //!
-//! Durability depends on none of them. It comes from the standard library's `sync_data` and `sync_all`, which are `fdatasync` and `fsync`
-//! on Linux, and `F_FULLFSYNC` on macOS, where `fsync` does not flush the drive's cache.
+//! Durability depends on none of them. It comes from the standard library's `sync_data` and `sync_all`, which
+//! are `fdatasync` and `fsync` on Linux, and `F_FULLFSYNC` on macOS, where `fsync` does not flush the drive's
+//! cache.
 
 #[cfg(target_os = "linux")]
 mod direct;
@@ -33,9 +34,11 @@ pub(super) const NATIVE: &dyn Os = &Portable;
 #[cfg(test)]
 pub(crate) const BOTH: [&dyn Os; 2] = [NATIVE, &Portable];
 
-/// The file operations that a [`DirDisk`](super::DirDisk) needs beyond the standard library. All errors come from the operating system.
+/// The file operations that a [`DirDisk`](super::DirDisk) needs beyond the standard library. All errors come
+/// from the operating system.
 pub(crate) trait Os: Send + Sync + std::panic::RefUnwindSafe + std::fmt::Debug {
-    /// Fills `buf` from the page cache, and returns whether all of it was there. `None` if the system or the file system has no such read.
+    /// Fills `buf` from the page cache, and returns whether all of it was there. `None` if the system or the
+    /// file system has no such read.
     fn read_cached(&self, _file: &std::fs::File, _offset: u64, _buf: &mut [u8]) -> Option<bool> {
         None
     }
@@ -43,8 +46,9 @@ pub(crate) trait Os: Send + Sync + std::panic::RefUnwindSafe + std::fmt::Debug {
     /// Writes all of `parts`, at most 1,024, one after the other from `offset` on.
     fn write_parts(&self, file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
 
-    /// Writes a range of the file back to the device and waits for it, if the system supports that. This is not a sync: a power cut may
-    /// still lose the range. An error is reported only once, so a later sync may not repeat it.
+    /// Writes a range of the file back to the device and waits for it, if the system supports that. This is
+    /// not a sync: a power cut may still lose the range. An error is reported only once, so a later sync may
+    /// not repeat it.
     fn write_out(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
 
     /// As [`Os::write_out`], but does not wait for the device.

@@ -33,7 +33,8 @@ impl Os for Portable {
 
     fn open_uncached(&self, directory: &std::fs::File, name: &str) -> io::Result<Arc<dyn File>> {
         let file = super::open_at(directory, name, rustix::fs::OFlags::RDONLY)?;
-        // Keeps these reads out of the cache; pages that are already cached are still read from it. It is advice, so it may fail.
+        // Keeps these reads out of the cache; pages that are already cached are still read from it. It is
+        // advice, so it may fail.
         #[cfg(target_vendor = "apple")]
         let _ = rustix::fs::fcntl_nocache(&file, true);
         Ok(Arc::new(ReadOnly { file, read_at: |file, offset, buf| file.read_exact_at(buf, offset) }))

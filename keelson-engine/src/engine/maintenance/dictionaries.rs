@@ -40,7 +40,8 @@ pub(super) fn save(engine: &Engine, maintenance: &mut Maintenance) -> Result<Opt
     Ok(Some(Work::More))
 }
 
-/// Returns a copy of `records` in which the dictionaries in `retired` are marked as retired; `None` if that changes no record.
+/// Returns a copy of `records` in which the dictionaries in `retired` are marked as retired; `None` if that
+/// changes no record.
 pub(super) fn with_retired(
     records: &[DictionaryRecord],
     retired: &BTreeSet<DictionaryId>,
@@ -50,8 +51,8 @@ pub(super) fn with_retired(
     Some(records.iter().map(mark).collect::<Vec<_>>()).filter(|marked| marked != records)
 }
 
-/// Whether a dictionary is still needed: it is not retired, or a table uses it. Once a flush has recorded the retirement, no memtable and
-/// no replayed log entry can use it.
+/// Whether a dictionary is still needed: it is not retired, or a table uses it. Once a flush has recorded the
+/// retirement, no memtable and no replayed log entry can use it.
 pub(super) fn is_needed(record: &DictionaryRecord, tables: &Levels) -> bool {
     !record.is_retired || tables.iter().any(|table| table.footer().dictionaries.contains(&record.id))
 }

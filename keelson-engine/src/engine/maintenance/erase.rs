@@ -47,17 +47,20 @@ pub enum Holder {
 #[derive(Debug, Clone)]
 pub(in super::super) struct Progress {
     compacted: i64,
-    /// The newest segment when the erasure began. Later segments have only later revisions, in files that were never used before.
+    /// The newest segment when the erasure began. Later segments have only later revisions, in files that
+    /// were never used before.
     last_segment: u32,
-    /// The lowest run uid assigned after the erasure's table merges ended; `None` while they are still running.
+    /// The lowest run uid assigned after the erasure's table merges ended; `None` while they are still
+    /// running.
     first_clean_run: Option<u64>,
     /// Why compacted values remained on disk when maintenance was last idle.
     pub(in super::super) holders: Option<BTreeSet<Holder>>,
 }
 
 impl Engine {
-    /// Starts to erase the currently compacted values from disk. The caller must then append a record, flush, purge the log, and run
-    /// maintenance until it is idle. This rewrites the index, and possibly all live values.
+    /// Starts to erase the currently compacted values from disk. The caller must then append a record, flush,
+    /// purge the log, and run maintenance until it is idle. This rewrites the index, and possibly all live
+    /// values.
     ///
     /// # Errors
     /// [`Error::Full`] if the disk has no room for it, [`Error::Io`] if that is unknown.
@@ -77,7 +80,8 @@ impl Engine {
 }
 
 impl Erasure<'_> {
-    /// The reasons why compacted values remained on disk when maintenance was last idle; `None` while the erasure still has work to do.
+    /// The reasons why compacted values remained on disk when maintenance was last idle; `None` while the
+    /// erasure still has work to do.
     #[must_use]
     pub fn holders(&self) -> Option<BTreeSet<Holder>> {
         self.0.erasure.lock().as_ref()?.holders.clone()
@@ -109,8 +113,8 @@ pub(super) fn next_job(
     job
 }
 
-/// Chooses the next value files for the erasure to garbage-collect. Their live bytes total at most `moved_max`, unless the first file alone
-/// exceeds that.
+/// Chooses the next value files for the erasure to garbage-collect. Their live bytes total at most
+/// `moved_max`, unless the first file alone exceeds that.
 pub(super) fn victims(engine: &Engine, files: &[Occupied], moved_max: u64) -> Result<BTreeSet<FileId>> {
     let progress = engine.erasure.lock().clone().filter(|progress| progress.first_clean_run.is_some());
     let Some(progress) = progress else { return Ok(BTreeSet::new()) };
@@ -123,7 +127,8 @@ pub(super) fn victims(engine: &Engine, files: &[Occupied], moved_max: u64) -> Re
     Ok(files.iter().filter(|file| progress.must_empty(file)).take_while(fits).map(|file| file.file).collect())
 }
 
-/// Makes the file deletions durable, and records why compacted values remain. Called when maintenance is idle.
+/// Makes the file deletions durable, and records why compacted values remain. Called when maintenance is
+/// idle.
 pub(super) fn report(engine: &Engine, maintenance: &Maintenance) -> Result<()> {
     let Some(progress) = engine.erasure.lock().clone() else { return Ok(()) };
     engine.disk.sync_dir().map_err(|source| Error::io("data directory", &source))?;
@@ -161,8 +166,8 @@ impl Progress {
     }
 }
 
-/// Free bytes beyond those needed for the next two segments and one run; `None` if space is short. This margin keeps an erasure from
-/// causing a NOSPACE alarm.
+/// Free bytes beyond those needed for the next two segments and one run; `None` if space is short. This
+/// margin keeps an erasure from causing a NOSPACE alarm.
 fn spare_bytes(engine: &Engine) -> Result<Option<u64>> {
     let free = engine.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
     let needed = 2 * engine.options.log.low_bytes() + 3 * u64::from(engine.options.log.segment_bytes);

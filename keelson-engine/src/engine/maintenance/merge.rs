@@ -19,7 +19,8 @@ use crate::table::levels::{BOTTOM, Levels};
 use crate::table::reader::Table;
 use crate::table::writer::{TableRecord, file_name};
 
-/// Maximum bytes of values to move before their old files are freed. The limit is lower on a nearly full disk.
+/// Maximum bytes of values to move before their old files are freed. The limit is lower on a nearly full
+/// disk.
 const MOVED_BYTES_MAX: u64 = 1 << 30;
 
 /// A table merge in progress.
@@ -92,8 +93,8 @@ fn end(
     Ok(())
 }
 
-/// Handles a failed merge. If an input table is corrupt, excludes it from later merges. Any other error is returned, and a later step
-/// retries.
+/// Handles a failed merge. If an input table is corrupt, excludes it from later merges. Any other error is
+/// returned, and a later step retries.
 fn give_up(maintenance: &mut Maintenance, inputs: &[Arc<Table>], error: Error) -> Result<Work> {
     let (Error::Corrupt { file, .. } | Error::Io { file, .. }) = &error else { return Err(error) };
     let table = inputs.iter().find(|table| file_name(table.record().uid) == *file);
@@ -163,7 +164,8 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
     Ok(job)
 }
 
-/// The next merge requested by [`Engine::merge_compacted`]; `None` until the compaction revision has been flushed.
+/// The next merge requested by [`Engine::merge_compacted`]; `None` until the compaction revision has been
+/// flushed.
 fn idle_job(
     engine: &Engine,
     maintenance: &Maintenance,

@@ -24,8 +24,8 @@ use crate::space::{Occupied, live_bytes};
 use crate::table::levels::Levels;
 use crate::types::FileId;
 
-/// The inputs that determine which files are needed and which to garbage-collect. Maintenance repeats those decisions only if the inputs
-/// change.
+/// The inputs that determine which files are needed and which to garbage-collect. Maintenance repeats those
+/// decisions only if the inputs change.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Marks {
     /// The uid and level of each table.
@@ -95,7 +95,8 @@ impl Marks {
     }
 }
 
-/// Records how many log bytes are kept only because another member may lack them. Live values do not count, since they are kept anyway.
+/// Records how many log bytes are kept only because another member may lack them. Live values do not count,
+/// since they are kept anyway.
 pub(super) fn note_held(engine: &Engine, marks: &Marks, levels: &Levels) {
     let sealed = engine.log.sealed();
     let held = sealed.iter().filter(|segment| marks.may_be_lacked(segment) && !marks.need_here(segment));
@@ -106,8 +107,8 @@ pub(super) fn note_held(engine: &Engine, marks: &Marks, levels: &Levels) {
     engine.held_bytes.store(bytes, Ordering::Relaxed);
 }
 
-/// Updates [`Engine::retained_bytes`]. Call it before [`note_held`]: a purged segment's bytes change from held to dead, and would otherwise
-/// briefly count as retained.
+/// Updates [`Engine::retained_bytes`]. Call it before [`note_held`]: a purged segment's bytes change from
+/// held to dead, and would otherwise briefly count as retained.
 pub(super) fn note_dead(engine: &Engine, maintenance: &Maintenance, levels: &Levels) {
     let files = occupied(engine, maintenance, levels);
     let dead: u64 = files.iter().map(|file| file.bytes.saturating_sub(file.live)).sum();
@@ -120,7 +121,8 @@ fn pointed_to(levels: &Levels) -> BTreeMap<FileId, u64> {
     live_bytes(levels.iter().map(|table| &table.footer().files))
 }
 
-/// The candidates for garbage collection: segments and runs that are kept only for their values. Excludes corrupt files and dictionaries.
+/// The candidates for garbage collection: segments and runs that are kept only for their values. Excludes
+/// corrupt files and dictionaries.
 pub(super) fn occupied(engine: &Engine, maintenance: &Maintenance, levels: &Levels) -> Vec<Occupied> {
     let marks = Marks::now(engine, maintenance);
     let live = pointed_to(levels);

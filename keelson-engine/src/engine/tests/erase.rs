@@ -8,7 +8,8 @@ use crate::disk::{Disk as _, MemoryDisk};
 use crate::engine::{Engine, Holder, Work};
 use crate::table::KeyRange;
 
-/// A store with dead values in tables, runs, live segments and spare files. The first revision is above the bytes that keys repeat.
+/// A store with dead values in tables, runs, live segments and spare files. The first revision is above the
+/// bytes that keys repeat.
 fn used() -> World {
     let (disk, mut options) = (MemoryDisk::new(), options());
     options.log.prepare_after_bytes = 0;

@@ -55,7 +55,8 @@ struct Store {
 struct Pair {
     stores: [Store; 2],
     model: Model,
-    /// For each revision, and each slot of two keys, the store that holds it after the moves at that revision.
+    /// For each revision, and each slot of two keys, the store that holds it after the moves at that
+    /// revision.
     holders: Vec<Vec<usize>>,
     moves: u32,
 }
@@ -342,7 +343,8 @@ impl Pair {
         );
     }
 
-    /// For a repair, a store and its copy find each value that compaction leaves, by the position at which the store was given it.
+    /// For a repair, a store and its copy find each value that compaction leaves, by the position at which
+    /// the store was given it.
     fn check_values(&self, store: &Store, copy: &Store) {
         let image = store.engine.image().unwrap();
         let base = store.engine.keys_of(&image, &KeyRange::all(), false, usize::MAX).unwrap();

@@ -8,7 +8,8 @@
 
 use crate::table::key::{Key, candidates, common, head};
 
-/// Maximum number of keys in a leaf, and of leaves in a branch; a node with more is split. Small in tests, to produce many nodes.
+/// Maximum number of keys in a leaf, and of leaves in a branch; a node with more is split. Small in tests, to
+/// produce many nodes.
 pub(super) const ITEMS_MAX: usize = if cfg!(test) { 6 } else { 128 };
 
 /// An item with a sort key.

@@ -8,7 +8,8 @@
 /// Running totals of weights (+1 per key creation, −1 per deletion), by revision.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
-    /// `(revision, running total up to and including it)` for each revision that created or deleted a key, in ascending order.
+    /// `(revision, running total up to and including it)` for each revision that created or deleted a key, in
+    /// ascending order.
     steps: Vec<(i64, i64)>,
     /// The lowest revision at which the running total is known.
     known_from: i64,
@@ -18,7 +19,8 @@ impl Totals {
     /// Memory per element of `steps`, bytes.
     pub(super) const STEP_BYTES: usize = size_of::<(i64, i64)>();
 
-    /// Builds the totals from `(revision, weight)` pairs in any order. The pairs may be incomplete below `known_from`.
+    /// Builds the totals from `(revision, weight)` pairs in any order. The pairs may be incomplete below
+    /// `known_from`.
     pub(super) fn of(mut weights: Vec<(i64, i64)>, known_from: i64) -> Self {
         weights.retain(|(_, weight)| *weight != 0);
         weights.sort_unstable_by_key(|(main, _)| *main);
@@ -29,7 +31,8 @@ impl Totals {
         totals
     }
 
-    /// Adds up the running totals of `parts`. The result is known only at revisions where all parts are known.
+    /// Adds up the running totals of `parts`. The result is known only at revisions where all parts are
+    /// known.
     pub(super) fn joined<'t>(parts: impl Iterator<Item = &'t Totals> + Clone) -> Self {
         let known_from = parts.clone().map(|part| part.known_from).max().unwrap_or(0);
         Totals::of(parts.flat_map(Totals::weights).collect(), known_from)
@@ -49,7 +52,8 @@ impl Totals {
         }
     }
 
-    /// The net change in key count up to and including revision `main`; `None` if `main` is below `known_from`.
+    /// The net change in key count up to and including revision `main`; `None` if `main` is below
+    /// `known_from`.
     pub(super) fn at(&self, main: i64) -> Option<i64> {
         let step = match self.steps.last() {
             Some((newest, _)) if main < *newest => {

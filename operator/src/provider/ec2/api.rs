@@ -102,7 +102,8 @@ impl Api {
         Ok(response.states().next())
     }
 
-    /// The states of the instances in `ids` that EC2 lists. The request uses a filter, since a list of IDs fails if any ID is unknown.
+    /// The states of the instances in `ids` that EC2 lists. The request uses a filter, since a list of IDs
+    /// fails if any ID is unknown.
     pub(super) async fn states(&self, ids: &[impl AsRef<str>]) -> Result<Vec<String>, Failure> {
         let names: Vec<String> = (1..=ids.len()).map(|number| format!("Filter.1.Value.{number}")).collect();
         let mut parameters = vec![("Filter.1.Name", "instance-id")];
@@ -119,7 +120,8 @@ impl Api {
         Ok(members.into_iter().next().map(|member| member.lifecycle_state))
     }
 
-    /// Terminates an instance through its group, which runs its lifecycle hooks, and either replaces it or shrinks.
+    /// Terminates an instance through its group, which runs its lifecycle hooks, and either replaces it or
+    /// shrinks.
     pub(super) async fn terminate_in_group(&self, id: &str, replace: bool) -> Result<(), Failure> {
         let parameters =
             [("InstanceId", id), ("ShouldDecrementDesiredCapacity", if replace { "false" } else { "true" })];
@@ -189,7 +191,8 @@ struct Instances {
 impl Instances {
     fn states(self) -> impl Iterator<Item = String> {
         self.instances_set.item.into_iter().map(|instance| {
-            // `terminated` is final, even if the response to a repeated termination says `shutting-down`, as moto's does.
+            // `terminated` is final, even if the response to a repeated termination says `shutting-down`, as
+            // moto's does.
             instance.previous.filter(|previous| previous.name == "terminated").unwrap_or(instance.state).name
         })
     }
@@ -255,7 +258,8 @@ struct Error {
     message: String,
 }
 
-/// The regions outside `amazonaws.com` by prefix, with their domains. The server's S3 client has the same list.
+/// The regions outside `amazonaws.com` by prefix, with their domains. The server's S3 client has the same
+/// list.
 const PARTITIONS: [(&str, &str); 6] = [
     ("cn-", "amazonaws.com.cn"),
     ("eusc-", "amazonaws.eu"),

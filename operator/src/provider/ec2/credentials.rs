@@ -1,8 +1,9 @@
-//! AWS credentials, loaded by `reqsign`: from keys, a web identity (IRSA), a container agent (EKS Pod Identity), or the instance
-//! profile. The first source that the environment configures is the only one used.
+//! AWS credentials, loaded by `reqsign`: from keys, a web identity (IRSA), a container agent (EKS Pod
+//! Identity), or the instance profile. The first source that the environment configures is the only one used.
 //!
-//! `reqsign`'s default chain is not used: it hides the error of one source and tries the next, so a pod with a broken role would
-//! act with the role of its node. The library sees only the variables listed here, and cannot run commands.
+//! `reqsign`'s default chain is not used: it hides the error of one source and tries the next, so a pod with
+//! a broken role would act with the role of its node. The library sees only the variables listed here, and
+//! cannot run commands.
 
 use std::sync::Arc;
 

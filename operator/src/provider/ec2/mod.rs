@@ -26,7 +26,8 @@ use crate::error::with_sources;
 use crate::proxy::Proxy;
 use api::Api;
 
-/// Maximum number of other nodes' instances that are looked up in EC2, to check that the credentials are for the cluster's account.
+/// Maximum number of other nodes' instances that are looked up in EC2, to check that the credentials are for
+/// the cluster's account.
 const PEERS_MAX: usize = 20;
 
 /// Configuration of the Amazon EC2 provider.
@@ -78,8 +79,8 @@ impl Reached {
         Ok(Outcome { is_gone: self.terminate_directly(id, request).await?, warning })
     }
 
-    /// Terminates the instance through its Auto Scaling group. Returns `true` if the group is terminating it, and
-    /// `false` if it is in no group, or has left it.
+    /// Terminates the instance through its Auto Scaling group. Returns `true` if the group is terminating it,
+    /// and `false` if it is in no group, or has left it.
     async fn terminate_in_group(&self, id: &str, replace: bool) -> Result<bool, api::Failure> {
         let is_terminating = |state: &str| state.starts_with("Terminat");
         match self.api.lifecycle_state(id).await?.as_deref() {
@@ -144,8 +145,8 @@ impl Reached {
         }
     }
 
-    /// Reads the Node of the machine to terminate, if it still exists, and the instance IDs of up to `PEERS_MAX` other ready nodes in the
-    /// region.
+    /// Reads the Node of the machine to terminate, if it still exists, and the instance IDs of up to
+    /// `PEERS_MAX` other ready nodes in the region.
     async fn read_nodes(&self, request: &Request) -> kube::Result<(Option<Node>, Vec<String>)> {
         let is_meant = |node: &Node| node.provider_id.as_ref() == Some(&request.provider_id);
         let node = self.nodes.get_opt(&request.node).await?.map(Node::from).filter(is_meant);

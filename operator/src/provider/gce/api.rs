@@ -16,7 +16,8 @@ pub(super) struct Api {
 }
 
 impl Api {
-    /// Sends a request for a path below `/compute/v1/`. `None` if the API reports that the resource does not exist.
+    /// Sends a request for a path below `/compute/v1/`. `None` if the API reports that the resource does not
+    /// exist.
     pub(super) async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -78,7 +79,8 @@ pub(super) struct Group<'a> {
 }
 
 impl Instance {
-    /// The managed instance group in the instance's `created-by` metadata. The value is validated, since users can write anything there.
+    /// The managed instance group in the instance's `created-by` metadata. The value is validated, since
+    /// users can write anything there.
     pub(super) fn group(&self) -> Option<Group<'_>> {
         let path = &self.metadata.items.iter().find(|item| item.key == "created-by")?.value;
         let (scope, name) = path.split_once("/instanceGroupManagers/")?;

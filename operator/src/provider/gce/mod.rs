@@ -31,8 +31,8 @@ use crate::proxy::Proxy;
 use api::{Api, Group, Instance, Operation, is_segment};
 use credentials::Credentials;
 
-/// How long an attempt is kept after its last call. A drain whose node comes back as a new machine can end without a final call, which
-/// would leak the attempt.
+/// How long an attempt is kept after its last call. A drain whose node comes back as a new machine can end
+/// without a final call, which would leak the attempt.
 const ATTEMPT_TTL: SignedDuration = SignedDuration::from_hours(24);
 
 /// Configuration of the Compute Engine provider.
@@ -164,7 +164,8 @@ impl Reached {
     }
 }
 
-/// The request ID of an attempt: the idempotency key, which is a UUID, or after failures another UUID derived from it.
+/// The request ID of an attempt: the idempotency key, which is a UUID, or after failures another UUID derived
+/// from it.
 fn request_id(key: &str, failures: u32) -> String {
     if failures == 0 { key.to_owned() } else { derived_key(key, &failures.to_string()) }
 }

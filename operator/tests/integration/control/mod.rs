@@ -1,5 +1,5 @@
-//! The whole controller in a simulated cluster: policies, migrations and drains are carried out, whatever fails, and whenever
-//! the operator dies.
+//! The whole controller in a simulated cluster: policies, migrations and drains are carried out, whatever
+//! fails, and whenever the operator dies.
 
 mod drains;
 mod fleet;

@@ -76,7 +76,8 @@ fn error(status: u16, code: &str) -> (u16, String) {
     (status, format!("<Response><Errors>{error}</Errors><RequestID>r</RequestID></Response>"))
 }
 
-/// Verifies a Signature Version 4 made with the key `secret`, as AWS would. Returns the access key ID and the service.
+/// Verifies a Signature Version 4 made with the key `secret`, as AWS would. Returns the access key ID and the
+/// service.
 fn verify(text: &str, headers: &HeaderMap) -> String {
     let header = |name: &str| headers[name].to_str().expect("text");
     let field = |name: &str| {

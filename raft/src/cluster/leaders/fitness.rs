@@ -1,4 +1,5 @@
-//! Assesses this member as a leader: compares its disk and connections with those of its peers, and publishes the result as its [`Fitness`].
+//! Assesses this member as a leader: compares its disk and connections with those of its peers, and publishes
+//! the result as its [`Fitness`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use crate::consensus::GroupSet;
 use crate::replica::{SyncTimes, is_much_slower};
 use crate::types::sets::FIRST_SET;
 
-/// The base cooldown during which a member that was slow or stalled as a leader keeps that handicap, so that leadership does not flap. The
-/// cooldown doubles with each recurrence.
+/// The base cooldown during which a member that was slow or stalled as a leader keeps that handicap, so that
+/// leadership does not flap. The cooldown doubles with each recurrence.
 const REST_MIN: Duration = Duration::from_secs(5 * 60);
 const REST_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// The cooldown after a leader's first disk stall in a day, in election timeouts. It is short, since any disk stalls occasionally.
+/// The cooldown after a leader's first disk stall in a day, in election timeouts. It is short, since any disk
+/// stalls occasionally.
 const FIRST_STALL_ELECTIONS: u32 = 10;
 
 /// Assesses this member's fitness as a leader.
@@ -34,8 +36,8 @@ pub(super) struct FitnessMonitor {
 struct Cooldown(Option<(Instant, Duration)>);
 
 impl Cooldown {
-    /// Starts a cooldown, unless one is running. It lasts `first`, or twice as long as the previous cooldown (within `REST_MIN` and
-    /// `REST_MAX`) if that ended less than [`REST_MAX`] ago.
+    /// Starts a cooldown, unless one is running. It lasts `first`, or twice as long as the previous cooldown
+    /// (within `REST_MIN` and `REST_MAX`) if that ended less than [`REST_MAX`] ago.
     fn start(&mut self, first: Duration) {
         if !self.is_running() {
             let previous = self.0.filter(|(start, length)| start.elapsed() < *length + REST_MAX);
@@ -102,8 +104,8 @@ impl FitnessMonitor {
             && is_majority(&voters.iter().copied().filter(is_faster).collect(), voters)
     }
 
-    /// Whether this member's disk sync is stalled while another voter's is not. The peers are probed from half an election timeout on, so
-    /// that their responses arrive before the sync counts as stalled.
+    /// Whether this member's disk sync is stalled while another voter's is not. The peers are probed from
+    /// half an election timeout on, so that their responses arrive before the sync counts as stalled.
     fn is_stalled(&self, own: SyncTimes, voters: &BTreeSet<u64>) -> bool {
         own.pending > self.election / 2
             && voters
@@ -150,7 +152,8 @@ impl FitnessMonitor {
     }
 }
 
-/// Whether a disk sync pending for `age` is a stall: it has taken longer than an election timeout plus twice the peer's current sync time.
+/// Whether a disk sync pending for `age` is a stall: it has taken longer than an election timeout plus twice
+/// the peer's current sync time.
 pub(super) fn is_stall(age: Duration, election: Duration, peer: &Probed) -> bool {
     let theirs = peer.details.as_ref().map_or(Duration::ZERO, |details| details.syncs.current());
     age.saturating_sub(election) / 2 > theirs

@@ -40,7 +40,8 @@ pub(crate) struct Leaders {
     groups: Arc<GroupSet>,
     pub(crate) probe: ReachabilityProbe,
     router: Arc<Router>,
-    /// Whether this member was removed and now votes only in the home group, so that it should hand over that group too.
+    /// Whether this member was removed and now votes only in the home group, so that it should hand over that
+    /// group too.
     leaves_home: AtomicBool,
     planned: Mutex<BTreeMap<GroupId, Planned>>,
 }
@@ -119,7 +120,8 @@ impl Leaders {
                 continue;
             };
             log_transfer(&view, led.id, to, reason);
-            // Batches in flight finish first, so that no outcome is unknown, unless this member may never learn of them.
+            // Batches in flight finish first, so that no outcome is unknown, unless this member may never
+            // learn of them.
             let lacks_cuts =
                 led.id != HOME && (is_retry || led.is_starting || view.fitness.handicap.lacks_home);
             if reason == Reason::Stalled || lacks_cuts && reason != Reason::Preferred {
@@ -132,7 +134,8 @@ impl Leaders {
         !placed.is_empty()
     }
 
-    /// Schedules the leadership transfer of `group`. Returns `None` if it is not due yet, and otherwise whether it is a retry.
+    /// Schedules the leadership transfer of `group`. Returns `None` if it is not due yet, and otherwise
+    /// whether it is a retry.
     fn take_due(&self, group: GroupId, reason: Reason) -> Option<bool> {
         // A peer that has just returned is connected again within two election timeouts.
         let patience = match (reason, group) {
@@ -149,7 +152,8 @@ impl Leaders {
         })
     }
 
-    /// Collects the input for leader placement. It probes the candidates only if some rule could move a group.
+    /// Collects the input for leader placement. It probes the candidates only if some rule could move a
+    /// group.
     async fn view(&self) -> View {
         let (probe, fitness) = (&self.probe, *self.probe.fitness.lock());
         let mut groups = Vec::from_iter(self.groups.all().iter().filter_map(|group| self.led(group)));
@@ -203,9 +207,9 @@ impl Leaders {
         Some(led)
     }
 
-    /// The group's preferred leader: the member that an operator or the reconciler has chosen, or else a voter picked round-robin by group
-    /// ID. The home leader is the busiest member, so it takes group 0's slot in the rotation, or is excluded when there are several replica
-    /// sets.
+    /// The group's preferred leader: the member that an operator or the reconciler has chosen, or else a
+    /// voter picked round-robin by group ID. The home leader is the busiest member, so it takes group 0's
+    /// slot in the rotation, or is excluded when there are several replica sets.
     fn preferred(&self, id: GroupId, voters: &BTreeSet<u64>) -> Option<u64> {
         let (applied, home_leader) = (&self.probe.applied, self.groups.home.leader()?);
         let chosen = applied.group(id).map_or(0, |group| group.leader);

@@ -36,7 +36,8 @@ pub(super) struct LedGroup {
     pub(super) candidates: Vec<u64>,
     /// The preferred leader, if that is another member and has caught up with the log.
     pub(super) preferred: Option<u64>,
-    /// Whether this member must give up the group's leadership now because it was removed from the cluster. It leaves the home group last.
+    /// Whether this member must give up the group's leadership now because it was removed from the cluster.
+    /// It leaves the home group last.
     pub(super) is_removed: bool,
     /// Whether this leader is new: no cut has included a batch of its term yet.
     pub(super) is_starting: bool,
@@ -47,8 +48,8 @@ pub(super) struct LedGroup {
 pub(super) enum Reason {
     Stalled,
     Leaving,
-    /// Another voter is a better leader. For the home group, it reaches more replica sets or has a much faster disk; for other groups, it
-    /// has a lower penalty.
+    /// Another voter is a better leader. For the home group, it reaches more replica sets or has a much
+    /// faster disk; for other groups, it has a lower penalty.
     Fitter,
     Preferred,
 }

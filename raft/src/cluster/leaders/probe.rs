@@ -23,15 +23,15 @@ use crate::types::sets::FIRST_SET;
 
 /// When members are ranked, a difference of up to this many applied home log entries is ignored.
 const APPLIED_SLACK: u64 = 100;
-/// The bit of [`Handicap::has_stalled`] in a penalty. It is in the lowest byte, which every release uses only for ranking, never to
-/// disqualify a member.
+/// The bit of [`Handicap::has_stalled`] in a penalty. It is in the lowest byte, which every release uses only
+/// for ranking, never to disqualify a member.
 const HAS_STALLED: u64 = 0x80;
 
 /// The response to [`kinds::REACH`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Reachability {
-    /// The member's rank as a leader; lower is better. The lowest seven bits count the members of its own and the first replica set that it
-    /// is not connected to. The higher bits encode its [`Handicap`].
+    /// The member's rank as a leader; lower is better. The lowest seven bits count the members of its own and
+    /// the first replica set that it is not connected to. The higher bits encode its [`Handicap`].
     penalty: u64,
     /// Raft index up to which the member has applied the home log.
     pub(crate) applied: u64,
@@ -43,7 +43,8 @@ pub(crate) struct Details {
     /// The peers that the responding member is not connected to.
     pub(crate) unreached: BTreeSet<u64>,
     pub(crate) syncs: SyncTimes,
-    /// Number of other replica sets that the member could not serve as the home leader; see [`Fitness::lost_sets`].
+    /// Number of other replica sets that the member could not serve as the home leader; see
+    /// [`Fitness::lost_sets`].
     pub(crate) lost_sets: usize,
 }
 
@@ -54,16 +55,16 @@ pub(crate) struct Handicap {
     pub(crate) cannot_lead: bool,
     /// The member receives nothing from the home leader, so its group's writes would get no revisions.
     pub(crate) lacks_home: bool,
-    /// Number of members in this member's set that the home leader reaches but this member does not. They could not apply the cuts of a
-    /// group that this member led.
+    /// Number of members in this member's set that the home leader reaches but this member does not. They
+    /// could not apply the cuts of a group that this member led.
     pub(crate) stranded_peers: usize,
-    /// Number of members, in any set, that the home leader reaches but this member does not. They could not write to a group that this
-    /// member led.
+    /// Number of members, in any set, that the home leader reaches but this member does not. They could not
+    /// write to a group that this member led.
     pub(crate) stranded: usize,
     /// The member's disk is much slower than those of a majority, or recently was while it led.
     pub(crate) is_slow: bool,
-    /// The member's disk has recently stalled while it led. It ranks below a member without a stall, but can still take over from a slow
-    /// leader.
+    /// The member's disk has recently stalled while it led. It ranks below a member without a stall, but can
+    /// still take over from a slow leader.
     pub(crate) has_stalled: bool,
 }
 
@@ -87,7 +88,8 @@ pub(crate) struct Probed {
     pub(crate) theirs: Reachability,
     /// This member's own reachability when the response arrived.
     pub(crate) ours: Reachability,
-    /// The details in the peer's probe response; `None` if the peer runs an earlier release, which sends none.
+    /// The details in the peer's probe response; `None` if the peer runs an earlier release, which sends
+    /// none.
     pub(crate) details: Option<Details>,
 }
 
@@ -192,7 +194,8 @@ impl ReachabilityProbe {
         Some(self.request(member, timeout).await?.theirs)
     }
 
-    /// The member's last probe response, if it is at most an election timeout old. Requests the next one without waiting for it.
+    /// The member's last probe response, if it is at most an election timeout old. Requests the next one
+    /// without waiting for it.
     pub(crate) fn recent(&self, member: u64) -> Option<Probed> {
         let (mut polls, election) = (self.polls.lock(), self.links.silence);
         let poll = polls.entry(member).or_default();

@@ -79,7 +79,8 @@ impl Reconciler {
         }
     }
 
-    /// After a forced new cluster, waits until all other members are removed, so that raft never replicates to them.
+    /// After a forced new cluster, waits until all other members are removed, so that raft never replicates
+    /// to them.
     async fn until_lost_are_removed(&self) {
         let mut lost = self.applied.member_ids();
         lost.remove(&self.config.member.id);
@@ -92,8 +93,8 @@ impl Reconciler {
     async fn take_step(&self, id: GroupId, group: &mut Group) {
         let mut changes = self.applied.subscribe_members();
         let wanted = self.applied.roles_in(id);
-        // A group that is still starting may need the vote of a departing member. Imported data names the founders
-        // before their sets.
+        // A group that is still starting may need the vote of a departing member. Imported data names the
+        // founders before their sets.
         let awaits_sets = self.applied.awaits_initial_sets(&self.config.identity);
         if awaits_sets || id == HOME && !have_all_started(&self.applied, &self.groups) {
             tokio::time::sleep(PAUSE).await;
@@ -162,7 +163,8 @@ impl Reconciler {
         self.router.confirm().await.is_ok() && self.applied.roles_in(id) == *members
     }
 
-    /// Connects to each new home leader in advance, so that the first forwarded request need not wait for a connection.
+    /// Connects to each new home leader in advance, so that the first forwarded request need not wait for a
+    /// connection.
     pub(crate) async fn keep_connected_to_leader(&self) {
         let home = &self.groups.home;
         loop {
@@ -201,18 +203,20 @@ fn have_all_started(applied: &AppliedState, groups: &GroupSet) -> bool {
     applied.position_in_all_groups().into_keys().all(|group| groups.get(group).is_some())
 }
 
-/// Waits until the removed member `id` has left every group; it leaves the home group last. Never returns if the remaining members have no
-/// quorum.
+/// Waits until the removed member `id` has left every group; it leaves the home group last. Never returns if
+/// the remaining members have no quorum.
 pub(crate) async fn until_left(groups: &GroupSet, lifecycle: &Lifecycle, id: u64) {
     if id != groups.home.member() {
         Group::clone(&groups.home).until_agreed(|now| !now.members().contains(&id)).await;
     } else if lifecycle.until_failed().await != Error::Removed {
-        // A removed member is not sent the entry that drops it, so it learns of that only from a peer's rejection.
+        // A removed member is not sent the entry that drops it, so it learns of that only from a peer's
+        // rejection.
         std::future::pending::<()>().await;
     }
 }
 
-/// Waits until a promoted member votes in all of its groups. Returns at once if the member belongs to another replica set.
+/// Waits until a promoted member votes in all of its groups. Returns at once if the member belongs to another
+/// replica set.
 pub(crate) async fn until_voting(applied: &AppliedState, groups: &GroupSet, id: u64) {
     if applied.set_peers().contains(&id) || id == groups.home.member() {
         for mut group in groups.voted_in(applied.own_set()) {

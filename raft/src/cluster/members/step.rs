@@ -25,13 +25,14 @@ pub(super) enum Next {
 /// The kind of group, which determines when a departing member may be dropped.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Of<'a> {
-    /// The home group. It keeps a member that votes in another group until that group has committed the removal.
+    /// The home group. It keeps a member that votes in another group until that group has committed the
+    /// removal.
     Home {
         /// The members that vote in another group.
         voters_elsewhere: &'a BTreeSet<u64>,
     },
-    /// A group other than home. It demotes departing voters, and keeps them as learners while they are in the home group, since they need
-    /// its entries to apply cuts.
+    /// A group other than home. It demotes departing voters, and keeps them as learners while they are in the
+    /// home group, since they need its entries to apply cuts.
     Other {
         /// The members of the home group.
         in_home: &'a BTreeSet<u64>,

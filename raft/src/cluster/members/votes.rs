@@ -15,8 +15,8 @@ use crate::transport::{Lane, kinds};
 use crate::types::codec;
 use crate::types::sets::{FIRST_SET, SetId};
 
-/// The response to [`kinds::VOTERS`]: the voters of this member's groups other than home. `None` if it has not applied the home log up
-/// to raft index `index`, or a group is starting or changing its membership.
+/// The response to [`kinds::VOTERS`]: the voters of this member's groups other than home. `None` if it has
+/// not applied the home log up to raft index `index`, or a group is starting or changing its membership.
 pub(crate) fn agreed_voters(applied: &AppliedState, groups: &GroupSet, index: u64) -> Option<BTreeSet<u64>> {
     if applied.index() < index || !have_all_started(applied, groups) {
         return None;

@@ -10,8 +10,8 @@ use crate::remote::Room;
 use crate::types::{Error, Result};
 
 impl RangeManager {
-    /// Checks that the range with `key` fits into the replica set of `group`, before a manual move. The check passes if either set does not
-    /// respond; the queued move then waits for that set.
+    /// Checks that the range with `key` fits into the replica set of `group`, before a manual move. The check
+    /// passes if either set does not respond; the queued move then waits for that set.
     ///
     /// # Errors
     /// [`Error::SetChange`] if the range does not fit.
@@ -37,8 +37,8 @@ impl RangeManager {
         }
     }
 
-    /// The range summaries of the sets that respond. Each has the size and capacity of the whole set, from its [`Room`], instead of those
-    /// of the responding member.
+    /// The range summaries of the sets that respond. Each has the size and capacity of the whole set, from
+    /// its [`Room`], instead of those of the responding member.
     pub(super) async fn summaries_for_placement(&self, own: Vec<RangeSummary>) -> Summaries {
         let summaries = self.with_other_sets(own, true).await;
         let rooms = join_all(summaries.keys().copied().map(|set| self.io.remote.room(set))).await;

@@ -50,8 +50,8 @@ use summary::RangeSummary;
 use survey::Conditions;
 use survey::{Report, Survey};
 
-/// Number of least recently measured ranges that a request for statistics or a plan measures again. Ranges that are too large, or whose key
-/// count has changed much, are measured in addition.
+/// Number of least recently measured ranges that a request for statistics or a plan measures again. Ranges
+/// that are too large, or whose key count has changed much, are measured in addition.
 const REQUEST_MEASUREMENTS: usize = 64;
 
 /// The dependencies of a [`RangeManager`].
@@ -72,7 +72,8 @@ pub(crate) struct RangeInputs {
 /// Measures the ranges, and plans and executes splits, merges and moves.
 pub(crate) struct RangeManager {
     io: RangeInputs,
-    /// The measurements of the ranges. The mutex is async because it is held across yields while the index is read.
+    /// The measurements of the ranges. The mutex is async because it is held across yields while the index is
+    /// read.
     survey: tokio::sync::Mutex<Survey>,
     set_conditions: Mutex<Conditions>,
     last_stats: Mutex<Arc<[RangeStats]>>,
@@ -157,7 +158,8 @@ impl RangeManager {
         self.counts.lock().to_vec()
     }
 
-    /// Plans the moves between replica sets, based on every set's summary. `own` has the ranges of this member's set.
+    /// Plans the moves between replica sets, based on every set's summary. `own` has the ranges of this
+    /// member's set.
     async fn plan_between_sets(&self, policy: &RangePolicy, own: Vec<RangeSummary>) -> Plan {
         if !self.io.applied.is_divided() {
             return Plan::default();

@@ -1,7 +1,9 @@
-//! Runs the loop that checks the ranges periodically and, on the home leader, takes the plan's actions one at a time.
+//! Runs the loop that checks the ranges periodically and, on the home leader, takes the plan's actions one at
+//! a time.
 //!
-//! Each plan replaces the last. An action that failed waits in the queue with backoff, and is retried only if the newest plan still has
-//! it. Once a plan is carried out the next is made at once, so a large range is halved again and again without a pause.
+//! Each plan replaces the last. An action that failed waits in the queue with backoff, and is retried only if
+//! the newest plan still has it. Once a plan is carried out the next is made at once, so a large range is
+//! halved again and again without a pause.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +20,8 @@ use crate::types::ranges::Step;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Command, Error};
 
-/// Number of least recently measured ranges that each periodic check measures again. Ranges that are too large, or whose key count has
-/// changed much, are measured in addition.
+/// Number of least recently measured ranges that each periodic check measures again. Ranges that are too
+/// large, or whose key count has changed much, are measured in addition.
 const CHECK_MEASUREMENTS: usize = 4;
 /// A new policy takes effect after this time at the latest.
 const POLICY_POLL: Duration = Duration::from_secs(1);
@@ -34,7 +36,8 @@ const RETRIES: Limits = Limits {
 type Wanted = BTreeMap<Step, String>;
 
 impl RangeManager {
-    /// Runs on the home shard, and never returns. With one group, it only waits until there is a second group.
+    /// Runs on the home shard, and never returns. With one group, it only waits until there is a second
+    /// group.
     pub(crate) async fn run(&self) {
         loop {
             while !self.has_groups() {
@@ -136,8 +139,8 @@ impl RangeManager {
         result.is_ok()
     }
 
-    /// Whether this member executes the plans of its replica set. In the first set the home leader does; in other sets, the leader of the
-    /// set's first group.
+    /// Whether this member executes the plans of its replica set. In the first set the home leader does; in
+    /// other sets, the leader of the set's first group.
     fn leads(&self) -> bool {
         if self.io.applied.own_set() == FIRST_SET {
             return self.io.groups.home.leads_in().is_some();

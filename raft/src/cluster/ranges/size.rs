@@ -32,8 +32,8 @@ pub(super) struct Size {
     pub(super) keys: u64,
     /// Bytes of keys and values.
     pub(super) bytes: u64,
-    /// The distribution of the range's bytes: each point has a key, and the bytes from that key up to the next point. The range's first and
-    /// last key are always points.
+    /// The distribution of the range's bytes: each point has a key, and the bytes from that key up to the
+    /// next point. The range's first and last key are always points.
     pub(super) points: Vec<Point>,
 }
 
@@ -48,8 +48,8 @@ struct Cell {
     first: Bytes,
     last: Bytes,
     bytes: u64,
-    /// The cell's size in bytes if all keys were like the largest one sampled; 0 if `bytes` is exact. The cell with the highest value is
-    /// refined first.
+    /// The cell's size in bytes if all keys were like the largest one sampled; 0 if `bytes` is exact. The
+    /// cell with the highest value is refined first.
     doubt: u64,
 }
 
@@ -169,7 +169,8 @@ fn coarsen(keys: Vec<Point>) -> Vec<Point> {
     points
 }
 
-/// A key above `first` and not above `last`, halfway at the first byte in which they differ. `first` is below `last`.
+/// A key above `first` and not above `last`, halfway at the first byte in which they differ. `first` is below
+/// `last`.
 fn between(first: &[u8], last: &[u8]) -> Bytes {
     let shared = first.iter().zip(last).take_while(|(a, b)| a == b).count();
     let byte = first.get(shared).map_or(last[shared], |low| last[shared] - (last[shared] - low) / 2);

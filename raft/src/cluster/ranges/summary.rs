@@ -18,7 +18,8 @@ use crate::types::{Result, codec, interval};
 /// The summary of each replica set. A set that did not respond is missing.
 pub(crate) type Summaries = BTreeMap<SetId, SetSummary>;
 
-/// The ranges, groups and space of one replica set, as one of its members sees them. The field order is part of the wire format.
+/// The ranges, groups and space of one replica set, as one of its members sees them. The field order is part
+/// of the wire format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct SetSummary {
     /// The set's own ranges, in key order.
@@ -56,7 +57,8 @@ pub(crate) struct GroupSummary {
 }
 
 impl RangeManager {
-    /// Returns this set's summary for a member of another set; `None` if the index cannot be read, or this member has stopped replicating.
+    /// Returns this set's summary for a member of another set; `None` if the index cannot be read, or this
+    /// member has stopped replicating.
     pub(crate) async fn serve_summary(&self, is_periodic: bool) -> Option<SetSummary> {
         self.io.availability.check_replicating().ok()?;
         let report = self.report(if is_periodic { 0 } else { REQUEST_MEASUREMENTS }).await.ok()?;

@@ -71,18 +71,19 @@ struct Tracked {
     boundary_since: Instant,
     /// The time since which the range's group has owned all of its keys.
     owner_since: Instant,
-    /// The number of live keys, and the revision at which they were counted; the revision is 0 before the first count.
+    /// The number of live keys, and the revision at which they were counted; the revision is 0 before the
+    /// first count.
     count: (u64, i64),
-    /// The last size measurement and its revision, which is 0 before the first measurement. The size distribution is kept only if the range
-    /// is too large.
+    /// The last size measurement and its revision, which is 0 before the first measurement. The size
+    /// distribution is kept only if the range is too large.
     size: (Size, i64),
     /// The key at which the policy would split the range in half, according to `size`.
     middle: Option<Bytes>,
 }
 
 impl Survey {
-    /// Updates the survey, and computes a plan. Measures the `measurements` ranges with the oldest sizes, and ranges that are too large or
-    /// whose key count has changed by over a quarter.
+    /// Updates the survey, and computes a plan. Measures the `measurements` ranges with the oldest sizes, and
+    /// ranges that are too large or whose key count has changed by over a quarter.
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
@@ -133,7 +134,8 @@ impl Survey {
         Ok(Report { policy, policy_version: map.automatic.policy_version, stats, plan, own })
     }
 
-    /// Updates the tracked ranges to match the range map. A range inherits its times from the ranges that had its keys.
+    /// Updates the tracked ranges to match the range map. A range inherits its times from the ranges that had
+    /// its keys.
     fn follow(&mut self, map: &Ranges, now: Instant) {
         let old = std::mem::take(&mut self.ranges);
         for (keys, group) in map.all() {

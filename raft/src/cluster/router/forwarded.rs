@@ -1,6 +1,7 @@
 //! Serves the requests that other members forward to this leader. They are never forwarded again.
 //!
-//! Each response carries a raft index of the home log, which the sender must have applied before it uses the response.
+//! Each response carries a raft index of the home log, which the sender must have applied before it uses the
+//! response.
 
 use engine::log::GroupId;
 
@@ -9,7 +10,8 @@ use crate::types::request::{At, LeaseStatus};
 use crate::types::{Command, Error, HOME, Response, Result};
 
 impl Router {
-    /// Evaluates a forwarded command in `group`, or in the home group if that is `None`. Returns the result and the applied index.
+    /// Evaluates a forwarded command in `group`, or in the home group if that is `None`. Returns the result
+    /// and the applied index.
     pub(in crate::cluster) async fn serve_command(
         &self,
         group: Option<GroupId>,
@@ -26,8 +28,8 @@ impl Router {
         (result, self.io.applied.index())
     }
 
-    /// Evaluates a command forwarded by a member of another set. Returns the result, the applied index and the group's leader, which the
-    /// sender does not know.
+    /// Evaluates a command forwarded by a member of another set. Returns the result, the applied index and
+    /// the group's leader, which the sender does not know.
     pub(in crate::cluster) async fn serve_other_set(
         &self,
         group: GroupId,
@@ -48,16 +50,19 @@ impl Router {
         (self.time_to_live_as_leader(id, with_keys).await, self.io.applied.index())
     }
 
-    /// Confirms this member's leadership for a read on member `from`, and returns the term and the read index. `term` is the term of `from`
-    /// when it sent the request, or 0 if `from` must not count towards the quorum.
+    /// Confirms this member's leadership for a read on member `from`, and returns the term and the read
+    /// index. `term` is the term of `from` when it sent the request, or 0 if `from` must not count towards
+    /// the quorum.
     pub(in crate::cluster) async fn serve_confirmation(&self, from: u64, term: u64) -> Result<(u64, u64)> {
         // Once it has applied an entry of its own term, a leader has all that was committed before.
         let is_current = self.io.applied.position().0 == term;
         if is_current && let Some(committed) = self.home().leads_with(from, term).await {
-            // Two of three members are a majority. The commit index counts, since others may have applied more than this member.
+            // Two of three members are a majority. The commit index counts, since others may have applied
+            // more than this member.
             return Ok((term, committed));
         }
-        // Not through the confirmer: if leadership has just moved to `from`, the two members would wait for each other's rounds.
+        // Not through the confirmer: if leadership has just moved to `from`, the two members would wait for
+        // each other's rounds.
         let term = self.home().confirm().await?;
         Ok((term, self.io.applied.index()))
     }

@@ -42,8 +42,8 @@ use crate::types::{Command, Error, HOME, Internal, Reply, Response, Result, Sett
 
 /// Pause before a rejected request is retried, unless the leader changes first.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Maximum pause between retries under back-pressure. The pause doubles each time, since each retry may send the request to the leader
-/// again.
+/// Maximum pause between retries under back-pressure. The pause doubles each time, since each retry may send
+/// the request to the leader again.
 const BACKOFF_MAX: Duration = Duration::from_millis(160);
 /// Maximum number of client requests that may wait for an evaluator or for their batch.
 const WAITING_MAX: usize = 65_536;
@@ -121,7 +121,8 @@ impl Router {
     /// Submits a command from a task on `shard`, and waits until it is applied.
     ///
     /// # Errors
-    /// The reason for its rejection; [`Error::Timeout`]; [`Error::TooManyRequests`] if back-pressure lasts for the request timeout.
+    /// The reason for its rejection; [`Error::Timeout`]; [`Error::TooManyRequests`] if back-pressure lasts
+    /// for the request timeout.
     pub(crate) async fn submit(&self, command: Command, shard: usize) -> Result<At<Response>> {
         self.route_with_backoff(&command, shard).await
     }
@@ -184,7 +185,8 @@ impl Router {
         self.with_timeout(self.settled(response)).await
     }
 
-    /// If this member leads `group`, makes it finish its batches in flight and then transfer leadership to `to`.
+    /// If this member leads `group`, makes it finish its batches in flight and then transfer leadership to
+    /// `to`.
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -259,7 +261,8 @@ impl Router {
         settled.result
     }
 
-    /// Sends a request to the leader, and waits until this member has applied the entries that the response depends on.
+    /// Sends a request to the leader, and waits until this member has applied the entries that the response
+    /// depends on.
     async fn forward<T: DeserializeOwned>(
         &self,
         leader: u64,
@@ -271,7 +274,8 @@ impl Router {
         result
     }
 
-    /// Sends a request to the leader. Returns its result, and the raft index of the home log that it depends on.
+    /// Sends a request to the leader. Returns its result, and the raft index of the home log that it depends
+    /// on.
     async fn call_leader<T: DeserializeOwned>(
         &self,
         leader: u64,

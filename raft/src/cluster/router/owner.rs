@@ -57,7 +57,8 @@ impl Router {
         }
     }
 
-    /// The group that owns all keys of a write, if one does, and whether it can decide the write without the home leader.
+    /// The group that owns all keys of a write, if one does, and whether it can decide the write without the
+    /// home leader.
     fn owner_of(&self, write: &Write) -> (Option<GroupId>, bool) {
         let applied = &self.io.applied;
         if let Write::Put(Put { key, lease: 0, .. }) = write {
@@ -131,7 +132,8 @@ impl Router {
         }
     }
 
-    /// Serves a write that changes nothing as a linearizable read. Returns `None` if the write would now change a key.
+    /// Serves a write that changes nothing as a linearizable read. Returns `None` if the write would now
+    /// change a key.
     async fn serve_as_read(&self, caller: &Caller, write: &Write) -> Result<Option<At<Response>>> {
         self.io.confirmer.confirm().await?;
         let (engine, applied) = (&self.io.engine, &self.io.applied);

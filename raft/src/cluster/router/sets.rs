@@ -19,13 +19,15 @@ use crate::types::sets::{FIRST_SET, SetCommand, SetId};
 use crate::types::{Command, Error, Result};
 
 impl Router {
-    /// Runs the checks of `command` that involve other replica sets: their availability, and permissions on the keys of leases.
+    /// Runs the checks of `command` that involve other replica sets: their availability, and permissions on
+    /// the keys of leases.
     ///
     /// # Errors
     /// Those of [`Router::check_lease`]; [`Error::SetUnavailable`]; [`Error::SetChange`].
     pub(super) async fn check_across_sets(&self, command: &Command) -> Result<()> {
         let leases = match command.without_caller() {
-            // An auth change pauses all writes until every group has locked, so it is not attempted while a group is unavailable.
+            // An auth change pauses all writes until every group has locked, so it is not attempted while a
+            // group is unavailable.
             Command::Auth(change) if !change.is_session() => {
                 let owners = self.io.applied.placement().ranges.owners().collect();
                 return self.check_leaders(owners).await;
@@ -64,9 +66,9 @@ impl Router {
         self.check_keys(caller, access, &keys)
     }
 
-    /// Whether this member leads a group of a cluster with several sets, but is transferring leadership or has not heard from a quorum for
-    /// an election timeout. An accepted write would then time out with an unknown outcome, whereas a rejected write ends in
-    /// [`Error::SetUnavailable`].
+    /// Whether this member leads a group of a cluster with several sets, but is transferring leadership or
+    /// has not heard from a quorum for an election timeout. An accepted write would then time out with an
+    /// unknown outcome, whereas a rejected write ends in [`Error::SetUnavailable`].
     pub(super) fn is_cut_off_in(&self, group: GroupId) -> bool {
         let is_cut_off = |group: Arc<Group>| {
             group.is_handing_over() || group.leads_in().is_some() && group.status().leader == 0
@@ -79,9 +81,10 @@ impl Router {
         !auth.is_enabled() || auth.read().check_root(caller).is_ok()
     }
 
-    /// Checks the permission to renew a lease, using only those of its keys that are reachable now: a lease must stay renewable while a
-    /// replica set is down, and that outage also prevents its revocation. Renewals must survive a stall of this member's disk too, so the
-    /// check then uses the state from before the stall.
+    /// Checks the permission to renew a lease, using only those of its keys that are reachable now: a lease
+    /// must stay renewable while a replica set is down, and that outage also prevents its revocation.
+    /// Renewals must survive a stall of this member's disk too, so the check then uses the state from before
+    /// the stall.
     async fn check_renewal(&self, caller: &Caller, lease: i64) -> Result<()> {
         if self.is_exempt(caller) {
             return Ok(());
@@ -106,8 +109,8 @@ impl Router {
         keys.iter().try_for_each(|key| auth.check_keys(caller, access, key, b""))
     }
 
-    /// Checks that `set` has a quorum. The first set commits every membership change, which proves nothing about
-    /// another set's quorum.
+    /// Checks that `set` has a quorum. The first set commits every membership change, which proves nothing
+    /// about another set's quorum.
     async fn check_quorum(&self, set: SetId) -> Result<()> {
         if set == FIRST_SET {
             return Ok(());
@@ -118,7 +121,8 @@ impl Router {
         }
     }
 
-    /// Waits until each of `groups` has a leader that accepts requests. Fails after a timeout that is longer than an election.
+    /// Waits until each of `groups` has a leader that accepts requests. Fails after a timeout that is longer
+    /// than an election.
     async fn check_leaders(&self, groups: BTreeSet<GroupId>) -> Result<()> {
         let to_groups = &self.to_groups();
         let responds = |group| async move {

@@ -19,7 +19,8 @@ use crate::types::{Command, Error, Response, Result};
 
 /// Maximum bytes of requests that wait for an unresponsive group outside the write window.
 const ROOM_BYTES: usize = 64 * 1024 * 1024;
-/// The minimum bytes charged against `ROOM_BYTES` per request, so that at most 4,096 requests wait for unresponsive groups.
+/// The minimum bytes charged against `ROOM_BYTES` per request, so that at most 4,096 requests wait for
+/// unresponsive groups.
 const PLACE_BYTES_MIN: u64 = 16 * 1024;
 
 /// Limits the total bytes of requests that wait for an unresponsive group outside the write window.
@@ -39,7 +40,8 @@ impl Room {
 }
 
 impl Router {
-    /// Submits a client's command and waits until it is applied. Releases `permit` if the command has to wait for an unresponsive group.
+    /// Submits a client's command and waits until it is applied. Releases `permit` if the command has to wait
+    /// for an unresponsive group.
     ///
     /// # Errors
     /// As [`Router::submit`]; [`Error::SetUnavailable`].

@@ -5,8 +5,9 @@
 //! pauses as soon as the leader lease ends, after half an election timeout, so one late response would cause
 //! an election.
 //!
-//! With fewer than four voters no election is blocked. But a learner that hears only that leader would never notice
-//! that it has none, and keep its clients' watches open. So the heartbeats to learners are paused there too.
+//! With fewer than four voters no election is blocked. But a learner that hears only that leader would never
+//! notice that it has none, and keep its clients' watches open. So the heartbeats to learners are paused
+//! there too.
 //!
 //! The leader pauses before it steps down, so that it can resume if a late response restores its quorum. Only
 //! liveness depends on the pause: a heartbeat that is not sent is like one that is lost.
@@ -20,17 +21,18 @@ use tokio::time::Instant;
 
 use super::Group;
 
-/// How long a leader without a quorum pauses its heartbeats, in election timeouts. It allows for several rounds of an election.
+/// How long a leader without a quorum pauses its heartbeats, in election timeouts. It allows for several
+/// rounds of an election.
 const PAUSE_TIMEOUTS: u32 = 2;
-/// Maximum disk sync time that the quorum check allows for, in election timeouts. The check extends its wait for a follower's response by
-/// two syncs.
+/// Maximum disk sync time that the quorum check allows for, in election timeouts. The check extends its wait
+/// for a follower's response by two syncs.
 const SYNC_TIMEOUTS_MAX: u32 = 2;
-/// The minimum number of voters at which a leader without a quorum can block elections. With fewer, the leader and any follower that it
-/// reaches are a quorum.
+/// The minimum number of voters at which a leader without a quorum can block elections. With fewer, the
+/// leader and any follower that it reaches are a quorum.
 const VOTERS_MIN: usize = 4;
 
-/// The state of a leader's quorum check in one term. Its durations are sums of heartbeat intervals rather than clock readings, so they
-/// exclude time in which the leader did not run.
+/// The state of a leader's quorum check in one term. Its durations are sums of heartbeat intervals rather
+/// than clock readings, so they exclude time in which the leader did not run.
 #[derive(Default)]
 pub(super) struct CheckQuorum {
     followers: BTreeMap<u64, Follower>,
@@ -48,7 +50,8 @@ struct Follower {
 }
 
 impl CheckQuorum {
-    /// Starts or ends the heartbeat pause, or steps down. To be called once per heartbeat `interval` while this member leads in `term`.
+    /// Starts or ends the heartbeat pause, or steps down. To be called once per heartbeat `interval` while
+    /// this member leads in `term`.
     pub(super) async fn tick(&mut self, group: &Group, term: u64, interval: Duration) {
         let voters = group.possible_voters();
         let mut learners = &group.configuration().learners - &voters;
@@ -67,7 +70,8 @@ impl CheckQuorum {
 
     fn has_quorum(&mut self, group: &Group, interval: Duration) -> bool {
         let voters = group.configuration().voters;
-        // If all disks are slow, a response waits for a sync like this member's, and perhaps for the one before it.
+        // If all disks are slow, a response waits for a sync like this member's, and perhaps for the one
+        // before it.
         let limit =
             group.election + 2 * group.clock.disk.lock().sync_time.min(group.election * SYNC_TIMEOUTS_MAX);
         let data = group.data.borrow_watched();

@@ -1,4 +1,5 @@
-//! Logs each election that this member starts and each change of leader, and counts the changes in the home group.
+//! Logs each election that this member starts and each change of leader, and counts the changes in the home
+//! group.
 
 use std::sync::Arc;
 

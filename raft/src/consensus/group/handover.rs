@@ -17,7 +17,8 @@ use crate::replica::Lifecycle;
 const NO_MEMBER: u64 = 0;
 
 impl Group {
-    /// Transfers leadership to `to`, if this member leads. This member then accepts no further proposals in its current term.
+    /// Transfers leadership to `to`, if this member leads. This member then accepts no further proposals in
+    /// its current term.
     pub(crate) async fn transfer_leader(&self, to: u64) {
         let Some(term) = self.leads_in() else { return };
         self.transfer_term.send_replace(term);
@@ -25,14 +26,15 @@ impl Group {
         let _ = self.raft.trigger().transfer_leader(to).await;
     }
 
-    /// Whether this member has started a leadership transfer and is still the leader. Stays true while its disk is stalled, because it
-    /// cannot persist its vote.
+    /// Whether this member has started a leadership transfer and is still the leader. Stays true while its
+    /// disk is stalled, because it cannot persist its vote.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.leads_in().is_some_and(|term| term == *self.transfer_term.borrow())
     }
 
-    /// Becomes a follower in the term after `term`. openraft has no call for that, so this member votes for a candidate that does not exist.
-    /// The usual rules apply: the vote is durable, and is rejected if the member has already voted in that term or a later one.
+    /// Becomes a follower in the term after `term`. openraft has no call for that, so this member votes for a
+    /// candidate that does not exist. The usual rules apply: the vote is durable, and is rejected if the
+    /// member has already voted in that term or a later one.
     pub(super) async fn step_down(&self, term: u64) {
         let last_log_id = self.data.borrow_watched().last_log;
         let request =
@@ -42,7 +44,8 @@ impl Group {
     }
 }
 
-/// Steps down whenever a leadership transfer times out. The timeout covers both the transfer and the election of a different leader.
+/// Steps down whenever a leadership transfer times out. The timeout covers both the transfer and the election
+/// of a different leader.
 pub(super) async fn abort_failed_transfers(mut group: Group, lifecycle: Arc<Lifecycle>) {
     let mut started = group.transfer_term.subscribe();
     started.mark_changed();

@@ -23,8 +23,8 @@ use crate::local::identity::Division;
 use crate::replica::{AppliedState, Availability, Lifecycle, OtherGroups, Participation, Replacement, Tail};
 use crate::types::{Error, FormatVersion, HOME};
 
-/// Once the appends in flight total this many bytes, they are checked against the free space even if maintenance has not yet found the disk
-/// full, as happens after a start.
+/// Once the appends in flight total this many bytes, they are checked against the free space even if
+/// maintenance has not yet found the disk full, as happens after a start.
 const LARGE_APPEND_BYTES: u64 = 128 << 10;
 /// Bytes of disk space that appends must leave free for headers and votes.
 const SPARE_BYTES: u64 = 8 << 10;
@@ -59,7 +59,8 @@ impl Drop for SpaceReservation<'_> {
 }
 
 impl RaftService {
-    /// The response to a message. It is empty if the group has not started or has ended, replication is suspended, or entries do not fit.
+    /// The response to a message. It is empty if the group has not started or has ended, replication is
+    /// suspended, or entries do not fit.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the message is malformed.
@@ -69,7 +70,8 @@ impl RaftService {
             if id > self.applied.highest_group().saturating_add(Division::GROUPS_MAX) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "message for an unknown group"));
             }
-            // The group was only just created, and the sender retries; or it is retired, and the sender is about to learn that.
+            // The group was only just created, and the sender retries; or it is retired, and the sender is
+            // about to learn that.
             return Ok(Bytes::new());
         };
         let (raft, participation) = (&group.raft, self.availability.participation());
@@ -105,15 +107,16 @@ impl RaftService {
         Ok(response.unwrap_or_default())
     }
 
-    /// Reserves disk space for an append; `None` if it does not fit. Appends are pipelined, so all appends in flight must fit together.
+    /// Reserves disk space for an append; `None` if it does not fit. Appends are pipelined, so all appends in
+    /// flight must fit together.
     fn reserve_space(&self, bytes: u64) -> Option<SpaceReservation<'_>> {
         let earlier = self.append_bytes.fetch_add(bytes, Ordering::Relaxed);
         let reservation = SpaceReservation { total: &self.append_bytes, bytes };
         self.has_room_for(earlier + bytes).then_some(reservation)
     }
 
-    /// Whether `bytes` fit into the log. A failed log write stops the member, whereas rejected entries are like lost
-    /// ones: the leader resends them.
+    /// Whether `bytes` fit into the log. A failed log write stops the member, whereas rejected entries are
+    /// like lost ones: the leader resends them.
     fn has_room_for(&self, bytes: u64) -> bool {
         let is_short = self.engine.is_short_of_space();
         let is_checked = is_short || bytes >= LARGE_APPEND_BYTES;
@@ -129,8 +132,8 @@ impl RaftService {
         fits
     }
 
-    /// Whether the leader may delay commit notices to this member. With several groups it may not, since evaluators and readers wait for
-    /// cuts.
+    /// Whether the leader may delay commit notices to this member. With several groups it may not, since
+    /// evaluators and readers wait for cuts.
     fn is_idle(&self) -> bool {
         !self.tail.is_wanted()
             && self.other_groups.is_empty()
@@ -138,8 +141,8 @@ impl RaftService {
             && self.applied.cluster_version() >= FormatVersion::V3
     }
 
-    /// Returns this member's vote if its log has reached the leader's last purged entry. Otherwise triggers a rebuild of the store and
-    /// returns `None`.
+    /// Returns this member's vote if its log has reached the leader's last purged entry. Otherwise triggers a
+    /// rebuild of the store and returns `None`.
     fn vote_if_caught_up(
         &self,
         group: &Group,
@@ -159,8 +162,8 @@ impl RaftService {
         Some(group.server.borrow_watched().vote)
     }
 
-    /// Stops the member and returns `true` if one of the entries `ids` contradicts its applied log. The entries must be committed, or come
-    /// from the leader of `term`.
+    /// Stops the member and returns `true` if one of the entries `ids` contradicts its applied log. The
+    /// entries must be committed, or come from the leader of `term`.
     fn has_diverged(
         &self,
         group: GroupId,
@@ -188,8 +191,8 @@ impl RaftService {
     }
 }
 
-/// Whether the entries `id` and `applied`, each a term and raft index, cannot belong to the same log. `own_term` returns this member's term
-/// at the index of `id`.
+/// Whether the entries `id` and `applied`, each a term and raft index, cannot belong to the same log.
+/// `own_term` returns this member's term at the index of `id`.
 fn contradicts(id: (u64, u64), applied: (u64, u64), own_term: impl FnOnce() -> Option<u64>) -> bool {
     match id.0.cmp(&applied.0) {
         std::cmp::Ordering::Equal => false,

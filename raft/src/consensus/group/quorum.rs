@@ -23,8 +23,8 @@ use super::Group;
 use crate::consensus::network::{Acceptance, Network};
 use crate::consensus::types::{StoredMembership, TypeConfig};
 
-/// How long a heartbeat round waits before it also contacts the remaining voters: the delay that a slow or failed follower adds to one
-/// round. The next round starts with the faster followers.
+/// How long a heartbeat round waits before it also contacts the remaining voters: the delay that a slow or
+/// failed follower adds to one round. The next round starts with the faster followers.
 const SPARE_AFTER: Duration = Duration::from_millis(1);
 
 /// State shared by a group's heartbeat rounds.
@@ -68,9 +68,10 @@ impl Group {
         *self.quorum.fastest.lock() = confirmed;
     }
 
-    /// Waits, possibly forever, until no leader of a higher term can depend on a vote that a quarantined follower has
-    /// forgotten. That holds once a quorum of the other voters has confirmed `term`, or once all voters have, so that
-    /// none of them is such a leader. A cluster of two can meet only the second condition.
+    /// Waits, possibly forever, until no leader of a higher term can depend on a vote that a quarantined
+    /// follower has forgotten. That holds once a quorum of the other voters has confirmed `term`, or once all
+    /// voters have, so that none of them is such a leader. A cluster of two can meet only the second
+    /// condition.
     pub(super) async fn until_safe_to_readmit(&self, term: u64) {
         let membership = Arc::clone(&self.server.borrow_watched().membership_config);
         let ask = |voter| async move { (voter, self.until_accepted(voter, term).await) };
@@ -98,9 +99,9 @@ impl Group {
         }
     }
 
-    /// Builds a heartbeat that follows the voter's last acknowledged entry, so that a voter that has lost its log and
-    /// its vote does not count (see `reversions`). It has no commit index, since the current one may already be from a
-    /// later term.
+    /// Builds a heartbeat that follows the voter's last acknowledged entry, so that a voter that has lost its
+    /// log and its vote does not count (see `reversions`). It has no commit index, since the current one may
+    /// already be from a later term.
     fn heartbeat_for(&self, voter: u64, term: u64) -> AppendEntriesRequest<TypeConfig> {
         let data = self.data.borrow_watched();
         AppendEntriesRequest {

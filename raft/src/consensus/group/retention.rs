@@ -47,7 +47,8 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// The next log floor to propose, if it can advance. It is at most `useful`, beyond which no member could purge yet.
+    /// The next log floor to propose, if it can advance. It is at most `useful`, beyond which no member could
+    /// purge yet.
     pub(crate) fn next_floor(&self, group: &Group, useful: u64) -> Option<u64> {
         let known = self.applied.log_floor(group.id());
         if useful <= known {
@@ -56,12 +57,13 @@ impl Retention {
         self.floor(group).map(|floor| floor.min(useful)).filter(|floor| *floor > known)
     }
 
-    /// The log floor: the raft index up to which every member has the log durably, and no member that is installing a snapshot needs
-    /// entries. `None` if this member does not lead, or does not know every member's progress.
+    /// The log floor: the raft index up to which every member has the log durably, and no member that is
+    /// installing a snapshot needs entries. `None` if this member does not lead, or does not know every
+    /// member's progress.
     ///
-    /// The floor ignores a member that is down and too far behind (see `is_abandoned`). Once the disk is nearly full, it also ignores
-    /// members that are installing a snapshot. Neither exception applies with several groups below cluster version 3, where a member cannot
-    /// carry entries over to a new store.
+    /// The floor ignores a member that is down and too far behind (see `is_abandoned`). Once the disk is
+    /// nearly full, it also ignores members that are installing a snapshot. Neither exception applies with
+    /// several groups below cluster version 3, where a member cannot carry entries over to a new store.
     fn floor(&self, group: &Group) -> Option<u64> {
         let mut members = self.applied.replicas_of(group.id());
         members.extend(group.configuration().members());
@@ -82,8 +84,8 @@ impl Retention {
         Some(floor?.min(self.holds.floor(group.id())))
     }
 
-    /// Whether `member` is an inactive peer in this group, and the sealed segments from its first missing entry onward exceed
-    /// `kept_log_bytes`.
+    /// Whether `member` is an inactive peer in this group, and the sealed segments from its first missing
+    /// entry onward exceed `kept_log_bytes`.
     fn is_abandoned(&self, group: &Group, member: u64) -> bool {
         let progress = group.progress(member);
         let has = progress.map_or(0, |progress| progress.has);
@@ -93,9 +95,9 @@ impl Retention {
     }
 }
 
-/// Total bytes of the sealed segments, starting at the first segment with an entry of `group` after raft index `has`. Other groups' entries
-/// count too: a nearly idle group retains a whole segment with each entry, and the total can exceed the limit even if no single group's
-/// segments do.
+/// Total bytes of the sealed segments, starting at the first segment with an entry of `group` after raft
+/// index `has`. Other groups' entries count too: a nearly idle group retains a whole segment with each entry,
+/// and the total can exceed the limit even if no single group's segments do.
 fn bytes_since(sealed: &[SegmentInfo], group: GroupId, has: u64) -> u64 {
     let is_lacked =
         |segment: &SegmentInfo| segment.groups.iter().any(|(of, _, last)| *of == group && *last > has);
@@ -109,7 +111,8 @@ fn replicated_to(group: &Group, members: &BTreeSet<u64>) -> Option<u64> {
     members.iter().map(|member| matched.get(member)?.as_ref().map(|id| position(id).1)).min().flatten()
 }
 
-/// Purges the entries that this member's tables hold and that every member has, including members that have not started yet.
+/// Purges the entries that this member's tables hold and that every member has, including members that have
+/// not started yet.
 pub(super) async fn purge(
     group: Group,
     applied: Arc<AppliedState>,
@@ -135,9 +138,9 @@ pub(super) async fn purge(
         }
         // openraft counts from 0.
         let Some(upto) = upto.checked_sub(1) else { continue };
-        // openraft keeps the entries that no snapshot covers. Outside the home group it may learn of a commit later
-        // than a cut does, and its snapshot then ends at an earlier flush. After the deadline, the rest is purged with
-        // the next flush.
+        // openraft keeps the entries that no snapshot covers. Outside the home group it may learn of a commit
+        // later than a cut does, and its snapshot then ends at an earlier flush. After the deadline, the rest
+        // is purged with the next flush.
         let (trigger, metrics) = (group.raft.trigger(), group.raft.metrics());
         let deadline = Instant::now() + SNAPSHOT_WAIT;
         while metrics.borrow_watched().snapshot.is_none_or(|covered| covered.index() < upto)

@@ -112,7 +112,8 @@ impl Starter {
         Ok(group)
     }
 
-    /// The initial voters of a group. May be empty on a member that joined later, because the initial voters add that member.
+    /// The initial voters of a group. May be empty on a member that joined later, because the initial voters
+    /// add that member.
     fn founders(&self, group: GroupId) -> BTreeSet<u64> {
         let identity = &self.config.identity;
         if identity.origin.founds && group < identity.origin.division.groups {
@@ -152,17 +153,19 @@ async fn elect_if_alone(group: &Group) -> Result<()> {
 pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
     let config = Config {
         cluster_name: format!("{:x}", store.identity.origin.cluster_id),
-        // `drive_clock` sends the heartbeats. This is the pause before one is repeated, and sets how long openraft waits for its response.
+        // `drive_clock` sends the heartbeats. This is the pause before one is repeated, and sets how long
+        // openraft waits for its response.
         heartbeat_interval: store.heartbeat_ms.max(store.election_ms / 5),
-        // openraft waits for a leader lease first, then for the drawn timeout: so a member campaigns 0.75 to 1 election timeouts after
-        // the last heartbeat.
+        // openraft waits for a leader lease first, then for the drawn timeout: so a member campaigns 0.75 to
+        // 1 election timeouts after the last heartbeat.
         election_timeout_min: store.election_ms / 4,
         election_timeout_max: store.election_ms / 2,
         snapshot_policy: SnapshotPolicy::Never,
         // Only `purge` decides which entries to drop.
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
-        // Followers may hold entries that a leader lost in a crash. If it resumed the same term, it would write others under their ids.
+        // Followers may hold entries that a leader lost in a crash. If it resumed the same term, it would
+        // write others under their ids.
         enable_leader_restore: Some(false),
         // `reversions` decides when openraft learns of one.
         allow_log_reversion: Some(true),

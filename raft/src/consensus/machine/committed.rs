@@ -84,7 +84,8 @@ impl Committed {
         Ok(())
     }
 
-    /// Records the locks in a committed batch, so that they are included in the group's reports to the home leader.
+    /// Records the locks in a committed batch, so that they are included in the group's reports to the home
+    /// leader.
     fn add_locks(&self, index: u64, mut batch: Decoder) -> Result<(), Malformed> {
         while batch.is_at_note()
             && let Some(Item::Note(bytes)) = batch.next_item(&mut Vec::new())?

@@ -36,7 +36,8 @@ impl OtherLog {
         OtherLog { log, ahead: VecDeque::new(), progress, snapshots }
     }
 
-    /// Waits until the local log has the entry at `place`. By log matching, all entries up to it are then the committed ones.
+    /// Waits until the local log has the entry at `place`. By log matching, all entries up to it are then the
+    /// committed ones.
     pub(super) async fn until_at(&self, place: Place, lifecycle: &Lifecycle) -> io::Result<()> {
         while !self.has(place).await? {
             if lifecycle.is_stopping() {
@@ -64,7 +65,8 @@ impl OtherLog {
         at.is_some_and(|entry| entry.term == place.term)
     }
 
-    /// Reads the next entries after raft index `after`: at least one, and none beyond `to`. The log must already have them.
+    /// Reads the next entries after raft index `after`: at least one, and none beyond `to`. The log must
+    /// already have them.
     pub(super) async fn next(&mut self, after: u64, to: Place) -> io::Result<Vec<Entry>> {
         let first = after + 1;
         let follows = self.ahead.front().is_some_and(|entry| entry.index == first);

@@ -74,7 +74,8 @@ impl Publisher {
             self.load.add_writes(&effects.writes);
         }
         effects.add_dictionaries_to(&self.engine);
-        // If a dictionary is missing, the engine reports it, and watches get the error when they read the log.
+        // If a dictionary is missing, the engine reports it, and watches get the error when they read the
+        // log.
         let events = want_events.then(|| effects.take_events(&self.engine).ok()).flatten();
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
         if effects.dictionaries {
@@ -112,8 +113,8 @@ impl Publisher {
         self.shards.deliver(replies, has_changes);
     }
 
-    /// Writes `effects` to the engine, up to `revision`. If a large deletion ends there, returns the previous revision and that deletion;
-    /// otherwise `revision` and `None`.
+    /// Writes `effects` to the engine, up to `revision`. If a large deletion ends there, returns the previous
+    /// revision and that deletion; otherwise `revision` and `None`.
     fn write_to_engine(&self, effects: &mut Effects, revision: i64) -> (i64, Option<LargeChange>) {
         let (engine, counters) = (&self.engine, &self.counters);
         let (mut puts, mut updates, mut deletes) = (0, 0, 0);

@@ -5,11 +5,13 @@ use super::GroupEvaluator;
 use crate::types::Command;
 
 impl GroupEvaluator {
-    /// If the group is draining, reports to the home leader whether every member of its set has its log up to the last cut.
+    /// If the group is draining, reports to the home leader whether every member of its set has its log up to
+    /// the last cut.
     pub(super) fn report_drain(&self) {
         let group = self.group.id();
         let Some(state) = self.io.applied.group(group).filter(|state| state.is_draining) else { return };
-        // Read after the cut: a member that is missing here was added after it, and so installs a state that includes it.
+        // Read after the cut: a member that is missing here was added after it, and so installs a state that
+        // includes it.
         let mut members = self.io.applied.replicas_of(group);
         members.extend(self.group.configuration().members());
         members.remove(&self.group.member());

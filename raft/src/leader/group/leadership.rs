@@ -17,8 +17,9 @@ use crate::leader::terms::{Evaluator, check_interval, fence_batch, oldest_applie
 use crate::state::Order;
 use crate::types::{Command, Error, Internal, Request, Result, Settled};
 
-/// Minimum number of requests for a new batch while the previous batch awaits its cut. Smaller batches are delayed, since each costs every
-/// member a sync and would mostly end up in the same cut as the next batch. An early batch (see `pipeline`) may have any size.
+/// Minimum number of requests for a new batch while the previous batch awaits its cut. Smaller batches are
+/// delayed, since each costs every member a sync and would mostly end up in the same cut as the next batch.
+/// An early batch (see `pipeline`) may have any size.
 const REQUESTS_WORTH_A_BATCH: usize = 32;
 
 impl Evaluator for GroupEvaluator {
@@ -54,7 +55,8 @@ impl Evaluator for GroupEvaluator {
         self.locked_leases = applied.locks().leases_of(group.id()).collect();
         // The transactions that released other locks are in the index by then.
         applied.until_index(applied.position().1).await;
-        // All batches before the fence are applied. Any that are left came with a raft snapshot, which has no responses.
+        // All batches before the fence are applied. Any that are left came with a raft snapshot, which has no
+        // responses.
         self.fail_newest(usize::MAX, &Error::LeaderChanged);
         Ok(())
     }
@@ -65,8 +67,8 @@ impl Evaluator for GroupEvaluator {
         let mut group = self.group.clone();
         let mut check_at = Instant::now();
         let mut timer = pin!(tokio::time::sleep_until(check_at));
-        // Both stay due until there is room. Neither starves requests: maintenance is periodic, and a retry includes
-        // the new requests.
+        // Both stay due until there is room. Neither starves requests: maintenance is periodic, and a retry
+        // includes the new requests.
         let (mut is_maintenance_due, mut is_retry_due) = (false, false);
         // The last commit, or the last time without a proposal in flight.
         let mut progress_at = check_at;
@@ -131,8 +133,9 @@ impl Evaluator for GroupEvaluator {
         }
     }
 
-    /// Fails the pending writes after the loss of leadership or of a proposal. After a rejected proposal, the batches before it are
-    /// committed and get their responses from a cut. After any other loss, the outcome of every write without a revision is unknown.
+    /// Fails the pending writes after the loss of leadership or of a proposal. After a rejected proposal, the
+    /// batches before it are committed and get their responses from a cut. After any other loss, the outcome
+    /// of every write without a revision is unknown.
     fn reset(&mut self, reason: &Error) {
         if *reason != Error::NoLeader {
             self.fail_newest(usize::MAX, &Error::LeaderChanged);
@@ -163,7 +166,8 @@ impl GroupEvaluator {
         }
     }
 
-    /// Waits until all batches have revisions, and transfers leadership unless the successor has failed meanwhile.
+    /// Waits until all batches have revisions, and transfers leadership unless the successor has failed
+    /// meanwhile.
     async fn hand_over(&mut self, to: u64) -> Result<()> {
         let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
         loop {
@@ -198,7 +202,8 @@ impl GroupEvaluator {
         self.confirm_dictionaries().await
     }
 
-    /// Fails with `error` the requests in the newest batches that have no revisions yet. `batches` is the number of batches to fail.
+    /// Fails with `error` the requests in the newest batches that have no revisions yet. `batches` is the
+    /// number of batches to fail.
     fn fail_newest(&self, batches: usize, error: &Error) {
         let mut pending = self.io.progress.pending.lock();
         let first = pending.len().saturating_sub(batches);
@@ -208,7 +213,8 @@ impl GroupEvaluator {
         self.io.shards.respond_from_group(responses);
     }
 
-    /// Removes the batches up to `upto` from the backlog, with their pending rows. They must have revisions and be applied.
+    /// Removes the batches up to `upto` from the backlog, with their pending rows. They must have revisions
+    /// and be applied.
     fn settle(&mut self, upto: Order) {
         while let Some(batch) = self.backlog.pop_front_if(|batch| batch.seq <= upto.seq) {
             self.backlog_bytes -= batch.bytes;
@@ -217,8 +223,8 @@ impl GroupEvaluator {
         self.pending.settle(upto.seq);
     }
 
-    /// Whether to propose a batch now. Batches grow with the load: while earlier batches await their cut, a new batch needs as many
-    /// requests as all of them together.
+    /// Whether to propose a batch now. Batches grow with the load: while earlier batches await their cut, a
+    /// new batch needs as many requests as all of them together.
     fn is_batch_due(&self) -> bool {
         let uncut = || self.io.progress.pending.lock().iter().map(|batch| batch.replies.len()).sum::<usize>();
         let waiting = self.inbox.len();
@@ -228,7 +234,8 @@ impl GroupEvaluator {
 
     /// Sends the group's log floor to the home leader, which replicates it.
     fn report_log_floor(&mut self) {
-        // The home floor also rises when another member flushes on request. That member can then purge this log too.
+        // The home floor also rises when another member flushes on request. That member can then purge this
+        // log too.
         let home_floor = self.io.applied.log_floor(crate::types::HOME);
         if self.floor_wanted.0 < home_floor {
             self.floor_wanted = (home_floor, self.io.progress.numbered.borrow().0.index);

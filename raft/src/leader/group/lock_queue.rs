@@ -1,12 +1,12 @@
-//! Orders a group's lock requests behind its blocked writes. Transactions that only read a key hold their locks
-//! on it at the same time, so without this order a write of that key might never find it unlocked.
+//! Orders a group's lock requests behind its blocked writes. Transactions that only read a key hold their
+//! locks on it at the same time, so without this order a write of that key might never find it unlocked.
 //!
-//! A blocked write has a BARRIER: the newest transaction that had requested a lock when the write began to wait.
-//! It holds back the locks that newer transactions request on its keys.
+//! A blocked write has a BARRIER: the newest transaction that had requested a lock when the write began to
+//! wait. It holds back the locks that newer transactions request on its keys.
 //!
-//! INVARIANT: a lock waits only for older transactions, so no cycle of waits spans several groups. A revocation
-//! keeps its locks while it takes more under a newer number. A write that waits for one, directly or behind another
-//! write, therefore has no barrier. `simtest/models/src/claims.rs` checks these rules.
+//! INVARIANT: a lock waits only for older transactions, so no cycle of waits spans several groups. A
+//! revocation keeps its locks while it takes more under a newer number. A write that waits for one, directly
+//! or behind another write, therefore has no barrier. `simtest/models/src/claims.rs` checks these rules.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ pub(super) struct LockQueue {
     newest: TxnId,
     /// The keys of this turn's blocked writes that have a barrier.
     barriers: Vec<(TxnId, Vec<KeyRange>)>,
-    /// The keys that lease revocations have locked, and the keys of this turn's writes that wait for a revocation.
+    /// The keys that lease revocations have locked, and the keys of this turn's writes that wait for a
+    /// revocation.
     behind_revocations: Latches,
 }
 
@@ -44,8 +45,9 @@ impl LockQueue {
         self.requests.insert(lock.txn, (lock, lease));
     }
 
-    /// Records a write that stays blocked in this turn, and returns its barrier: lock requests of newer transactions on its keys must wait
-    /// behind it. `barrier` is the result from the previous turn. A write that waits for a lease revocation has no barrier.
+    /// Records a write that stays blocked in this turn, and returns its barrier: lock requests of newer
+    /// transactions on its keys must wait behind it. `barrier` is the result from the previous turn. A write
+    /// that waits for a lease revocation has no barrier.
     pub(super) fn block(
         &mut self,
         keys: Vec<KeyRange>,
@@ -61,8 +63,8 @@ impl LockQueue {
         Some(barrier)
     }
 
-    /// Ends a turn: removes and returns the lock requests that no blocked write holds back. If `has_barriers` is false, returns all
-    /// requests.
+    /// Ends a turn: removes and returns the lock requests that no blocked write holds back. If `has_barriers`
+    /// is false, returns all requests.
     pub(super) fn end_turn(&mut self, has_barriers: bool) -> Vec<(Lock, Option<i64>)> {
         self.barriers.sort_by_key(|(barrier, _)| *barrier);
         let (mut barriers, mut awaited) = (self.barriers.iter().peekable(), Latches::default());

@@ -75,7 +75,8 @@ struct GroupEvaluator {
     /// Batches without revisions, oldest first.
     backlog: VecDeque<Backlogged>,
     backlog_bytes: usize,
-    /// Paces proposals. It tracks the same batches as `backlog`, so its latency includes the wait for the cut.
+    /// Paces proposals. It tracks the same batches as `backlog`, so its latency includes the wait for the
+    /// cut.
     pipeline: Pipeline,
     /// The rows of the backlog, and of the batch being built.
     pending: PendingRows,
@@ -90,7 +91,8 @@ struct GroupEvaluator {
     lock_queue: LockQueue,
     /// When this member last reported that it is out of space.
     reported_shortage: Option<Instant>,
-    /// The home group's log floor, and the raft index up to which this group's entries had revisions when that floor was first seen.
+    /// The home group's log floor, and the raft index up to which this group's entries had revisions when
+    /// that floor was first seen.
     floor_wanted: (u64, u64),
 }
 

@@ -31,8 +31,8 @@ pub(super) struct PendingRows {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dependence {
     None,
-    /// The write needs only the pending rows' contents, so it can be evaluated. Unless it then has effects, it must wait: the rows may
-    /// never commit, and no read sees them yet.
+    /// The write needs only the pending rows' contents, so it can be evaluated. Unless it then has effects,
+    /// it must wait: the rows may never commit, and no read sees them yet.
     Contents,
     /// The write needs the pending rows' revisions, so it must wait.
     Revisions,

@@ -12,8 +12,8 @@ use crate::types::sets::SentRow;
 use crate::types::{Command, Frames, Lock, Request, Result, TxnId};
 
 impl GroupEvaluator {
-    /// If `requests` carry moved rows, builds the auth index of writers on another thread. Compression needs that index to decide which
-    /// keys may use a dictionary. It is built once per auth revision.
+    /// If `requests` carry moved rows, builds the auth index of writers on another thread. Compression needs
+    /// that index to decide which keys may use a dictionary. It is built once per auth revision.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if that thread has stopped.
@@ -26,11 +26,12 @@ impl GroupEvaluator {
         self.group.run_blocking(move || auth.index_writers()).await
     }
 
-    /// Builds the batch that stores a moved slice's `rows`; `None` if the log has them already, or their transaction has ended.
+    /// Builds the batch that stores a moved slice's `rows`; `None` if the log has them already, or their
+    /// transaction has ended.
     ///
     /// # Errors
-    /// Any error of the admission check. That check ignores alarms and considers only this member's space, since a move is how another set
-    /// recovers from NOSPACE.
+    /// Any error of the admission check. That check ignores alarms and considers only this member's space,
+    /// since a move is how another set recovers from NOSPACE.
     pub(super) fn receive(&mut self, txn: TxnId, rows: Vec<SentRow>, fill: Fill) -> Result<Option<Encoder>> {
         if self.io.applied.locks().is_over(txn) || self.locks.contains_key(&txn) {
             return Ok(None);

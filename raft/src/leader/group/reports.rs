@@ -31,7 +31,8 @@ pub(super) async fn report_commits(
     to_home: ToHome,
 ) {
     let mut committed = progress.committed.subscribe();
-    // A link drops a request whose response is no longer awaited, so a report that is still queued gives way to the next.
+    // A link drops a request whose response is no longer awaited, so a report that is still queued gives way
+    // to the next.
     let mut _response = None;
     let mut repeats = false;
     loop {
@@ -42,7 +43,8 @@ pub(super) async fn report_commits(
             () = tokio::time::sleep(REPEAT), if repeats => {}
         }
         let place = *committed.borrow_and_update();
-        // The receiver can check against its own last entry only if the reported entry was committed in its own term.
+        // The receiver can check against its own last entry only if the reported entry was committed in its
+        // own term.
         let is_due = group.leads_in() == Some(place.term) && place.index > progress.numbered.borrow().0.index;
         let is_remote = applied.own_set() != FIRST_SET;
         if is_due && (is_remote || applied.cluster_version() >= FormatVersion::V3) {

@@ -28,7 +28,8 @@ use crate::types::{Command, FormatVersion, Frames, Lock, Reply, Request, Respons
 /// A batch being built.
 struct GroupBatch {
     encoder: Encoder,
-    /// For each transaction in the batch, in order: its reply channel, its response and its index within the batch.
+    /// For each transaction in the batch, in order: its reply channel, its response and its index within the
+    /// batch.
     replies: Vec<(Reply, Response, u32)>,
     originals: Vec<(Revision, Bytes)>,
 }
@@ -139,7 +140,8 @@ impl GroupEvaluator {
         self.propose(batch).await
     }
 
-    /// Responds to probes ahead of the queue, so that a group that commits slowly does not count as unresponsive.
+    /// Responds to probes ahead of the queue, so that a group that commits slowly does not count as
+    /// unresponsive.
     pub(super) fn respond_to_probes(&mut self) {
         for reply in self.inbox.take_probes() {
             let result = self
@@ -189,7 +191,8 @@ impl GroupEvaluator {
         batch.replies.push((reply, Response::Op(answer), txn));
     }
 
-    /// Locks keys, and perhaps a lease, for a transaction, unless they are locked already or the transaction has ended.
+    /// Locks keys, and perhaps a lease, for a transaction, unless they are locked already or the transaction
+    /// has ended.
     fn lock(&mut self, lock: Lock, lease: Option<i64>, batch: &mut GroupBatch) {
         let is_over = self.io.applied.locks().is_over(lock.txn);
         if is_over || self.locks.contains_key(&lock.txn) {

@@ -40,8 +40,8 @@ use super::GroupEvaluator;
 use crate::types::TxnId;
 use crate::types::request::Alarm;
 
-/// A copy of the applied state that every write needs. It is taken once per evaluator turn, since the state machine holds the state's lock
-/// for whole batches.
+/// A copy of the applied state that every write needs. It is taken once per evaluator turn, since the state
+/// machine holds the state's lock for whole batches.
 #[derive(Default)]
 pub(super) struct Visible {
     pub(super) alarms: BTreeSet<Alarm>,
@@ -54,8 +54,8 @@ pub(super) struct Visible {
 impl GroupEvaluator {
     /// Starts a turn: drops the locks of transactions that have ended, and copies [`Visible`].
     ///
-    /// Waits only if a lock has ended in entries that are still being published. The index to wait for is fixed at the start, so later
-    /// entries cannot prolong the wait.
+    /// Waits only if a lock has ended in entries that are still being published. The index to wait for is
+    /// fixed at the start, so later entries cannot prolong the wait.
     pub(super) async fn refresh(&mut self) {
         let applied = &self.io.applied;
         if !self.locks.is_empty() {

@@ -25,7 +25,8 @@ const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(super) enum Verdict {
     /// These changes go into the log; the response follows once they have a revision.
     Propose(Outcome),
-    /// The router must serve the write as a read ([`Response::Nothing`]), or send it to the home leader ([`Response::Home`]).
+    /// The router must serve the write as a read ([`Response::Nothing`]), or send it to the home leader
+    /// ([`Response::Home`]).
     Redirect(Response),
 }
 
@@ -47,7 +48,8 @@ impl GroupEvaluator {
             // The sender's ranges are older or newer than this member's.
             return Err(Error::NoLeader);
         }
-        // A deposed leader may not know of a new permission. The sender confirms leadership before it rejects the write.
+        // A deposed leader may not know of a new permission. The sender confirms leadership before it rejects
+        // the write.
         if !self.is_authorized(caller, write) {
             return as_read;
         }
@@ -95,7 +97,8 @@ impl GroupEvaluator {
         touched.keys.iter().all(|keys| ranges.owner_of(keys) == Some(self.group.id()))
     }
 
-    /// Whether this replica set has held the touched keys ever since revision `touched.since`. A move between sets does not copy history.
+    /// Whether this replica set has held the touched keys ever since revision `touched.since`. A move between
+    /// sets does not copy history.
     fn has_history(&self, touched: &Touched) -> bool {
         let Some(since) = touched.since else { return true };
         // It is published after the ranges, so it may lack the move that brought the keys here.
@@ -106,8 +109,9 @@ impl GroupEvaluator {
         })
     }
 
-    /// Whether this group may attach the caller's keys to `leases` without the home leader. A user other than root needs permission for all
-    /// keys of the lease, and this member may not have applied those of other groups.
+    /// Whether this group may attach the caller's keys to `leases` without the home leader. A user other than
+    /// root needs permission for all keys of the lease, and this member may not have applied those of other
+    /// groups.
     fn may_attach(&self, caller: &Caller, leases: &[i64]) -> bool {
         let (applied, auth) = (&self.io.applied, self.io.applied.auth());
         leases.is_empty()
@@ -133,8 +137,8 @@ impl GroupEvaluator {
                 shortage.log();
                 self.io.to_home.send(Command::Short(self.group.member()));
             }
-            // Only the home leader can raise the alarm. The retry then finds it raised, so no client sees the error
-            // before the alarm.
+            // Only the home leader can raise the alarm. The retry then finds it raised, so no client sees the
+            // error before the alarm.
             if decision.result.is_err() {
                 return Err(Error::NoLeader);
             }

@@ -59,7 +59,8 @@ impl HomeEvaluator {
         self.across.submit(caller, command, keys, reply, deadline);
     }
 
-    /// Rejects the waiting writes that have less than a fifth of the request timeout left to take their locks.
+    /// Rejects the waiting writes that have less than a fifth of the request timeout left to take their
+    /// locks.
     pub(super) fn shed_waiting(&mut self, now: Instant) {
         let replies = self.across.shed(now + Duration::from_millis(self.io.config.request_ms() / 5));
         if !replies.is_empty() {
@@ -89,8 +90,8 @@ impl HomeEvaluator {
         remote.outages.suspects.lock().extend(self.across.suspects(&self.layout, is_near));
     }
 
-    /// Withdraws the transactions that need an unresponsive group, and retries or rejects the parked requests that are due. Must not be
-    /// called during a large deletion.
+    /// Withdraws the transactions that need an unresponsive group, and retries or rejects the parked requests
+    /// that are due. Must not be called during a large deletion.
     pub(super) async fn withdraw_stalled(&mut self) -> Result<()> {
         let mut batch = self.new_batch(0);
         for ended in self.across.withdraw_stalled(&self.layout) {

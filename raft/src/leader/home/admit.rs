@@ -13,8 +13,8 @@ use crate::types::request::{Alarm, AlarmKind};
 use crate::types::{Command, Result};
 
 impl HomeEvaluator {
-    /// Checks that `caller` may send `command`. Commands that this function does not list are either sent only by members, or were already
-    /// checked by the member that received them.
+    /// Checks that `caller` may send `command`. Commands that this function does not list are either sent
+    /// only by members, or were already checked by the member that received them.
     pub(super) fn authorize(&self, caller: &Caller, command: &Command) -> Result<()> {
         if !self.auth.is_enabled() {
             return Ok(());
@@ -45,7 +45,8 @@ impl HomeEvaluator {
         }
     }
 
-    /// Applies [`crate::leader::Admission`]. If this member is out of space, adds the note that raises its alarm.
+    /// Applies [`crate::leader::Admission`]. If this member is out of space, adds the note that raises its
+    /// alarm.
     pub(super) fn admit(
         &mut self,
         caller: &Caller,

@@ -1,8 +1,8 @@
 //! Builds the home group's batches, proposes them to raft, and holds their responses until they are applied.
 //!
-//! A REQUEST THAT WRITES NOTHING (a failed compare, a deletion of no keys, a rejection that depends on state) gets its response once the
-//! state that it was evaluated on is applied, and leadership in the same term is confirmed afterwards. No other member can then have
-//! acknowledged a write in between.
+//! A REQUEST THAT WRITES NOTHING (a failed compare, a deletion of no keys, a rejection that depends on state)
+//! gets its response once the state that it was evaluated on is applied, and leadership in the same term is
+//! confirmed afterwards. No other member can then have acknowledged a write in between.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,8 @@ pub(super) struct Building {
 pub(super) type Evaluated = Result<(Response, bool)>;
 
 impl HomeEvaluator {
-    /// Whether to evaluate `requests` now, instead of gathering more requests until the batch in flight is applied.
+    /// Whether to evaluate `requests` now, instead of gathering more requests until the batch in flight is
+    /// applied.
     pub(super) fn is_batch_due(&self, requests: &[Queued], now: Instant) -> bool {
         let gathering = match (self.layout.groups.is_empty(), self.standing.decides_alone) {
             // Parts follow each other without a pause, so waiting for their end could take for ever.
@@ -63,8 +64,8 @@ impl HomeEvaluator {
         }
     }
 
-    /// Adds a request's `notes`, its state changes other than key writes, to the batch. The response to that request is deferred until its
-    /// own changes, and the earlier writes that it may have seen, are applied.
+    /// Adds a request's `notes`, its state changes other than key writes, to the batch. The response to that
+    /// request is deferred until its own changes, and the earlier writes that it may have seen, are applied.
     pub(super) fn record(
         &mut self,
         batch: &mut Building,
@@ -122,7 +123,8 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// Waits until pending changes of a lease's attachments are applied, since its keys are read from the applied state alone.
+    /// Waits until pending changes of a lease's attachments are applied, since its keys are read from the
+    /// applied state alone.
     pub(super) async fn settle_attachments(&mut self, lease: i64, batch: &mut Building) -> Result<()> {
         if batch.attaches.contains(&lease) || self.batcher.attaches(lease) {
             self.propose_and_drain(batch).await?;
@@ -161,7 +163,8 @@ impl HomeEvaluator {
             seq,
             s0_seen,
             lease_time_ms,
-            // Not the highest time so far: a clock that was ahead once would hide the times of all writes until then.
+            // Not the highest time so far: a clock that was ahead once would hide the times of all writes
+            // until then.
             wall_time_ms: (self.io.config.wall_clock)(),
         }
     }

@@ -32,7 +32,8 @@ impl HomeEvaluator {
         self.propose(batch).await
     }
 
-    /// Whether every recently active group has committed entries since its last cut, so that the next cut need not wait any longer.
+    /// Whether every recently active group has committed entries since its last cut, so that the next cut
+    /// need not wait any longer.
     pub(super) fn has_all_commits(&self) -> bool {
         let has_commits = |group| !self.layout.groups.contains_key(group) || self.next_cut(*group).is_some();
         self.batcher.active().iter().all(has_commits)
@@ -64,8 +65,8 @@ impl HomeEvaluator {
         batch.encoder.note(&Note::Cuts(cuts).encode());
     }
 
-    /// The position up to which a cut may cover a group's log: its highest known commit. `None` if the group has not started on this
-    /// member.
+    /// The position up to which a cut may cover a group's log: its highest known commit. `None` if the group
+    /// has not started on this member.
     fn committed(&self, group: GroupId) -> Option<Place> {
         if self.layout.sets.of_group(group) != FIRST_SET {
             return self.io.other_groups.reports.committed(group);

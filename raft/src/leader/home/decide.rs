@@ -12,8 +12,8 @@ use crate::types::request::RangeChange;
 use crate::types::{Command, Counters, Error, Response, Result};
 
 impl HomeEvaluator {
-    /// The cross-group transactions that can end now, because they hold all their locks or are past their deadline. Returns each
-    /// transaction's number, and whether it holds all its locks.
+    /// The cross-group transactions that can end now, because they hold all their locks or are past their
+    /// deadline. Returns each transaction's number, and whether it holds all its locks.
     pub(super) fn decidable(&self) -> Vec<(u64, bool)> {
         // A large deletion must find its keys unchanged at its end.
         if self.across.running() == 0 || self.large.is_some() {
@@ -21,7 +21,8 @@ impl HomeEvaluator {
         }
         let (now, locks) = (Instant::now(), self.io.applied.locks());
         if !locks.is_visible() {
-            // Writes before a lock may not be in the index yet. They will be once the batch with the cut is published.
+            // Writes before a lock may not be in the index yet. They will be once the batch with the cut is
+            // published.
             return Vec::new();
         }
         self.across.decidable(locks.held(), now)
@@ -30,7 +31,8 @@ impl HomeEvaluator {
     /// Ends as many [`HomeEvaluator::decidable`] transactions as fit into one batch.
     pub(super) async fn decide(&mut self, mut due: Vec<(u64, bool)>) -> Result<()> {
         let mut batch = self.new_batch(0);
-        // Revocations come first: they read attachments from the applied state, and change none of another lease.
+        // Revocations come first: they read attachments from the applied state, and change none of another
+        // lease.
         let revokes = |number: &u64| self.across.get(*number).expect("it runs").revokes().is_some();
         due.sort_by_key(|(number, _)| !revokes(number));
         for (number, _) in &due {
@@ -58,7 +60,8 @@ impl HomeEvaluator {
         self.retry_blocked().await
     }
 
-    /// Ends a transaction, applying its effects if `is_locked`. If the transaction is a large deletion, only starts that deletion.
+    /// Ends a transaction, applying its effects if `is_locked`. If the transaction is a large deletion, only
+    /// starts that deletion.
     async fn decide_one(&mut self, number: u64, is_locked: bool, batch: &mut Building) -> Result<()> {
         let running = self.across.get(number).expect("it runs");
         let failure = self.failure_of(number, is_locked);

@@ -10,8 +10,8 @@ use crate::types::dictionary::DictionaryChange;
 use crate::types::{FormatVersion, Reply, Response, Result};
 
 impl HomeEvaluator {
-    /// Proposes a change of the compression dictionaries. A change that is outdated, or that this leader's options or the limits forbid,
-    /// has no effect. The sender needs no reason: it trains again later.
+    /// Proposes a change of the compression dictionaries. A change that is outdated, or that this leader's
+    /// options or the limits forbid, has no effect. The sender needs no reason: it trains again later.
     pub(super) async fn change_dictionaries(
         &mut self,
         change: &DictionaryChange,

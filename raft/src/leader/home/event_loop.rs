@@ -19,8 +19,8 @@ use crate::types::{Command, Error, Result};
 /// Pending work that the loop itself holds, outside the state machines.
 struct Waiting {
     requests: Vec<Queued>,
-    /// The cross-group transactions that the last call of `agenda` found ready to end: each transaction's number, and whether it holds all
-    /// its locks.
+    /// The cross-group transactions that the last call of `agenda` found ready to end: each transaction's
+    /// number, and whether it holds all its locks.
     decidable: Vec<(u64, bool)>,
     check_at: Instant,
     is_maintenance_due: bool,
@@ -157,7 +157,8 @@ impl HomeEvaluator {
     }
 }
 
-/// Unwraps the result of a task that the evaluator spawned, and propagates its panic. A task is cancelled only when the runtime shuts down.
+/// Unwraps the result of a task that the evaluator spawned, and propagates its panic. A task is cancelled
+/// only when the runtime shuts down.
 fn joined<T>(result: std::result::Result<T, JoinError>) -> Result<T> {
     result.map_err(|error| {
         error.try_into_panic().map_or(Error::Stopped, |panic| std::panic::resume_unwind(panic))

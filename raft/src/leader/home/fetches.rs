@@ -46,8 +46,8 @@ pub(super) struct Fetches {
 }
 
 impl HomeEvaluator {
-    /// Prepares the data from other sets on which a fully locked transaction is evaluated. Returns `false` if the transaction must wait for
-    /// a fetch.
+    /// Prepares the data from other sets on which a fully locked transaction is evaluated. Returns `false` if
+    /// the transaction must wait for a fetch.
     pub(super) fn supply(&mut self, number: u64) -> bool {
         let (supply, remote) = (self.across.take_supply(number), Arc::clone(&self.io.remote));
         let command = self.across.get(number).expect("it runs").command.clone();
@@ -107,8 +107,8 @@ impl HomeEvaluator {
         }
     }
 
-    /// The keys of a lease, in order. With several replica sets, returns only the first set's keys unless the lease's keys have been
-    /// fetched.
+    /// The keys of a lease, in order. With several replica sets, returns only the first set's keys unless the
+    /// lease's keys have been fetched.
     pub(super) fn attached_keys(&self, lease: i64) -> Result<Vec<Bytes>> {
         match &self.fetches.current {
             Supply::Attached(keys) => Ok(keys.clone()),

@@ -55,8 +55,8 @@ impl HomeEvaluator {
         Ok(group)
     }
 
-    /// Whether every member of a set is active, caught up on the home log and in the committed raft membership, so that
-    /// a new group omits none.
+    /// Whether every member of a set is active, caught up on the home log and in the committed raft
+    /// membership, so that a new group omits none.
     pub(super) fn is_up_to_date(&self, set: SetId) -> bool {
         let members: BTreeSet<u64> = self.io.applied.members_of(set).into_keys().collect();
         let is_ready = |member: &u64| {
@@ -87,8 +87,8 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// Evaluates a split, merge or move of a range that needs no lock. Moves that need a lock run as cross-group transactions; see
-    /// `across`.
+    /// Evaluates a split, merge or move of a range that needs no lock. Moves that need a lock run as
+    /// cross-group transactions; see `across`.
     pub(super) fn change_ranges(&mut self, change: RangeChange, notes: &mut Vec<Note>) -> Result<()> {
         match change {
             RangeChange::Split(at) if self.layout.ranges.automatic.boundaries.contains(&at) => {

@@ -41,7 +41,8 @@ impl HomeEvaluator {
         (count > self.io.config.part_keys as u64 && !is_rejected).then_some(keys)
     }
 
-    /// Whether the next part of a large deletion is due: a deletion is in progress, and its previous part is applied.
+    /// Whether the next part of a large deletion is due: a deletion is in progress, and its previous part is
+    /// applied.
     pub(super) fn is_part_due(&self) -> bool {
         // The batches in flight have the highest numbers.
         self.large
@@ -95,7 +96,8 @@ impl HomeEvaluator {
         self.retry_blocked().await
     }
 
-    /// Aborts a deletion whose keys cannot be read, or whose response is too large. A new fence voids the parts so far.
+    /// Aborts a deletion whose keys cannot be read, or whose response is too large. A new fence voids the
+    /// parts so far.
     async fn give_up(&mut self, mut large: LargeDeletion, error: Error) -> Result<()> {
         self.drain().await?;
         if let Some(number) = large.across() {

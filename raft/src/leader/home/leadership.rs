@@ -98,7 +98,8 @@ impl Evaluator for HomeEvaluator {
 }
 
 impl HomeEvaluator {
-    /// The requests that a new leader must log before any others: those that bootstrap the cluster, or carry out `--force-new-cluster`.
+    /// The requests that a new leader must log before any others: those that bootstrap the cluster, or carry
+    /// out `--force-new-cluster`.
     fn first_requests(&mut self) -> Vec<Internal> {
         let founds_sets =
             self.io.config.identity.replication_factor().is_some() && self.layout.sets.highest == FIRST_SET;

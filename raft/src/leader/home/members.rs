@@ -12,8 +12,9 @@ use crate::types::sets::{FIRST_SET, SET_SIZES, SetId};
 use crate::types::{Error, FormatVersion, Internal, Response, Result};
 
 impl HomeEvaluator {
-    /// The requests that record the founding members, if the log has no members yet. The first call after `--force-new-cluster` also
-    /// returns the requests that remove all other members, so members that are added later stay.
+    /// The requests that record the founding members, if the log has no members yet. The first call after
+    /// `--force-new-cluster` also returns the requests that remove all other members, so members that are
+    /// added later stay.
     pub(super) fn initial_members(&mut self) -> Vec<Internal> {
         let (me, members) = (self.group.member(), self.io.applied.logged_members());
         let mut requests = Vec::new();
@@ -111,7 +112,8 @@ impl HomeEvaluator {
         Ok(Response::Members(members.into_values().collect()))
     }
 
-    /// Chooses the replica set for a new member if the request names no set: the smallest set whose member count is below three or even.
+    /// Chooses the replica set for a new member if the request names no set: the smallest set whose member
+    /// count is below three or even.
     fn set_lacking_member(&self) -> Result<SetId> {
         if !self.layout.sets.is_divided() {
             return Ok(FIRST_SET);
@@ -125,7 +127,8 @@ impl HomeEvaluator {
         })
     }
 
-    /// Records the name, client URLs and store ID that a member publishes. Its peer URLs and learner status stay as the cluster set them.
+    /// Records the name, client URLs and store ID that a member publishes. Its peer URLs and learner status
+    /// stay as the cluster set them.
     pub(super) fn publish_member(&self, member: Member, store: u64, notes: &mut Vec<Note>) -> Result<()> {
         let Member { peer_urls, is_learner, .. } =
             self.io.applied.member(member.id).ok_or(Error::MemberNotFound)?;

@@ -16,8 +16,8 @@ use crate::types::{Error, Result};
 /// Approximate bytes that a row takes in the log and the index, in addition to its key and value.
 const ROW_OVERHEAD_BYTES: usize = 64;
 
-/// Checks that the `rows` of the next slice of `keys` fit into the target `set`, counting values uncompressed. Returns the slice's bounds,
-/// or the shortage.
+/// Checks that the `rows` of the next slice of `keys` fit into the target `set`, counting values
+/// uncompressed. Returns the slice's bounds, or the shortage.
 pub(super) async fn check_slice(
     remote: Arc<Remote>,
     keys: KeyRange,

@@ -19,7 +19,8 @@ use crate::types::sets::{FIRST_SET, MovePace, SentRow, SetCommand, SetId};
 use crate::types::{Command, Error, Result};
 
 impl HomeEvaluator {
-    /// Assigns keys to a group. Within a set this is immediate, and the keys must be locked; between sets it queues a move.
+    /// Assigns keys to a group. Within a set this is immediate, and the keys must be locked; between sets it
+    /// queues a move.
     ///
     /// # Errors
     /// [`Error::SetChange`].
@@ -159,8 +160,8 @@ impl HomeEvaluator {
         self.mover.rows_sent(number, slice);
     }
 
-    /// If `cuts` cover the rows of the slice in progress, adds the slice's new assignment to `batch`. The current revision must already
-    /// include the cuts.
+    /// If `cuts` cover the rows of the slice in progress, adds the slice's new assignment to `batch`. The
+    /// current revision must already include the cuts.
     pub(super) fn commit_slice(&mut self, cuts: &[Cut], batch: &mut Building) {
         let Some((number, sent)) = self.mover.sent() else { return };
         let reports = &self.io.other_groups.reports;
@@ -177,7 +178,8 @@ impl HomeEvaluator {
         self.across.start_waiting(&self.layout, Instant::now());
     }
 
-    /// Ends the transaction of a slice that has no rows to wait for: it has failed, is outdated, or stays within a set.
+    /// Ends the transaction of a slice that has no rows to wait for: it has failed, is outdated, or stays
+    /// within a set.
     pub(super) fn decide_slice(&mut self, number: u64, failure: Option<Error>, batch: &mut Building) {
         let slice = self.slice_of(number);
         self.end_across(number, batch);
@@ -207,8 +209,8 @@ impl HomeEvaluator {
         batch.encoder.note(&Note::Set(SetNote::Slice(Box::new(slice))).encode());
     }
 
-    /// The slice that a transaction has locked, without rows. `None` if the transaction has ended, or the slice is no longer the next part
-    /// of the first queued move.
+    /// The slice that a transaction has locked, without rows. `None` if the transaction has ended, or the
+    /// slice is no longer the next part of the first queued move.
     fn slice_of(&self, number: u64) -> Option<Slice> {
         let keys = self.across.get(number)?.keys.first()?.clone();
         let job = self.layout.sets.jobs.front().filter(|job| job.rest.start == keys.start)?;

@@ -32,8 +32,8 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// Executes one step of the range reconciler's plan. A move must hold the lock of [`HomeEvaluator::keys_of_step`]; for a change of
-    /// leader no batch may be in flight.
+    /// Executes one step of the range reconciler's plan. A move must hold the lock of
+    /// [`HomeEvaluator::keys_of_step`]; for a change of leader no batch may be in flight.
     ///
     /// # Errors
     /// [`Error::RangeNotFound`] if the step is stale.

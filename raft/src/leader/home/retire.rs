@@ -49,8 +49,8 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// Takes the next step in retiring a draining group: moves its ranges away, or ends the group. `replicated`, if known, is the raft
-    /// index up to which every member has the group's log.
+    /// Takes the next step in retiring a draining group: moves its ranges away, or ends the group.
+    /// `replicated`, if known, is the raft index up to which every member has the group's log.
     pub(super) fn continue_retirement(
         &mut self,
         group: GroupId,
@@ -72,8 +72,8 @@ impl HomeEvaluator {
         notes.push(self.layout.end_group(group));
     }
 
-    /// Starts moving up to `MOVES_MAX` ranges out of a draining group. Each range goes to the remaining group of the same set that has the
-    /// fewest ranges.
+    /// Starts moving up to `MOVES_MAX` ranges out of a draining group. Each range goes to the remaining group
+    /// of the same set that has the fewest ranges.
     fn move_ranges_from(&mut self, group: GroupId) {
         let targets = std::iter::once(&HOME).chain(self.layout.groups.keys());
         let is_target = |to: &&GroupId| {

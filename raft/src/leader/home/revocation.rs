@@ -29,8 +29,8 @@ impl HomeEvaluator {
         }
     }
 
-    /// The keys that the revocation of `lease` must lock, in order; `None` if the revocation concerns only the home group. No batch in
-    /// flight from this evaluator may change the lease's attachments.
+    /// The keys that the revocation of `lease` must lock, in order; `None` if the revocation concerns only
+    /// the home group. No batch in flight from this evaluator may change the lease's attachments.
     pub(super) fn keys_of_revocation(&self, lease: i64) -> Result<Option<Vec<KeyRange>>> {
         if self.layout.groups.is_empty() {
             return Ok(None);
@@ -42,7 +42,8 @@ impl HomeEvaluator {
         Ok(needs_locks.then(|| attached.iter().map(|key| KeyRange::single(key)).collect()))
     }
 
-    /// The keys that a revocation must lock in a further phase, if the lease has keys or open groups that are not locked.
+    /// The keys that a revocation must lock in a further phase, if the lease has keys or open groups that are
+    /// not locked.
     pub(super) fn keys_of_next_phase(
         &self,
         lease: i64,

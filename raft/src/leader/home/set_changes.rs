@@ -20,8 +20,8 @@ use crate::types::sets::{FIRST_SET, SET_SIZES, SetCommand, SetId};
 use crate::types::{Command, Error, HOME, Response, Result};
 
 impl HomeEvaluator {
-    /// Adds a replica set. While the home group still owns keys, or the first set has no other group, changes nothing and responds with
-    /// [`Response::Home`].
+    /// Adds a replica set. While the home group still owns keys, or the first set has no other group, changes
+    /// nothing and responds with [`Response::Home`].
     pub(super) fn add_set(&mut self, members: Vec<Member>, notes: &mut Vec<Note>) -> Result<Response> {
         if self.is_added(&members) {
             return Ok(Response::Done);
@@ -49,7 +49,8 @@ impl HomeEvaluator {
         Ok(Response::Done)
     }
 
-    /// The command that creates the first group of a new replica set, if there is a new set whose members are all ready.
+    /// The command that creates the first group of a new replica set, if there is a new set whose members are
+    /// all ready.
     pub(super) fn first_group_due(&self) -> Option<Command> {
         let is_due = |set: &SetId| {
             !self.layout.has_group(*set)

@@ -9,8 +9,9 @@ use crate::types::sets::SetCommand;
 use crate::types::{FormatVersion, Response, Result};
 
 impl HomeEvaluator {
-    /// Records the replica sets of the founding members, in the batch that records those members and creates their groups. Also sets
-    /// cluster version 3, which every founding member has already recorded in its data directory.
+    /// Records the replica sets of the founding members, in the batch that records those members and creates
+    /// their groups. Also sets cluster version 3, which every founding member has already recorded in its
+    /// data directory.
     pub(super) fn create_initial_sets(&mut self, notes: &mut Vec<Note>) -> Response {
         let config = Arc::clone(&self.io.config);
         notes.push(Note::ClusterVersion(FormatVersion::V3));

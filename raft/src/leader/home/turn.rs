@@ -11,8 +11,8 @@ use crate::state::Note;
 use crate::types::auth::Caller;
 use crate::types::{Command, Error, Frames, Internal, Reply, Request, Response, Result};
 
-/// Number of key changes after which a batch is full. The byte limit is not enough: a revocation takes a few bytes, but can delete
-/// thousands of keys.
+/// Number of key changes after which a batch is full. The byte limit is not enough: a revocation takes a few
+/// bytes, but can delete thousands of keys.
 const BATCH_KEYS_MAX: usize = 8192;
 
 impl HomeEvaluator {
@@ -187,7 +187,8 @@ impl HomeEvaluator {
         let mut notes = Vec::new();
         let result = match request {
             Internal::TransferLeader(to) => {
-                // Batches in flight finish. Requests that still wait are dropped, and their routers retry at the new leader.
+                // Batches in flight finish. Requests that still wait are dropped, and their routers retry at
+                // the new leader.
                 self.propose_and_drain(batch).await?;
                 self.group.transfer_leader(to).await;
                 return Err(Error::NoLeader);

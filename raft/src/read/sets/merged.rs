@@ -55,8 +55,9 @@ impl Merged {
     /// Opens the history up to `revision`; 0 is the newest.
     ///
     /// # Errors
-    /// [`Error::FutureRevision`], [`Error::Compacted`]; [`Error::TooManyRequests`] if a holder frees no session in time; [`Error::Timeout`] if
-    /// the sets do not come to one compaction revision; as [`Source::open`].
+    /// [`Error::FutureRevision`], [`Error::Compacted`]; [`Error::TooManyRequests`] if a holder frees no
+    /// session in time; [`Error::Timeout`] if the sets do not come to one compaction revision; as
+    /// [`Source::open`].
     pub(in crate::read) async fn open(
         histories: &Arc<Histories>,
         pacer: &Pacer,
@@ -113,7 +114,8 @@ impl Merged {
         }
     }
 
-    /// Calls `each` with the revision, deletion flag and sizes of every change, without fetching values, and then rewinds.
+    /// Calls `each` with the revision, deletion flag and sizes of every change, without fetching values, and
+    /// then rewinds.
     pub(in crate::read) async fn measure(
         &mut self,
         mut each: impl FnMut(Revision, bool, &RowSize),
@@ -151,8 +153,8 @@ impl Merged {
         Ok(Some(changes.into_iter().map(|(_, change)| past_change(change)).collect()))
     }
 
-    /// Merges the sets' pages in revision order until one set needs its next page. Returns each change with its set; `None` at the end of
-    /// the history.
+    /// Merges the sets' pages in revision order until one set needs its next page. Returns each change with
+    /// its set; `None` at the end of the history.
     async fn merge(&mut self, has_values: bool) -> Result<Option<Vec<(SetId, SentChange)>>> {
         try_join_all(self.streams.iter_mut().map(|stream| stream.fetch(has_values))).await?;
         let mut changes = Vec::new();
@@ -181,7 +183,8 @@ impl Stream {
         Stream { set, source, gained, page: VecDeque::new(), after: None, is_last: false }
     }
 
-    /// Fetches the set's next page if the current one is empty. Afterwards it is empty only if no change is left.
+    /// Fetches the set's next page if the current one is empty. Afterwards it is empty only if no change is
+    /// left.
     async fn fetch(&mut self, has_values: bool) -> Result<()> {
         while self.page.is_empty() && !self.is_last {
             let Stepped::Page { changes, is_last } =
@@ -195,7 +198,8 @@ impl Stream {
         Ok(())
     }
 
-    /// The indexes of the `changes` that are their key's newest in another set, but are superseded by a later change in this stream's set.
+    /// The indexes of the `changes` that are their key's newest in another set, but are superseded by a later
+    /// change in this stream's set.
     async fn superseded(&mut self, changes: &[(SetId, SentChange)]) -> Result<Vec<usize>> {
         let is_doubtful = |at: &usize| {
             let (set, change) = &changes[*at];

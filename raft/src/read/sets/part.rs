@@ -22,7 +22,8 @@ use crate::types::{Error, Result};
 const PAGE_CHANGES: usize = 4096;
 /// Bytes of keys and values after which a page ends.
 const PAGE_BYTES: usize = 1024 * 1024;
-/// A page ends after this time even if it is empty, so that the gateway does not mistake a long sort for a failure.
+/// A page ends after this time even if it is empty, so that the gateway does not mistake a long sort for a
+/// failure.
 const PAGE_TIME: Duration = Duration::from_millis(100);
 
 /// A reader of this replica set's part of the history.
@@ -45,8 +46,8 @@ struct Page {
 }
 
 impl Part {
-    /// Opens this set's part of the history, after waiting without a time limit until this member has applied `span`. The part is `Some` if
-    /// the response is [`Opening::Open`].
+    /// Opens this set's part of the history, after waiting without a time limit until this member has applied
+    /// `span`. The part is `Some` if the response is [`Opening::Open`].
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -78,7 +79,8 @@ impl Part {
     /// Executes one request of a history session. Reads the disk, and yields periodically.
     ///
     /// # Errors
-    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. The part is unusable afterwards.
+    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. The part is
+    /// unusable afterwards.
     pub(super) async fn step(&mut self, step: &Step) -> Result<Stepped> {
         match step {
             Step::Page { after, has_values } => self.page(*after, *has_values).await,

@@ -30,7 +30,8 @@ pub(crate) struct Span {
 pub(crate) enum Opening {
     /// The session is open. `has_keys` is whether the set has a live key at the revision.
     Open { has_keys: bool },
-    /// The serving member has already compacted at this revision, which is later than the request's compaction revision.
+    /// The serving member has already compacted at this revision, which is later than the request's
+    /// compaction revision.
     Compacted(i64),
     /// The holder has reached its session limit.
     Full,

@@ -42,8 +42,8 @@ impl HistorySessions {
         HistorySessions { remote, new_pacer: Box::new(new_pacer), open: Arc::default() }
     }
 
-    /// Opens a session, replacing any with the same number. `None` if the gateway should try another member: this one
-    /// is behind, or its copy is corrupt.
+    /// Opens a session, replacing any with the same number. `None` if the gateway should try another member:
+    /// this one is behind, or its copy is corrupt.
     pub(crate) async fn open(&self, gateway: u64, (number, span): (u64, Span)) -> Option<Opening> {
         let opening = Part::open(&self.remote, (self.new_pacer)(), span);
         let (opening, part) = timeout(self.remote.election / 2, opening).await.ok()?.ok()?;
@@ -82,7 +82,8 @@ impl HistorySessions {
     }
 }
 
-/// Removes a history session once it has been idle for `SESSION_IDLE_MAX`. Returns early if the session is closed first.
+/// Removes a history session once it has been idle for `SESSION_IDLE_MAX`. Returns early if the session is
+/// closed first.
 async fn expire(open: Weak<Open>, id: (u64, u64), mut uses: mpsc::Receiver<()>) {
     while let Ok(used) = timeout(SESSION_IDLE_MAX, uses.recv()).await {
         if used.is_none() {

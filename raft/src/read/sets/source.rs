@@ -44,7 +44,8 @@ impl Source {
     /// Opens one replica set's history. The source is `Some` if the response is [`Opening::Open`].
     ///
     /// # Errors
-    /// [`Error::SetUnavailable`]; [`Error::Timeout`] if this member does not apply the span; [`Error::Storage`].
+    /// [`Error::SetUnavailable`]; [`Error::Timeout`] if this member does not apply the span;
+    /// [`Error::Storage`].
     pub(super) async fn open(
         histories: &Arc<Histories>,
         pacer: &Pacer,
@@ -64,7 +65,8 @@ impl Source {
     /// Executes one request on the set's history, and reopens the session if it was lost.
     ///
     /// # Errors
-    /// As [`Part::step`]; [`Error::SetUnavailable`]; [`Error::Timeout`] if the session is lost and cannot be replaced.
+    /// As [`Part::step`]; [`Error::SetUnavailable`]; [`Error::Timeout`] if the session is lost and cannot be
+    /// replaced.
     pub(super) async fn step(&mut self, step: &Step) -> Result<Stepped> {
         match self {
             Source::Own(part) => part.step(step).await,
@@ -113,8 +115,8 @@ async fn call(link: &Link, number: u64, step: &Step) -> Option<Result<Stepped>> 
     codec::decode(&link.call(kinds::READ_HISTORY, vec![codec::encode(&(number, step))]).await.ok()?)
 }
 
-/// Keeps a session alive, and closes it at the end. Failures are harmless: the reader's next step detects a lost
-/// session, and an unclosed one expires.
+/// Keeps a session alive, and closes it at the end. Failures are harmless: the reader's next step detects a
+/// lost session, and an unclosed one expires.
 async fn keep_alive(link: Link, number: u64, mut closed: oneshot::Receiver<()>) {
     let pause = SESSION_IDLE_MAX / 6;
     while timeout(pause, &mut closed).await.is_err() {

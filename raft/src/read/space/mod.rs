@@ -31,7 +31,8 @@ use tally::{Amount, Tally};
 /// Maximum bytes of a path segment in a row's name. Keys that are equal up to that length share a row.
 const SEGMENT_BYTES_MAX: usize = 256;
 
-/// Measures the keys of `query` that lie in `intervals`, which do not overlap, at the engine's newest revision.
+/// Measures the keys of `query` that lie in `intervals`, which do not overlap, at the engine's newest
+/// revision.
 ///
 /// # Errors
 /// [`crate::Error::Storage`].
@@ -161,8 +162,9 @@ impl<'q> Tallies<'q> {
     }
 }
 
-/// The length of the prefix of `key` that names its row: up to the next slash after `prefix`, or just `prefix` if there is no such slash. A
-/// slash right after the prefix ends no segment, so that `/a` lists `/a/b/`.
+/// The length of the prefix of `key` that names its row: up to the next slash after `prefix`, or just
+/// `prefix` if there is no such slash. A slash right after the prefix ends no segment, so that `/a` lists
+/// `/a/b/`.
 fn row_len(prefix: &[u8], key: &[u8]) -> usize {
     let rest = &key[prefix.len()..key.len().min(prefix.len() + SEGMENT_BYTES_MAX)];
     match rest.iter().skip(1).position(|byte| *byte == b'/') {
@@ -172,7 +174,8 @@ fn row_len(prefix: &[u8], key: &[u8]) -> usize {
     }
 }
 
-/// The length of the longest prefix of `key` that names a row. Each such prefix is a separately sampled stratum.
+/// The length of the longest prefix of `key` that names a row. Each such prefix is a separately sampled
+/// stratum.
 fn stratum_len(query: &UsageQuery, key: &[u8]) -> usize {
     let found = key.strip_prefix(&query.kubernetes_prefix[..]).and_then(Resource::of_key);
     let of_resource =

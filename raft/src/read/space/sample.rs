@@ -30,7 +30,8 @@ const OUTLIER_SHARE: usize = 8;
 /// The table blocks that may contain a usage query's keys, from which the sample is drawn.
 #[derive(Default)]
 pub(super) struct Population {
-    /// The blocks of each stratum, by the prefix that all their keys share. The pooled stratum has the empty prefix.
+    /// The blocks of each stratum, by the prefix that all their keys share. The pooled stratum has the empty
+    /// prefix.
     strata: BTreeMap<Bytes, Vec<Block>>,
     /// The blocks at the ends of a range. Their totals may include keys outside it.
     at_ends: Vec<Block>,
@@ -52,14 +53,16 @@ pub(super) struct Block {
 pub(super) struct Draw {
     /// The factor by which the block's sizes are scaled in the estimate.
     pub(super) scale: f64,
-    /// The draw's sequence number, consecutive only for neighbours in a stratum. `None` for a block that is always read.
+    /// The draw's sequence number, consecutive only for neighbours in a stratum. `None` for a block that is
+    /// always read.
     pub(super) number: Option<usize>,
     /// The number of adjacent draws in the same stratum: 0 to 2.
     pub(super) neighbours: u8,
 }
 
-/// Extra variance for data that lies between the sampled blocks and resembles none of them. It is the square of the sampling step, so three
-/// standard errors equal three steps; the probability of missing more data than that is below 5 %.
+/// Extra variance for data that lies between the sampled blocks and resembles none of them. It is the square
+/// of the sampling step, so three standard errors equal three steps; the probability of missing more data
+/// than that is below 5 %.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Unseen {
     pub(super) keys: f64,
@@ -80,8 +83,8 @@ impl Draw {
 }
 
 impl Population {
-    /// Adds a block that overlaps `range`, whose index is `number`. `stratum` returns the length of the key prefix that names a key's
-    /// stratum.
+    /// Adds a block that overlaps `range`, whose index is `number`. `stratum` returns the length of the key
+    /// prefix that names a key's stratum.
     pub(super) fn add(
         &mut self,
         summary: &BlockSummary<'_>,
@@ -100,7 +103,8 @@ impl Population {
         self.strata.entry(first_key.slice(..shared)).or_default().push(block);
     }
 
-    /// Chooses blocks that hold about `versions` key versions in total, or all blocks if they hold no more than that.
+    /// Chooses blocks that hold about `versions` key versions in total, or all blocks if they hold no more
+    /// than that.
     pub(super) fn sample(self, versions: u64) -> Sample {
         let mut sample = Sample::default();
         sample.take_all(self.at_ends);

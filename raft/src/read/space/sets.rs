@@ -22,10 +22,12 @@ use crate::types::sets::SetId;
 use crate::types::space::{KeyHistory, Usage, UsageQuery};
 use crate::types::{Error, Result, codec};
 
-/// Maximum number of concurrent measurements; others wait. Each holds a few MiB, and pins the tables that existed at its start.
+/// Maximum number of concurrent measurements; others wait. Each holds a few MiB, and pins the tables that
+/// existed at its start.
 const MEASUREMENTS_MAX: usize = 4;
 
-/// The arguments of a key history query: the key, the highest revision to return (0: the newest), and the maximum number of versions.
+/// The arguments of a key history query: the key, the highest revision to return (0: the newest), and the
+/// maximum number of versions.
 pub(crate) type HistoryQuery = (Bytes, i64, usize);
 
 /// Reads space usage and key histories from all replica sets.
@@ -82,8 +84,8 @@ impl SpaceReader {
         .await
     }
 
-    /// Sends `query` to each other replica set that has a group, and returns one response per set. There is no timeout, since an exact
-    /// measurement can take long; only a lost connection ends the wait.
+    /// Sends `query` to each other replica set that has a group, and returns one response per set. There is
+    /// no timeout, since an exact measurement can take long; only a lost connection ends the wait.
     async fn ask_others<T: DeserializeOwned>(
         &self,
         kind: u8,

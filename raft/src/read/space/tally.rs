@@ -49,7 +49,8 @@ impl Tally {
         }
     }
 
-    /// Ends one sampled block: scales the amounts added since the last call, and adds them to the rows' sums and variances.
+    /// Ends one sampled block: scales the amounts added since the last call, and adds them to the rows' sums
+    /// and variances.
     pub(super) fn end_draw(&mut self, draw: Draw) {
         let mut amounts: BTreeMap<Vec<u8>, Amount> = BTreeMap::new();
         for (name, amount) in self.runs.drain(..) {
@@ -73,8 +74,8 @@ impl Tally {
         }
     }
 
-    /// The `limit` largest rows. `unseen_of` gives the variance for data that the sample may have missed in a row, and
-    /// `unseen` that for unlisted names.
+    /// The `limit` largest rows. `unseen_of` gives the variance for data that the sample may have missed in a
+    /// row, and `unseen` that for unlisted names.
     pub(super) fn finish(self, limit: usize, unseen: Unseen, unseen_of: impl Fn(&[u8]) -> Unseen) -> Table {
         let missed = (unseen != Unseen::default()).then(|| Row::default().size(unseen));
         let unlisted = [missed, self.evicted].into_iter().flatten().reduce(|a, b| a + b);

@@ -177,7 +177,8 @@ impl Auth {
         &mut self.roles.get_mut_cow(name).expect("it is there").permissions
     }
 
-    /// Returns an existing user for modification. Drops its grants of deleted roles, and its cached permissions.
+    /// Returns an existing user for modification. Drops its grants of deleted roles, and its cached
+    /// permissions.
     fn edit_user(&mut self, name: &str) -> &mut User {
         let held = self.held_roles(self.user(name).expect("it is there")).cloned().collect();
         let user = self.users.get_mut_cow(name).expect("it is there").edit();

@@ -64,13 +64,15 @@ pub(crate) struct Auth {
     users: CowMap<String, Shared<User>>,
     roles: CowMap<String, Role>,
     sessions: Sessions,
-    /// Auth revision at which the role `root` was last deleted. That role can be granted even if it does not exist.
+    /// Auth revision at which the role `root` was last deleted. That role can be granted even if it does not
+    /// exist.
     #[serde(skip)]
     root_deleted_at: u64,
     /// Replaced whenever a role's permissions change, which invalidates the users' cached permissions.
     #[serde(skip)]
     epoch: Epoch,
-    /// An index of what each key's writers may read. Built on demand, and replaced whenever users or roles change.
+    /// An index of what each key's writers may read. Built on demand, and replaced whenever users or roles
+    /// change.
     #[serde(skip)]
     writers: Arc<OnceLock<Writers>>,
 }

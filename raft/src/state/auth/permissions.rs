@@ -11,17 +11,17 @@ use parking_lot::RwLock;
 
 use crate::types::auth::{Access, Permission};
 
-/// Number of permission versions (`Epoch`) for which a user's key ranges are cached. The applied state and the leader's copy share users,
-/// but may be at different versions.
+/// Number of permission versions (`Epoch`) for which a user's key ranges are cached. The applied state and
+/// the leader's copy share users, but may be at different versions.
 const EPOCHS_MAX: usize = 2;
 
-/// A token for one version of all roles' permissions, compared by address. The auth revision cannot serve: a leader's copy can have changes
-/// that never commit.
+/// A token for one version of all roles' permissions, compared by address. The auth revision cannot serve: a
+/// leader's copy can have changes that never commit.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Epoch(Arc<()>);
 
-/// A cache of the key ranges that a user may read and write, filled on first use. A clone starts empty, since it is
-/// made to be modified.
+/// A cache of the key ranges that a user may read and write, filled on first use. A clone starts empty, since
+/// it is made to be modified.
 #[derive(Debug, Default)]
 pub(super) struct Reach(RwLock<Vec<(Epoch, Intervals)>>);
 
@@ -39,8 +39,8 @@ impl Clone for Reach {
 }
 
 impl Reach {
-    /// Whether `permissions` allow `access` to all keys from `key` to `range_end`. The merged permissions are cached by `epoch`, so every
-    /// call with the same `epoch` must pass the same permissions.
+    /// Whether `permissions` allow `access` to all keys from `key` to `range_end`. The merged permissions are
+    /// cached by `epoch`, so every call with the same `epoch` must pass the same permissions.
     pub(super) fn covers<'a, P: Iterator<Item = &'a Permission>>(
         &self,
         epoch: &Epoch,
@@ -112,7 +112,8 @@ fn merged(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     merged
 }
 
-/// Whether a single interval covers `key` to `range_end`. As in etcd, an end at or before the key means the key alone.
+/// Whether a single interval covers `key` to `range_end`. As in etcd, an end at or before the key means the
+/// key alone.
 fn has(intervals: &[KeyRange], key: &[u8], range_end: &[u8]) -> bool {
     let after = intervals.partition_point(|interval| interval.start <= key);
     let Some(interval) = after.checked_sub(1).map(|at| &intervals[at]) else { return false };
@@ -191,8 +192,8 @@ mod tests {
     }
 
     proptest! {
-        /// The model merges nothing: an interval is covered if its first key is, and the first key behind each
-        /// permission that ends within it.
+        /// The model merges nothing: an interval is covered if its first key is, and the first key behind
+        /// each permission that ends within it.
         #[test]
         fn what_is_merged_allows_what_its_parts_do(
             granted in proptest::collection::vec((key(), end()), 0..6),

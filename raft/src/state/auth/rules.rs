@@ -15,8 +15,8 @@ impl Auth {
     /// Whether `caller` has `access` to all keys from `key` to `range_end`.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] if not; [`Error::UserEmpty`], [`Error::InvalidToken`] or [`Error::AuthRevisionOld`]
-    /// if the caller is not authenticated.
+    /// [`Error::PermissionDenied`] if not; [`Error::UserEmpty`], [`Error::InvalidToken`] or
+    /// [`Error::AuthRevisionOld`] if the caller is not authenticated.
     pub(crate) fn check_keys(
         &self,
         caller: &Caller,
@@ -34,8 +34,9 @@ impl Auth {
         if self.grants(user, access, key, range_end) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
-    /// Whether the writer of `key` may read all keys under `prefix`, which must be a prefix of `key`. Without a `caller`, this must hold
-    /// for every user that may write `key`; that check visits all users unless [`Auth::knows_writers`].
+    /// Whether the writer of `key` may read all keys under `prefix`, which must be a prefix of `key`. Without
+    /// a `caller`, this must hold for every user that may write `key`; that check visits all users unless
+    /// [`Auth::knows_writers`].
     pub(crate) fn writer_may_read(&self, caller: Option<&Caller>, key: &[u8], prefix: &[u8]) -> bool {
         if !self.is_enabled() {
             return true;
@@ -51,12 +52,14 @@ impl Auth {
         }
     }
 
-    /// Whether the index of writers is ready, so that [`Auth::writer_may_read`] costs at most one search even without a caller.
+    /// Whether the index of writers is ready, so that [`Auth::writer_may_read`] costs at most one search even
+    /// without a caller.
     pub(crate) fn knows_writers(&self) -> bool {
         !self.enabled || self.writers.get().is_some()
     }
 
-    /// Builds the index of writers, which visits all users. This state and its copies share it until users or roles change.
+    /// Builds the index of writers, which visits all users. This state and its copies share it until users or
+    /// roles change.
     pub(crate) fn index_writers(&self) {
         self.writers();
     }

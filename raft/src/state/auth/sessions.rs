@@ -20,7 +20,8 @@ pub(super) struct Session {
     pub(super) until_ms: u64,
 }
 
-/// The login sessions, by ID and by expiry time. Invariant: `by_end` has exactly the pairs (`until_ms`, id) of `by_id`.
+/// The login sessions, by ID and by expiry time. Invariant: `by_end` has exactly the pairs (`until_ms`, id)
+/// of `by_id`.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "CowMap<SessionId, Session>")]
 pub(super) struct Sessions {
@@ -28,8 +29,9 @@ pub(super) struct Sessions {
     by_end: CowMap<(u64, SessionId), ()>,
     /// The stamp of the last event.
     stamp: Stamp,
-    /// The stamp and `now_ms` of each `end_expired` call that no later call supersedes. Stamps rise and times fall along the list, so it
-    /// has several entries only after `now_ms` went backwards, such as after a request from a member with a fast clock.
+    /// The stamp and `now_ms` of each `end_expired` call that no later call supersedes. Stamps rise and times
+    /// fall along the list, so it has several entries only after `now_ms` went backwards, such as after a
+    /// request from a member with a fast clock.
     expiries: Vec<(Stamp, u64)>,
 }
 
@@ -52,7 +54,8 @@ impl Sessions {
         self.by_id.insert_cow(id.clone(), (session, self.stamp));
     }
 
-    /// Returns a new stamp, which is above the stamps of all existing sessions and at most that of any future session.
+    /// Returns a new stamp, which is above the stamps of all existing sessions and at most that of any future
+    /// session.
     pub(super) fn next_stamp(&mut self) -> Stamp {
         self.stamp += 1;
         self.stamp

@@ -12,13 +12,14 @@ use engine::KeyRange;
 
 use super::permissions::Intervals;
 
-/// Maps each key to the key range around it that all its writers may read. It uses only two allocations, so that dropping it is cheap for a
-/// serving thread.
+/// Maps each key to the key range around it that all its writers may read. It uses only two allocations, so
+/// that dropping it is cheap for a serving thread.
 #[derive(Debug, Default)]
 pub(super) struct Writers {
     /// The first keys of all cells, concatenated.
     starts: Vec<u8>,
-    /// The cells: consecutive key intervals within which no user's access changes. The first starts at the empty key.
+    /// The cells: consecutive key intervals within which no user's access changes. The first starts at the
+    /// empty key.
     cells: Vec<Cell>,
 }
 
@@ -30,7 +31,8 @@ struct Cell {
     readable: Range<usize>,
 }
 
-/// A range of cells that one user may write, and the enclosing range that the user may read (`0..0` if there is none).
+/// A range of cells that one user may write, and the enclosing range that the user may read (`0..0` if there
+/// is none).
 struct Span {
     written: Range<usize>,
     readable: Range<usize>,
@@ -94,7 +96,8 @@ fn spans_of(user: &Intervals, bounds: &[&[u8]]) -> Vec<Span> {
     spans
 }
 
-/// The greatest bound in the heap whose span includes `cell`; each entry is a bound and the end of its span. Pops ended spans off the top.
+/// The greatest bound in the heap whose span includes `cell`; each entry is a bound and the end of its span.
+/// Pops ended spans off the top.
 fn tightest<T: Ord + Copy>(bounds: &mut BinaryHeap<(T, usize)>, cell: usize) -> Option<T> {
     while bounds.peek()?.1 <= cell {
         bounds.pop();

@@ -19,9 +19,11 @@ use crate::types::{Lock, TxnId};
 /// Tracks finished cross-group transactions, and the locks of unfinished ones.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Locks {
-    /// The locks that a cut has covered, each with its group. All earlier writes of that group have been assigned revisions.
+    /// The locks that a cut has covered, each with its group. All earlier writes of that group have been
+    /// assigned revisions.
     standing: Vec<(GroupId, Lock)>,
-    /// The lease locks that a cut has covered, as group, transaction and lease ID. Each accompanies a lock on keys.
+    /// The lease locks that a cut has covered, as group, transaction and lease ID. Each accompanies a lock on
+    /// keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     leases: Vec<(GroupId, TxnId, i64)>,
     /// The numbers, at or above `live`, of the transactions that have finished under the current fence.
@@ -31,7 +33,8 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
-    /// Whether a transaction is committed or aborted, so that it can have no further effect. `order` is the home group's.
+    /// Whether a transaction is committed or aborted, so that it can have no further effect. `order` is the
+    /// home group's.
     pub(crate) fn is_over(&self, txn: TxnId, order: &Order) -> bool {
         match (txn.term, txn.generation).cmp(&(order.term, order.generation)) {
             Ordering::Less => true,

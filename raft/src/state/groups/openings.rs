@@ -17,14 +17,15 @@ type Groups = BTreeSet<GroupId>;
 /// The serialized form of `OpenLeases`: each lease's groups, never empty.
 type ByLease = BTreeMap<i64, Groups>;
 
-/// For each lease, the groups other than home that it is open for, meaning that they may attach keys to it. Leases with the same groups
-/// share a `Class`.
+/// For each lease, the groups other than home that it is open for, meaning that they may attach keys to it.
+/// Leases with the same groups share a `Class`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "ByLease", into = "ByLease")]
 pub(crate) struct OpenLeases {
     class_of: CowMap<i64, u64>,
     classes: CowMap<u64, Class>,
-    /// Maps each set of groups to the ID of one class with exactly those groups. After a move, other classes may have the same groups.
+    /// Maps each set of groups to the ID of one class with exactly those groups. After a move, other classes
+    /// may have the same groups.
     by_groups: CowMap<Groups, u64>,
     last_class: u64,
 }

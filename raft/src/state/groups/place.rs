@@ -10,7 +10,8 @@ use crate::state::order::Order;
 
 /// A position in the log of a group other than home. It is a pure function of the log up to that entry.
 ///
-/// A batch in such a log has transactions or notes, never both. The rows of a slice count as part of their note.
+/// A batch in such a log has transactions or notes, never both. The rows of a slice count as part of their
+/// note.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Place {
     /// Raft index of the last entry.
@@ -52,7 +53,8 @@ impl Place {
     }
 }
 
-/// Assigns revisions, in log order, to a group's transactions between two positions. It is logged in the home group.
+/// Assigns revisions, in log order, to a group's transactions between two positions. It is logged in the home
+/// group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cut {
     pub(crate) group: GroupId,

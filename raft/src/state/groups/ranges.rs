@@ -11,7 +11,8 @@ use crate::types::{Error, HOME, Result};
 /// Intervals that cover all keys, each with its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ranges {
-    /// First key and owner of each range, in order. Invariant: the first begins with the empty key, which is before all others.
+    /// First key and owner of each range, in order. Invariant: the first begins with the empty key, which is
+    /// before all others.
     starts: Vec<(Bytes, GroupId)>,
     #[serde(default, skip_serializing_if = "Automatic::is_default")]
     pub(crate) automatic: Automatic,
@@ -35,7 +36,8 @@ impl Ranges {
         self.starts[self.at(key)].1
     }
 
-    /// The group that owns all of `keys`; `None` if there are several owners. For an empty range, the owner of its start.
+    /// The group that owns all of `keys`; `None` if there are several owners. For an empty range, the owner
+    /// of its start.
     pub(crate) fn owner_of(&self, keys: &KeyRange) -> Option<GroupId> {
         let first = self.at(&keys.start);
         let owner = self.starts[first].1;

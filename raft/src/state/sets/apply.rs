@@ -13,8 +13,8 @@ use crate::state::home::HomeState;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Lock, TxnId};
 
-/// Assigns keys to a group of the set that holds them. Outside the first set, the group inherits the previous owners'
-/// open leases.
+/// Assigns keys to a group of the set that holds them. Outside the first set, the group inherits the previous
+/// owners' open leases.
 pub(crate) fn assign(
     sets: &Sets,
     ranges: &mut Ranges,
@@ -31,7 +31,8 @@ pub(crate) fn assign(
 }
 
 impl Sets {
-    /// Applies, at `revision`, a note that changes only the sets' own state: any note except `Slice`, `Locked` and `Rows`.
+    /// Applies, at `revision`, a note that changes only the sets' own state: any note except `Slice`,
+    /// `Locked` and `Rows`.
     pub(crate) fn apply(&mut self, note: &SetNote, revision: i64) {
         let was_divided = self.is_divided();
         match *note {
@@ -146,13 +147,14 @@ impl HomeState {
         group == crate::types::HOME || self.sets.of_group(group) == self.own_set
     }
 
-    /// Whether this member indexes a change of `key` made right after `revision`: its set must hold the key at `revision`.
+    /// Whether this member indexes a change of `key` made right after `revision`: its set must hold the key
+    /// at `revision`.
     pub(in crate::state) fn indexes(&self, key: &[u8], revision: i64) -> bool {
         self.sets.highest == FIRST_SET || self.sets.holder(&self.ranges, key, revision) == self.own_set
     }
 
-    /// Applies a replica set note from the home log. A `Slice` note is returned instead, since it takes effect only at the end of the
-    /// batch.
+    /// Applies a replica set note from the home log. A `Slice` note is returned instead, since it takes
+    /// effect only at the end of the batch.
     pub(in crate::state) fn set_note(
         &mut self,
         note: SetNote,
@@ -205,7 +207,8 @@ impl HomeState {
 }
 
 impl Effects {
-    /// Adds a slice's rows to the pending transfer. Ignores them unless this member adopts the rows of `txn` in this batch.
+    /// Adds a slice's rows to the pending transfer. Ignores them unless this member adopts the rows of `txn`
+    /// in this batch.
     pub(in crate::state) fn rows(
         &mut self,
         txn: TxnId,

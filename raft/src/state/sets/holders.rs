@@ -56,7 +56,8 @@ impl Placement {
         now.chain(moves.map(|moved| moved.from)).collect()
     }
 
-    /// Splits `keys` by the replica set that holds them at `revision`, in key order. Adjacent parts have different holders.
+    /// Splits `keys` by the replica set that holds them at `revision`, in key order. Adjacent parts have
+    /// different holders.
     pub(crate) fn holders(&self, keys: &KeyRange, revision: i64) -> Vec<(KeyRange, SetId)> {
         if keys.is_empty() {
             return Vec::new();
@@ -99,7 +100,8 @@ impl Sets {
         next_move.map_or_else(|| self.of_group(ranges.owner(key)), |moved| moved.from)
     }
 
-    /// Whether the keys that `set` holds at `revision` are unaffected by the moves after placement epoch `epoch`.
+    /// Whether the keys that `set` holds at `revision` are unaffected by the moves after placement epoch
+    /// `epoch`.
     pub(crate) fn is_unchanged(&self, set: SetId, revision: i64, epoch: u32) -> bool {
         let changes = |moved: &Moved| moved.revision <= revision && (moved.from == set || moved.to == set);
         !self.moved.iter().rev().take_while(|moved| moved.epoch > epoch).any(changes)

@@ -33,14 +33,15 @@ pub(crate) struct Sets {
     pub(crate) others: BTreeMap<SetId, SetState>,
     /// The highest id that a set has or had.
     pub(crate) highest: SetId,
-    /// The replica set of each member that is not in the first set. An entry stays until its set is removed, since a removed member may
-    /// vote there a while longer.
+    /// The replica set of each member that is not in the first set. An entry stays until its set is removed,
+    /// since a removed member may vote there a while longer.
     pub(crate) members: BTreeMap<u64, SetId>,
     /// The replica set of each group that is not in the first set. An entry stays until its group is dropped.
     pub(crate) groups: BTreeMap<GroupId, SetId>,
     /// Number of transitions between one replica set and several. It is odd while there are several.
     pub(crate) division: u64,
-    /// The revision at which the cluster last went from one set to several. The first set has all events up to this revision.
+    /// The revision at which the cluster last went from one set to several. The first set has all events up
+    /// to this revision.
     pub(crate) divided_at: i64,
     /// The placement epoch: the number of slices that have ever moved between sets.
     pub(crate) epoch: u32,
@@ -86,7 +87,8 @@ pub(crate) struct MoveJob {
     pub(crate) to: GroupId,
     pub(crate) moved_keys: u64,
     pub(crate) moved_bytes: u64,
-    /// Whether the last slice created the range boundary at the start of `rest`. If so, the next slice removes that boundary.
+    /// Whether the last slice created the range boundary at the start of `rest`. If so, the next slice
+    /// removes that boundary.
     made_boundary: bool,
 }
 

@@ -10,7 +10,8 @@ use crate::types::request::Member;
 use crate::types::sets::{FIRST_SET, MovePace, SetId};
 use crate::types::{TxnId, interval};
 
-/// A logged change of the replica sets, or of the moves between them. The order of the variants is their encoding. Append only.
+/// A logged change of the replica sets, or of the moves between them. The order of the variants is their
+/// encoding. Append only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SetNote {
     /// Creates a set, without members or groups.
@@ -52,8 +53,9 @@ pub(crate) enum SetNote {
         group: GroupId,
         txn: TxnId,
     },
-    /// Announces the rows of a slice, in the target group's log after the transaction's `Lock`. The batch's next item holds the rows as
-    /// puts, which get no new revision; `modified` has each row's main and sub revision. A slice without rows has no such note.
+    /// Announces the rows of a slice, in the target group's log after the transaction's `Lock`. The batch's
+    /// next item holds the rows as puts, which get no new revision; `modified` has each row's main and sub
+    /// revision. A slice without rows has no such note.
     Rows {
         txn: TxnId,
         modified: Vec<(i64, u32)>,
@@ -63,7 +65,8 @@ pub(crate) enum SetNote {
 }
 
 impl SetNote {
-    /// Builds the notes that create a new cluster's replica sets, given each set's founding members and each group's set.
+    /// Builds the notes that create a new cluster's replica sets, given each set's founding members and each
+    /// group's set.
     pub(crate) fn founding<'a>(
         sets: impl Iterator<Item = (SetId, &'a [Member])>,
         groups: impl Iterator<Item = (GroupId, SetId)>,
@@ -83,7 +86,8 @@ impl SetNote {
 /// The part of a range that moves to another group in one step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Slice {
-    /// The transaction that locked the slice. If the slice changes sets, the cut in this batch covers the entry with its rows.
+    /// The transaction that locked the slice. If the slice changes sets, the cut in this batch covers the
+    /// entry with its rows.
     pub(crate) txn: TxnId,
     #[serde(with = "interval")]
     pub(crate) keys: KeyRange,

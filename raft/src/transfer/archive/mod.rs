@@ -38,8 +38,8 @@ pub use times::{Clocks, RevisionAt};
 
 /// Bytes of the log read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
-/// The TTL, in seconds, for a restored lease whose TTL is unknown: it ended before the archive was made, and its grant is purged from the
-/// log.
+/// The TTL, in seconds, for a restored lease whose TTL is unknown: it ended before the archive was made, and
+/// its grant is purged from the log.
 const TTL_SECONDS: i64 = 3600;
 
 /// A backup or another inactive store, opened as the source of a restore.
@@ -79,8 +79,8 @@ impl Archive {
     /// Opens the store in `disk` as an archive. Opening writes to `disk`, so do not pass the only copy.
     ///
     /// # Errors
-    /// [`Error::Storage`] if it is not a store, or is corrupt; [`Error::SetChange`] if it has the keys of only one of
-    /// several replica sets.
+    /// [`Error::Storage`] if it is not a store, or is corrupt; [`Error::SetChange`] if it has the keys of
+    /// only one of several replica sets.
     pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<Archive> {
         let archive = Archive::open_part(disk, options)?;
         if archive.stored.home.sets.is_divided() {
@@ -95,8 +95,8 @@ impl Archive {
         let mut stored = StoredState::open(state.as_deref())?;
         let home = &mut stored.home;
         engine.compact(home.compacted);
-        // A compaction after the last flush may have removed versions from the tables, possibly all but those of the
-        // newest revision.
+        // A compaction after the last flush may have removed versions from the tables, possibly all but those
+        // of the newest revision.
         if engine.compacted() > 0 {
             home.compacted = engine.compacted().min(home.revision);
         }
@@ -122,8 +122,8 @@ impl Archive {
         Archive { set_quota_bytes, ..self }
     }
 
-    /// The engine revision at which to read `revision`. It is raised to the compaction revision, which may lie above the archive's newest
-    /// revision with no change in between.
+    /// The engine revision at which to read `revision`. It is raised to the compaction revision, which may
+    /// lie above the archive's newest revision with no change in between.
     fn at(&self, revision: i64) -> i64 {
         revision.max(self.engine.compacted())
     }
@@ -146,27 +146,29 @@ impl Archive {
         self.stored.home.wall_time_ms
     }
 
-    /// The members that have ever started, each with its store ID. A member that starts with a new store is a different
-    /// member, and a restored cluster has none of them.
+    /// The members that have ever started, each with its store ID. A member that starts with a new store is a
+    /// different member, and a restored cluster has none of them.
     #[must_use]
     pub fn stores(&self) -> BTreeMap<u64, u64> {
         self.stored.home.member_stores()
     }
 
-    /// Whether the cluster began with a restore or an import. Releases up to 5bcff03 neither record nor keep that.
+    /// Whether the cluster began with a restore or an import. Releases up to 5bcff03 neither record nor keep
+    /// that.
     #[must_use]
     pub fn was_imported(&self) -> bool {
         self.stored.home.imported
     }
 
-    /// Each `--force-new-cluster` since the cluster was founded or restored: a random ID, and the last revision that it certainly shares
-    /// with the earlier history. Releases up to 26ac069 record none.
+    /// Each `--force-new-cluster` since the cluster was founded or restored: a random ID, and the last
+    /// revision that it certainly shares with the earlier history. Releases up to 26ac069 record none.
     #[must_use]
     pub fn forks(&self) -> BTreeMap<u64, i64> {
         self.stored.home.forks()
     }
 
-    /// The leader's clock readings at the last batch, or the highest recorded readings if that batch was purged.
+    /// The leader's clock readings at the last batch, or the highest recorded readings if that batch was
+    /// purged.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -183,10 +185,12 @@ impl Archive {
         Ok(clocks)
     }
 
-    /// The revision that was the newest at a time, in milliseconds since 1970; `None` if the log does not go back so far. Reads the log.
+    /// The revision that was the newest at a time, in milliseconds since 1970; `None` if the log does not go
+    /// back so far. Reads the log.
     ///
     /// # Errors
-    /// [`Error::Storage`]; [`Error::Malformed`] with the candidates if the time is [ambiguous](RevisionAt::Ambiguous).
+    /// [`Error::Storage`]; [`Error::Malformed`] with the candidates if the time is
+    /// [ambiguous](RevisionAt::Ambiguous).
     pub fn revision_at(&self, wall_time_ms: u64) -> Result<Option<i64>> {
         match self.find_time(wall_time_ms, u64::MAX)? {
             RevisionAt::Exactly(revision)
@@ -199,8 +203,8 @@ impl Archive {
         }
     }
 
-    /// Finds the revision that was the newest at `wall_time_ms`, like [`Archive::revision_at`], in a store that was copied at `copied_ms`.
-    /// Changes with a timestamp after the copy show that a clock was wrong.
+    /// Finds the revision that was the newest at `wall_time_ms`, like [`Archive::revision_at`], in a store
+    /// that was copied at `copied_ms`. Changes with a timestamp after the copy show that a clock was wrong.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -213,9 +217,10 @@ impl Archive {
         })
     }
 
-    /// Finds the revision at `wall_time_ms` like [`Archive::find_time`], but also uses the revision and clocks of an `earlier` copy of the
-    /// same history. Between a compaction and the next write, a store purges its log entries as they are applied, so only the earlier copy
-    /// shows how long the revision had been the newest. Only this method returns [`RevisionAt::BeforeFork`] and [`RevisionAt::AfterLog`].
+    /// Finds the revision at `wall_time_ms` like [`Archive::find_time`], but also uses the revision and
+    /// clocks of an `earlier` copy of the same history. Between a compaction and the next write, a store
+    /// purges its log entries as they are applied, so only the earlier copy shows how long the revision had
+    /// been the newest. Only this method returns [`RevisionAt::BeforeFork`] and [`RevisionAt::AfterLog`].
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -250,12 +255,14 @@ impl Archive {
         })
     }
 
-    /// Creates a store in the empty `disk` with this archive's data at `revision`. `told` is called for each change.
-    /// The same archive and revision give the same log, so several members that restore them form a cluster. A founder
-    /// of several replica sets gets only the keys of its set, and no history: see [`Import`].
+    /// Creates a store in the empty `disk` with this archive's data at `revision`. `told` is called for each
+    /// change. The same archive and revision give the same log, so several members that restore them form a
+    /// cluster. A founder of several replica sets gets only the keys of its set, and no history: see
+    /// [`Import`].
     ///
     /// # Errors
-    /// [`Error::Compacted`], [`Error::FutureRevision`], and [`Error::Storage`], after which `disk` has an incomplete store.
+    /// [`Error::Compacted`], [`Error::FutureRevision`], and [`Error::Storage`], after which `disk` has an
+    /// incomplete store.
     pub fn restore(
         &self,
         revision: i64,
@@ -265,7 +272,8 @@ impl Archive {
         self.restore_bumped(revision, 0, target, told)
     }
 
-    /// Restores like [`Archive::restore`], then raises the revision by `bump` and compacts to it; see [`Import::finish_bumped`].
+    /// Restores like [`Archive::restore`], then raises the revision by `bump` and compacts to it; see
+    /// [`Import::finish_bumped`].
     ///
     /// # Errors
     /// Those of [`Archive::restore`] and [`Import::finish_bumped`].

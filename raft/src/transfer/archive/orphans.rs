@@ -1,4 +1,5 @@
-//! Finds the keys that are attached to a lease that does not exist, and so never expire. Migrations by earlier releases left such keys.
+//! Finds the keys that are attached to a lease that does not exist, and so never expire. Migrations by
+//! earlier releases left such keys.
 
 use std::sync::Arc;
 
@@ -11,8 +12,9 @@ use crate::state::{attachments, holder};
 use crate::types::{Error, Result};
 
 impl Archive {
-    /// Returns the keys that are attached to a nonexistent lease, each with the lease's ID, as of the last flush of the store in `disk`.
-    /// The store may belong to one of several replica sets. Opening it writes to `disk`.
+    /// Returns the keys that are attached to a nonexistent lease, each with the lease's ID, as of the last
+    /// flush of the store in `disk`. The store may belong to one of several replica sets. Opening it writes
+    /// to `disk`.
     ///
     /// # Errors
     /// [`Error::Storage`].

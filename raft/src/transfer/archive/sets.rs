@@ -23,11 +23,13 @@ use crate::transfer::import::ImportedChange;
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Error, Result};
 
-/// Maximum number of changes per store that are held in memory, with their values, while histories are merged.
+/// Maximum number of changes per store that are held in memory, with their values, while histories are
+/// merged.
 const PAGE_CHANGES: usize = 64;
 
-/// The replica set of a member whose directory has only that set's keys; `None` if it has all keys. `state` is the state that the engine
-/// stored at its last flush. If it does not decode, a state with a single set is assumed.
+/// The replica set of a member whose directory has only that set's keys; `None` if it has all keys. `state`
+/// is the state that the engine stored at its last flush. If it does not decode, a state with a single set is
+/// assumed.
 #[must_use]
 pub fn partial_set(identity: &Identity, state: Option<&[u8]>) -> Option<SetId> {
     let sets = StoredState::open(state).unwrap_or_default().home.sets;
@@ -36,11 +38,12 @@ pub fn partial_set(identity: &Identity, state: Option<&[u8]>) -> Option<SetId> {
 }
 
 impl Archive {
-    /// Opens an archive like [`Archive::open`], but from one store of each replica set that has keys or their history. All stores must
-    /// belong to one cluster.
+    /// Opens an archive like [`Archive::open`], but from one store of each replica set that has keys or their
+    /// history. All stores must belong to one cluster.
     ///
     /// # Errors
-    /// [`Error::SetChange`] if a set is missing, or if a compaction has left them no revision in common; [`Error::Storage`].
+    /// [`Error::SetChange`] if a set is missing, or if a compaction has left them no revision in common;
+    /// [`Error::Storage`].
     pub fn open_sets(disks: BTreeMap<SetId, Arc<dyn Disk>>, options: &Options) -> Result<Archive> {
         let missing = |set| Error::SetChange(format!("there is no checkpoint of replica set {set}"));
         let open = |(set, disk)| Ok((set, Archive::open_part(disk, options.clone())?));
@@ -93,8 +96,8 @@ impl Archive {
         merge_histories(self.engines(), self.at(revision), |_, change| each(change))
     }
 
-    /// The IDs of the leases that had an attached key at `revision`, in any replica set. Scans all keys, since the lease index cannot be
-    /// read at revisions before a move between sets.
+    /// The IDs of the leases that had an attached key at `revision`, in any replica set. Scans all keys,
+    /// since the lease index cannot be read at revisions before a move between sets.
     pub(super) fn holders_in_sets(&self, revision: i64) -> Result<BTreeSet<i64>> {
         let mut holders = BTreeSet::new();
         for engine in self.engines() {
@@ -116,7 +119,8 @@ pub(super) fn holding_sets(home: &HomeState) -> impl Iterator<Item = SetId> {
     owners.chain(home.sets.moved.iter().flat_map(|moved| [moved.from, moved.to]))
 }
 
-/// Calls `each` with the changes of all `engines` up to `revision`, oldest first, and the index of each change's engine.
+/// Calls `each` with the changes of all `engines` up to `revision`, oldest first, and the index of each
+/// change's engine.
 pub(super) fn merge_histories<'a>(
     engines: impl Iterator<Item = &'a Engine>,
     revision: i64,

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 /// A backward clock step smaller than this counts as ordinary skew between leaders, not as a clock reset.
 const SKEW_MS: i64 = 1000;
-/// How far a change's timestamp may exceed that of the backup that contains it: the members catch up before they are copied, and the
-/// backup's timestamp comes from another host's clock.
+/// How far a change's timestamp may exceed that of the backup that contains it: the members catch up before
+/// they are copied, and the backup's timestamp comes from another host's clock.
 const COPY_SKEW_MS: i64 = 60_000;
 /// The cap on timestamps, in milliseconds, so that their sums cannot overflow.
 const TIME_MS_MAX: u64 = 1 << 60;
@@ -28,7 +28,8 @@ const LIKELY_MAX: usize = 10;
 pub struct Clocks {
     /// Wall-clock time, in Unix milliseconds.
     pub wall_ms: u64,
-    /// Lease time, in milliseconds. Unlike the wall clock it cannot be reset, and it stops while there is no leader.
+    /// Lease time, in milliseconds. Unlike the wall clock it cannot be reset, and it stops while there is no
+    /// leader.
     pub lease_ms: u64,
 }
 
@@ -48,15 +49,15 @@ pub enum RevisionAt {
         first: i64,
         /// The newest revision that may match the requested time.
         last: i64,
-        /// The revisions that were the newest when the clock crossed the requested time, ascending. Each comes with its last timestamp
-        /// before the crossing, in Unix milliseconds.
+        /// The revisions that were the newest when the clock crossed the requested time, ascending. Each
+        /// comes with its last timestamp before the crossing, in Unix milliseconds.
         likely: Vec<(i64, u64)>,
     },
-    /// The newest revision at the requested time on the member that later forced a new cluster. The lost members may have had later
-    /// revisions.
+    /// The newest revision at the requested time on the member that later forced a new cluster. The lost
+    /// members may have had later revisions.
     BeforeFork(i64),
-    /// The requested time is after the end of the log. This last revision matches, provided that nothing was written between the end of the
-    /// log and the copy.
+    /// The requested time is after the end of the log. This last revision matches, provided that nothing was
+    /// written between the end of the log and the copy.
     AfterLog(i64),
 }
 
@@ -121,8 +122,8 @@ impl Timeline {
             || before_steps.any(|it| it > signed(time_ms))
     }
 
-    /// Finds the revision that was the newest at `time_ms`. The log was copied at `copied_ms`, and `oldest` is the oldest revision that can
-    /// be restored.
+    /// Finds the revision that was the newest at `time_ms`. The log was copied at `copied_ms`, and `oldest`
+    /// is the oldest revision that can be restored.
     pub(super) fn find(mut self, time_ms: u64, copied_ms: u64, oldest: i64) -> RevisionAt {
         let (time_ms, copied_ms) = (signed(time_ms), signed(copied_ms));
         let Some(&newest) = self.points.last() else { return RevisionAt::TooEarly };
@@ -155,7 +156,8 @@ impl Timeline {
         }
     }
 
-    /// Returns how many of the leading points are certainly at or before `time_ms`, and how many possibly are.
+    /// Returns how many of the leading points are certainly at or before `time_ms`, and how many possibly
+    /// are.
     fn count_until(&self, time_ms: i64) -> (usize, usize) {
         let (points, len) = (&self.points, self.points.len());
         let offset = |at: usize| points[at].wall_ms - points[at].lease_ms;
@@ -168,7 +170,8 @@ impl Timeline {
                 certain = certain.min(back);
             }
             let matches = |at: &usize| jump(*at) >= back_ms - back_ms / 10;
-            // Without a matching jump, the clock drifted, or was ahead before the log begins. The copy gives no limit for that.
+            // Without a matching jump, the clock drifted, or was ahead before the log begins. The copy gives
+            // no limit for that.
             let unmatched_ms = if back + 1 == len { signed(u64::MAX) } else { back_ms };
             let (start, ahead_ms) =
                 (1..back).rfind(matches).map_or((0, unmatched_ms), |at| (at, jump(at).max(back_ms)));
@@ -189,7 +192,8 @@ impl Timeline {
     }
 }
 
-/// The latest time that the clock may have shown before it was set back between two points; `None` if it was not set back.
+/// The latest time that the clock may have shown before it was set back between two points; `None` if it was
+/// not set back.
 fn set_back_from(before: Point, after: Point) -> Option<i64> {
     let expected_ms = before.wall_ms + after.lease_ms - before.lease_ms;
     (after.wall_ms < expected_ms - SKEW_MS).then_some(expected_ms + SKEW_MS)
@@ -205,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_time_has_its_revision_or_the_candidates() {
-        // Revisions 1 to 6 are written at 1000, 1010, ... 1050 s, and copied at 1060 s. These are the recorded times.
+        // Revisions 1 to 6 are written at 1000, 1010, ... 1050 s, and copied at 1060 s. These are the
+        // recorded times.
         let right = [1000, 1010, 1020, 1030, 1040, 1050];
         let ahead = [1000, 1010, 9020, 9030, 1040, 1050];
         let briefly = [1000, 1013, 1023, 1030, 1040, 1050];

@@ -11,8 +11,9 @@ use crate::types::{Error, Result};
 const PAGE_KEYS: usize = 64;
 
 impl Archive {
-    /// Checks that no restore reads the corrupt part of the file `name`. The corruption can be harmless: a segment or run also holds
-    /// compacted values and purged entries, which members do not repair. `store` is the index of the file's replica set in the archive.
+    /// Checks that no restore reads the corrupt part of the file `name`. The corruption can be harmless: a
+    /// segment or run also holds compacted values and purged entries, which members do not repair. `store` is
+    /// the index of the file's replica set in the archive.
     ///
     /// # Errors
     /// [`Error::Storage`] if a restore would fail.

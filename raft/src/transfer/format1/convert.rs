@@ -31,15 +31,16 @@ pub enum Outcome {
     Stopped,
 }
 
-/// Converts a directory of format 1 in place, or finishes an interrupted conversion; does nothing to any other directory.
+/// Converts a directory of format 1 in place, or finishes an interrupted conversion; does nothing to any
+/// other directory.
 ///
-/// Keys, history, revisions, leases, alarms and the ids of cluster and member stay. Raft's term and index start again. `member` has the
-/// name and URLs for a member that never stored its own. `is_stopped` is polled for each version of a key. Blocks on the disk, which needs
-/// room for a second copy of the data.
+/// Keys, history, revisions, leases, alarms and the ids of cluster and member stay. Raft's term and index
+/// start again. `member` has the name and URLs for a member that never stored its own. `is_stopped` is polled
+/// for each version of a key. Blocks on the disk, which needs room for a second copy of the data.
 ///
 /// # Errors
-/// [`Error::Storage`] for corruption or a failed disk, [`Error::NoSpace`]. If [`stage`] is still [`Stage::Unconverted`], the old store is
-/// unchanged.
+/// [`Error::Storage`] for corruption or a failed disk, [`Error::NoSpace`]. If [`stage`] is still
+/// [`Stage::Unconverted`], the old store is unchanged.
 pub fn convert(
     disk: &Arc<dyn Disk>,
     options: &Options,
@@ -64,7 +65,8 @@ pub fn convert(
     Ok(Outcome::Current)
 }
 
-/// A conversion in progress: the old store, the new store's directory, and the identity, leases and alarms to carry over.
+/// A conversion in progress: the old store, the new store's directory, and the identity, leases and alarms to
+/// carry over.
 pub(super) struct Conversion<'a> {
     old: &'a Reader,
     new: Arc<dyn Disk>,
@@ -138,9 +140,9 @@ impl<'a> Conversion<'a> {
         self.verify_keys(&opened.engine, is_stopped)
     }
 
-    /// Compares the keys of both stores. Every version in the new store must exist in the old store. An old version may be missing only if
-    /// compaction hides it. To detect versions that are wrongly hidden, the key count is checked against the sum of the old store's
-    /// weights.
+    /// Compares the keys of both stores. Every version in the new store must exist in the old store. An old
+    /// version may be missing only if compaction hides it. To detect versions that are wrongly hidden, the
+    /// key count is checked against the sum of the old store's weights.
     fn verify_keys(&self, engine: &Engine, is_stopped: &dyn Fn() -> bool) -> Result<()> {
         let (revision, compacted) = (self.old.state.revision, self.old.state.compacted);
         let _pin = engine.pin();

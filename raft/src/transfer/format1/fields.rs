@@ -11,7 +11,8 @@ use engine::{Error, Result};
 pub(super) struct Fields(pub(super) Bytes);
 
 impl Fields {
-    /// Verifies that the first `len` bytes start with `magic` and end with their CRC-32, and returns the fields in between.
+    /// Verifies that the first `len` bytes start with `magic` and end with their CRC-32, and returns the
+    /// fields in between.
     pub(super) fn sealed(bytes: &Bytes, magic: &[u8; 4], len: usize) -> Option<Fields> {
         let (covered, crc) = bytes.get(..len)?.split_last_chunk()?;
         let is_intact = covered.starts_with(magic) && crc32fast::hash(covered) == u32::from_le_bytes(*crc);

@@ -1,4 +1,5 @@
-//! Reads the log of format 1: finds its segments and its end, and returns the entries that were not flushed to tables.
+//! Reads the log of format 1: finds its segments and its end, and returns the entries that were not flushed
+//! to tables.
 //!
 //! A frame that is not intact is treated as a write torn by a crash, and ends the log. It is corruption
 //! instead if there is proof that it was once durable. The proof may be in a later frame header, the next
@@ -29,7 +30,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Reads every frame of every live segment. `applied` is the raft index up to which the tables hold the entries.
+    /// Reads every frame of every live segment. `applied` is the raft index up to which the tables hold the
+    /// entries.
     pub(super) fn read(disk: &dyn Disk, manifest: &Manifest, applied: u64) -> Result<Log> {
         let checkpoint = match &manifest.log {
             None => Checkpoint { next_uid: 1, ..Checkpoint::default() },
@@ -178,7 +180,8 @@ struct Checkpoint {
     next_uid: u32,
     durable_seq: u64,
     segments: Vec<Listed>,
-    /// The log's truncations, sorted. Each is the uid of the segment that recorded it, and the first raft index that it removed.
+    /// The log's truncations, sorted. Each is the uid of the segment that recorded it, and the first raft
+    /// index that it removed.
     cuts: Vec<(u32, u64)>,
 }
 

@@ -21,7 +21,8 @@ const CURRENT_BYTES_MAX: u64 = 4096;
 #[derive(Debug, Default)]
 pub(super) struct Manifest {
     pub(super) name: String,
-    /// Each table's length and trailer checksum, by uid. The reader sorts by revision, so the order of tables is not kept.
+    /// Each table's length and trailer checksum, by uid. The reader sorts by revision, so the order of tables
+    /// is not kept.
     pub(super) tables: BTreeMap<u64, (u64, u32)>,
     /// The highest compaction revision that a table was written with.
     pub(super) compacted: i64,

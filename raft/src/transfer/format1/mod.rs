@@ -7,11 +7,13 @@
 //! 3. `staging` keeps the new store's files beside the old ones, and switches to them.
 //! 4. `convert` runs the import, the verification and the switch.
 //!
-//! Format 1 always has one member and one raft group, and no users. docs/reference/file-format.md describes it.
+//! Format 1 always has one member and one raft group, and no users. docs/reference/file-format.md describes
+//! it.
 //!
 //! INVARIANTS
 //! * The old files are not modified until the new store is durable and verified.
-//! * Corruption is reported with file and offset, and stops the conversion. A torn tail, which was never acknowledged, is left out.
+//! * Corruption is reported with file and offset, and stops the conversion. A torn tail, which was never
+//!   acknowledged, is left out.
 //! * After a crash at any step, the next [`convert()`] ends with the same data.
 
 mod convert;
@@ -45,8 +47,8 @@ pub enum Stage {
     Switching,
 }
 
-/// The conversion stage of a directory; `None` if [`convert()`] has nothing to do. Also `None` if `IDENTITY` is unreadable, which opening
-/// the store reports.
+/// The conversion stage of a directory; `None` if [`convert()`] has nothing to do. Also `None` if `IDENTITY`
+/// is unreadable, which opening the store reports.
 #[must_use]
 pub fn stage(disk: &dyn Disk) -> Option<Stage> {
     let identity = sealed_json::load::<Value>(disk, identity::FILE).ok()??;
@@ -82,7 +84,8 @@ pub struct Summary {
     pub tables: usize,
 }
 
-/// Reads and verifies everything that a conversion of a [`Stage::Unconverted`] directory would read. Changes nothing.
+/// Reads and verifies everything that a conversion of a [`Stage::Unconverted`] directory would read. Changes
+/// nothing.
 ///
 /// # Errors
 /// [`engine::Error::Corrupt`] for the first corruption; [`engine::Error::Io`].

@@ -19,7 +19,8 @@ use crate::local::{identity, sealed_json};
 use crate::transfer::import::ImportedChange;
 use crate::types::request::KeyValue;
 
-/// Memory limit for sorting the tables' versions by revision, in bytes. Versions that do not fit take further passes over the tables.
+/// Memory limit for sorting the tables' versions by revision, in bytes. Versions that do not fit take further
+/// passes over the tables.
 pub(super) const SORT_BYTES: usize = 128 << 20;
 
 /// The IDs stored in the file `IDENTITY`.
@@ -61,8 +62,8 @@ impl Reader {
         Ok(Reader { ids, tables, log, flushed, state })
     }
 
-    /// Passes every version of every key to `visit`, oldest first, with its weight. At and below the compaction revision that may
-    /// include versions that no read can see.
+    /// Passes every version of every key to `visit`, oldest first, with its weight. At and below the
+    /// compaction revision that may include versions that no read can see.
     pub(super) fn changes<E: From<Error>>(
         &self,
         sort_bytes: usize,
@@ -81,8 +82,8 @@ impl Reader {
         replay(&self.log, self.flushed.clone(), visit).map(drop)
     }
 
-    /// Reads the tables' versions in revision order from `start` on, up to `bytes_max` of memory. Also returns the first revision that did
-    /// not fit.
+    /// Reads the tables' versions in revision order from `start` on, up to `bytes_max` of memory. Also
+    /// returns the first revision that did not fit.
     fn oldest(
         &self,
         start: Revision,

@@ -77,7 +77,8 @@ impl Frame {
         })
     }
 
-    /// Decodes this frame's records from `bytes`, read at file offset `offset`; `None` if they are truncated or corrupt.
+    /// Decodes this frame's records from `bytes`, read at file offset `offset`; `None` if they are truncated
+    /// or corrupt.
     fn records(&self, bytes: Bytes, offset: u64) -> Option<Vec<Record>> {
         let (end, mut rest) = (offset + self.len, Fields(bytes).take(self.len).map(Fields)?);
         let (mut records, mut heads) = (Vec::new(), Hasher::new());
@@ -100,8 +101,8 @@ impl Frame {
 }
 
 impl Segment {
-    /// The segments that a file may hold: the segment that its header names, and the segment that its first frame names, if different.
-    /// After a torn first write, either may date from the file's previous use.
+    /// The segments that a file may hold: the segment that its header names, and the segment that its first
+    /// frame names, if different. After a torn first write, either may date from the file's previous use.
     pub(super) fn of(file: &OldFile) -> Result<Vec<Segment>> {
         let header = Fields::sealed(&file.read(0, HEADER_LEN as u64)?, b"KLSG", HEADER_LEN);
         let header = header.and_then(|mut it| Some((it.u32()?, it.u32()?, it.u32()?, it.u64()?, it.u64()?)));
@@ -121,7 +122,8 @@ impl Segment {
         Ok(uses)
     }
 
-    /// Passes the records of the first `frames_max` frames to `visit`; stops at the first frame that is missing or not intact.
+    /// Passes the records of the first `frames_max` frames to `visit`; stops at the first frame that is
+    /// missing or not intact.
     pub(super) fn scan(&self, frames_max: u64, mut visit: impl FnMut(Record)) -> Result<End> {
         let mut end = End { offset: FIRST_FRAME, next_seq: self.first_seq, is_footer: false };
         for _ in 0..frames_max {

@@ -79,7 +79,8 @@ impl State {
         }
     }
 
-    /// Applies the next entry, whose raft term is `term`, and returns the key versions that it writes; `None` if it does not decode.
+    /// Applies the next entry, whose raft term is `term`, and returns the key versions that it writes; `None`
+    /// if it does not decode.
     pub(super) fn apply(&mut self, term: u64, body: Bytes) -> Option<Vec<Version>> {
         self.index += 1;
         let (mut it, mut changes) = (Fields(body), Vec::new());

@@ -54,8 +54,8 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Opens table `uid`, whose length and trailer checksum come from the manifest. Verifies every part except the key blocks in
-    /// [`Table::blocks`].
+    /// Opens table `uid`, whose length and trailer checksum come from the manifest. Verifies every part
+    /// except the key blocks in [`Table::blocks`].
     pub(super) fn open(disk: &dyn Disk, uid: u64, (len, crc): (u64, u32)) -> Result<Table> {
         let file = OldFile::open(disk, &format!("{uid:08}.tab"))?;
         let header = Fields::sealed(&file.read(0, HEADER_LEN as u64)?, b"KTAB", HEADER_LEN);

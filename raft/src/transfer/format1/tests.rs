@@ -1,5 +1,5 @@
-//! The reader and the conversion on directories that release c6e6d92 wrote, under crashes and corruption. The server's tests compare the
-//! converted data with what that release served.
+//! The reader and the conversion on directories that release c6e6d92 wrote, under crashes and corruption. The
+//! server's tests compare the converted data with what that release served.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

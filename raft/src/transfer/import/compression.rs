@@ -13,8 +13,8 @@ use crate::state::{Auth, DictionaryNote, Effects};
 use crate::types::FormatVersion;
 
 impl Import {
-    /// Compresses the values that are added from now on. All founders must give the same options. Once a value is compressed, the store
-    /// has format version 3.
+    /// Compresses the values that are added from now on. All founders must give the same options. Once a
+    /// value is compressed, the store has format version 3.
     #[must_use]
     pub fn compressing(self, options: CompressionOptions) -> Import {
         Import { compressor: Compressor::new(options), ..self }
@@ -34,7 +34,8 @@ impl Import {
             .compressed_txn(ops, |key, value| compress(&self.compressor, &self.stored.home.auth, key, value));
     }
 
-    /// Trains a new compression dictionary if training is due, and makes it current if the compressor accepts it.
+    /// Trains a new compression dictionary if training is due, and makes it current if the compressor accepts
+    /// it.
     pub(super) fn train(&mut self) {
         let Some(trained) = self.compressor.train() else { return };
         if !self.compressor.accepts(&trained, &self.engine.dictionaries()) {
@@ -50,7 +51,8 @@ impl Import {
             .set_dictionaries(home.dictionaries.current_in(&self.engine).expect("they were added"));
     }
 
-    /// Retires unused dictionaries, and requires format version 3 if compression was used. Call it after the last change.
+    /// Retires unused dictionaries, and requires format version 3 if compression was used. Call it after the
+    /// last change.
     pub(super) fn end_compression(&mut self) {
         let home = &mut self.stored.home;
         home.dictionaries.retire_in(&self.engine);

@@ -63,8 +63,9 @@ pub struct ImportedChange {
     pub deleted: bool,
 }
 
-/// Builds a member's store from another store's changes. If the identity has a [replication factor](Identity::replication_factor), the
-/// import receives the changes of all sets, keeps only its own set's, and ends compacted at the last revision.
+/// Builds a member's store from another store's changes. If the identity has a
+/// [replication factor](Identity::replication_factor), the import receives the changes of all sets, keeps
+/// only its own set's, and ends compacted at the last revision.
 pub struct Import {
     disk: Arc<dyn Disk>,
     engine: Engine,
@@ -101,7 +102,8 @@ impl std::fmt::Debug for Import {
 }
 
 impl Import {
-    /// Starts a store in an empty directory. `compacted` is the source's compaction revision, 0 if there was none.
+    /// Starts a store in an empty directory. `compacted` is the source's compaction revision, 0 if there was
+    /// none.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -210,7 +212,8 @@ impl Import {
         Ok(())
     }
 
-    /// Writes all added changes to disk, and returns the newest revision. Further changes must have a later revision.
+    /// Writes all added changes to disk, and returns the newest revision. Further changes must have a later
+    /// revision.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -228,16 +231,16 @@ impl Import {
     pub fn finish(mut self) -> Result<i64> {
         self.end_changes()?;
         if self.identity.origin.members.iter().any(|member| member.is_learner) {
-            // With its members in the state, the store is not `Unstarted`. Release 26b16b3 would make all members of
-            // such a store voters.
+            // With its members in the state, the store is not `Unstarted`. Release 26b16b3 would make all
+            // members of such a store voters.
             for member in &self.identity.origin.members {
                 self.batch.note(&Note::MemberUpdate(member.clone()).encode());
             }
             self.end_batch()?;
         }
         self.end_compression();
-        // The checksum covers leases, users and roles. It omits the `imported` mark, so that earlier releases derive
-        // the same cluster ID.
+        // The checksum covers leases, users and roles. It omits the `imported` mark, so that earlier releases
+        // derive the same cluster ID.
         self.checksum.update(&self.stored.encode());
         self.stored.home.imported = true;
         self.flush()?;
@@ -248,8 +251,8 @@ impl Import {
         Ok(self.stored.home.revision)
     }
 
-    /// Completes the store of a cluster's only member, which continues with the same data and cluster ID. The member is recorded in the
-    /// state, so the store does not count as [`Unstarted`].
+    /// Completes the store of a cluster's only member, which continues with the same data and cluster ID. The
+    /// member is recorded in the state, so the store does not count as [`Unstarted`].
     pub(crate) fn finish_as_same_member(mut self, alarms: &[Alarm]) -> Result<()> {
         self.end_changes()?;
         let members = self.identity.origin.members.iter().cloned().map(Note::MemberUpdate);
@@ -262,8 +265,9 @@ impl Import {
         self.identity.store(&*self.disk)
     }
 
-    /// As [`Import::finish`], after raising the revision by `bump` and compacting to it, as etcdutl's `--bump-revision` with
-    /// `--mark-compacted` does. Keys keep their revisions. A `bump` of 0 changes nothing.
+    /// As [`Import::finish`], after raising the revision by `bump` and compacting to it, as etcdutl's
+    /// `--bump-revision` with `--mark-compacted` does. Keys keep their revisions. A `bump` of 0 changes
+    /// nothing.
     ///
     /// # Errors
     /// [`Error::Malformed`] if the revision would exceed 2^62; [`Error::Storage`].
@@ -352,8 +356,8 @@ impl Import {
         self.flush_if_due()
     }
 
-    /// Ends the bulk load of changes at or below the compaction revision, and starts the raft log. From here on revisions must be
-    /// contiguous.
+    /// Ends the bulk load of changes at or below the compaction revision, and starts the raft log. From here
+    /// on revisions must be contiguous.
     fn begin_history(&mut self) -> Result<()> {
         self.write_below()?;
         if self.is_divided() && !self.has_history {
@@ -377,7 +381,8 @@ impl Import {
         self.end_batch()
     }
 
-    /// Appends and applies the initial membership entry. The voters are the identity's members, or those of its first replica set.
+    /// Appends and applies the initial membership entry. The voters are the identity's members, or those of
+    /// its first replica set.
     fn write_founding(&mut self) -> Result<()> {
         let voters = sets::home_voters(&self.identity);
         let index = self.stored.home.index + 1;
@@ -437,7 +442,8 @@ impl Import {
         Ok(body_at(&written[0]))
     }
 
-    /// Records a key's new lease (`None` for a deletion). Returns its previous lease; `None` if the key did not exist.
+    /// Records a key's new lease (`None` for a deletion). Returns its previous lease; `None` if the key did
+    /// not exist.
     fn replace(&mut self, key: &Bytes, now: Option<i64>) -> Result<Option<i64>> {
         if let Some(before) = self.recent.insert(key.clone(), now) {
             return Ok(before);

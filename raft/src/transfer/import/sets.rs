@@ -13,8 +13,8 @@ use crate::state::{HomeState, SetNote};
 use crate::types::sets::FIRST_SET;
 use crate::types::{Error, FormatVersion, HOME, Result};
 
-/// Initializes a new state with the replica sets and range owners that the founder's identity specifies. The first leader creates the
-/// groups.
+/// Initializes a new state with the replica sets and range owners that the founder's identity specifies. The
+/// first leader creates the groups.
 pub(super) fn found(home: &mut HomeState, identity: &Identity) {
     (home.cluster_version, home.own_set) = (FormatVersion::V3, identity.set());
     for note in SetNote::founding(identity.founding_sets(), identity.initial_groups()) {
@@ -44,8 +44,8 @@ impl Import {
         self.identity.replication_factor().is_some()
     }
 
-    /// Adds a change to an import into several replica sets, and stores it only if this member's set owns the key. `previous` is the
-    /// revision of the preceding change.
+    /// Adds a change to an import into several replica sets, and stores it only if this member's set owns the
+    /// key. `previous` is the revision of the preceding change.
     pub(super) fn add_to_set(&mut self, change: ImportedChange, previous: i64) -> Result<()> {
         if self.has_history {
             return Err(Error::SetChange(
@@ -59,7 +59,8 @@ impl Import {
         }
         let group = home.ranges.owner(&pair.key);
         let set = home.sets.of_group(group);
-        // A revocation finds keys outside the first set only in open groups. The key may leave the lease later; an opening does no harm.
+        // A revocation finds keys outside the first set only in open groups. The key may leave the lease
+        // later; an opening does no harm.
         if set != FIRST_SET && home.leases.get(pair.lease).is_some() {
             home.open_leases.open(pair.lease, group);
         }
@@ -73,7 +74,8 @@ impl Import {
         if set == self.identity.set() { self.add_below(change, compressed) } else { Ok(()) }
     }
 
-    /// Advances the compaction revision and the raft index to values that are the same in every set. Call it after the last change.
+    /// Advances the compaction revision and the raft index to values that are the same in every set. Call it
+    /// after the last change.
     pub(super) fn align_with_other_sets(&mut self) {
         let home = &mut self.stored.home;
         if self.changes > 0 {

@@ -16,14 +16,14 @@ const ROW_OVERHEAD_BYTES: usize = 32;
 /// The stored bytes of all live keys. Older versions do not count, since the import ends compacted.
 pub(super) struct SetSizes {
     quota_bytes: u64,
-    /// The bytes of each row, by set and by a hash of the key, which keeps this at about 25 bytes per key. A collision only leaves one key
-    /// uncounted.
+    /// The bytes of each row, by set and by a hash of the key, which keeps this at about 25 bytes per key. A
+    /// collision only leaves one key uncounted.
     rows: BTreeMap<SetId, BTreeMap<u64, u64>>,
 }
 
 impl Import {
-    /// Makes an import into several replica sets end with [`Error::SetChange`] if the live keys of any set exceed `quota_bytes`; 0 or less
-    /// is no quota. Call it before the first change.
+    /// Makes an import into several replica sets end with [`Error::SetChange`] if the live keys of any set
+    /// exceed `quota_bytes`; 0 or less is no quota. Call it before the first change.
     #[must_use]
     pub fn with_set_quota(self, quota_bytes: i64) -> Import {
         let sizes = SetSizes { quota_bytes: quota_bytes.cast_unsigned(), rows: BTreeMap::new() };

@@ -52,10 +52,11 @@ pub struct Asker {
     pub revision: u64,
 }
 
-/// An import whose keys are loaded, and which now replays the requests that the source had committed but not applied.
+/// An import whose keys are loaded, and which now replays the requests that the source had committed but not
+/// applied.
 ///
-/// INVARIANT: `revision`, `compacted`, `leases` and `auth` are what the home state will hold once the batch that is being made is
-/// applied; `overlay` has the changes of that batch.
+/// INVARIANT: `revision`, `compacted`, `leases` and `auth` are what the home state will hold once the batch
+/// that is being made is applied; `overlay` has the changes of that batch.
 pub struct ImportTail {
     import: Import,
     overlay: Overlay,
@@ -77,7 +78,8 @@ impl Import {
     /// Ends the import of keys, and starts the replay of logged requests.
     ///
     /// # Errors
-    /// [`Error::Storage`]; [`Error::SetChange`] for a founder of several replica sets, which lacks the keys to evaluate them.
+    /// [`Error::Storage`]; [`Error::SetChange`] for a founder of several replica sets, which lacks the keys
+    /// to evaluate them.
     pub fn into_tail(mut self) -> Result<ImportTail> {
         if self.is_divided() {
             return Err(Error::SetChange(
@@ -99,7 +101,8 @@ impl Import {
 }
 
 impl ImportTail {
-    /// Applies the next request as the source store would have. Returns `false` if the source would have rejected it.
+    /// Applies the next request as the source store would have. Returns `false` if the source would have
+    /// rejected it.
     ///
     /// # Errors
     /// [`Error::Storage`], [`Error::NoSpace`].
@@ -143,8 +146,9 @@ impl ImportTail {
         Ok(())
     }
 
-    /// Reads the whole history, oldest change first, as [`crate::HistoryRead`] returns it. `begin` receives the compaction revision (-1 if
-    /// there was none) and whether any key exists, and returns the callback for each change.
+    /// Reads the whole history, oldest change first, as [`crate::HistoryRead`] returns it. `begin` receives
+    /// the compaction revision (-1 if there was none) and whether any key exists, and returns the callback
+    /// for each change.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -181,7 +185,8 @@ impl ImportTail {
         self.finish_bumped(0)
     }
 
-    /// Applies the pending batch, raises the revision by `bump`, and completes the store; see [`Import::finish_bumped`].
+    /// Applies the pending batch, raises the revision by `bump`, and completes the store; see
+    /// [`Import::finish_bumped`].
     ///
     /// # Errors
     /// As [`Import::finish_bumped`].
@@ -291,7 +296,8 @@ impl ImportTail {
         Ok(())
     }
 
-    /// The caller whose permissions apply to a logged key request. An outdated auth revision makes the credentials invalid.
+    /// The caller whose permissions apply to a logged key request. An outdated auth revision makes the
+    /// credentials invalid.
     fn caller(&self, asker: &Asker) -> Caller {
         match asker.revision {
             0 => Caller::Nobody,
@@ -300,12 +306,14 @@ impl ImportTail {
         }
     }
 
-    /// The caller whose permissions apply to a logged root-only request. For these etcd checks only the user name, not the auth revision.
+    /// The caller whose permissions apply to a logged root-only request. For these etcd checks only the user
+    /// name, not the auth revision.
     fn as_root(&self, asker: &Asker) -> Caller {
         if asker.name.is_empty() { Caller::Nobody } else { self.auth.caller(asker.name.clone()) }
     }
 
-    /// The permission checker for `caller`. Attached keys are read from the engine, so pending attachments are applied first.
+    /// The permission checker for `caller`. Attached keys are read from the engine, so pending attachments
+    /// are applied first.
     fn permit<'a>(&'a mut self, caller: &'a Caller) -> Result<Permit<'a>> {
         if self.attaches {
             self.settle()?;

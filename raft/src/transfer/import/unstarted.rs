@@ -53,8 +53,8 @@ impl Unstarted {
         Ok(Unstarted(import))
     }
 
-    /// Durably changes the store's identity to that of a founding member of the cluster `origin`, and returns the new identity. The raft
-    /// groups are unchanged.
+    /// Durably changes the store's identity to that of a founding member of the cluster `origin`, and returns
+    /// the new identity. The raft groups are unchanged.
     ///
     /// # Errors
     /// [`crate::Error::Storage`]; the store then has the old identity or the new one.
@@ -92,7 +92,8 @@ impl Unstarted {
     }
 }
 
-/// Whether an `adopt` was interrupted: the identity's founding members differ from the voters of the applied membership.
+/// Whether an `adopt` was interrupted: the identity's founding members differ from the voters of the applied
+/// membership.
 fn is_pending(stored: &StoredState, identity: &Identity) -> bool {
     let mut founders = super::sets::home_voters(identity);
     founders.sort_unstable();

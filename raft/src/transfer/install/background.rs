@@ -17,8 +17,8 @@ use crate::types::Error;
 /// How often the free space is checked during the copy.
 const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Prepares the replacement of a running store. Returns whether a raft snapshot was copied; if not, the peers have consented to discarding
-/// the store.
+/// Prepares the replacement of a running store. Returns whether a raft snapshot was copied; if not, the peers
+/// have consented to discarding the store.
 pub(in crate::transfer) async fn prepare(
     own: &ImageSource,
     identity: &Identity,

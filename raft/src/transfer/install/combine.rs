@@ -1,13 +1,14 @@
 //! Reconstructs a log entry that is corrupt on every member, each time in another place.
 //!
-//! An entry holds a whole batch of values, so all values can be intact somewhere while no copy of their entry is.
+//! An entry holds a whole batch of values, so all values can be intact somewhere while no copy of their entry
+//! is.
 //!
 //! INVARIANT: the result matches the checksum in an intact record header of that term and index.
 
 use bytes::Bytes;
 
-/// Reconstructs an entry's body from corrupt `copies` (checksum and body) by a majority vote on each byte. `None` if the result fails the
-/// checksum.
+/// Reconstructs an entry's body from corrupt `copies` (checksum and body) by a majority vote on each byte.
+/// `None` if the result fails the checksum.
 pub(super) fn combine(copies: &[(u32, Bytes)]) -> Option<Bytes> {
     let (checksum, first) = copies.first()?;
     // Boyer and Moore's majority vote.

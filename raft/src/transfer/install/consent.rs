@@ -1,5 +1,5 @@
-//! Obtains permission to discard the old store before a rebuild, when the disk has no room for two. Peers must
-//! first verify their copies of every entry that this member acknowledged. There are two ways:
+//! Obtains permission to discard the old store before a rebuild, when the disk has no room for two. Peers
+//! must first verify their copies of every entry that this member acknowledged. There are two ways:
 //!
 //! * A majority of the voters, not counting this member, CONSENTS.
 //! * Failing that, one voter durably PROMISES to keep its store until this member runs again. Only a member
@@ -21,10 +21,12 @@ use super::{Piece, Want, fetch};
 use crate::transport::Links;
 use crate::types::{FormatVersion, is_majority};
 
-/// How often a member that has promised to keep its store for a peer checks whether it can release the promise.
+/// How often a member that has promised to keep its store for a peer checks whether it can release the
+/// promise.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The voters that can consent to this member discarding its store. They verify their own copies of the logs up to `reach`.
+/// The voters that can consent to this member discarding its store. They verify their own copies of the logs
+/// up to `reach`.
 pub(super) struct Verifiers<'a> {
     sources: &'a Sources<'a>,
     reach: &'a Reach,
@@ -33,8 +35,8 @@ pub(super) struct Verifiers<'a> {
 }
 
 impl<'a> Verifiers<'a> {
-    /// Finds the voters that can consent to discarding this store. `None` if the store must be kept: a voter has no store, or a member in
-    /// `promised` may still rely on this store.
+    /// Finds the voters that can consent to discarding this store. `None` if the store must be kept: a voter
+    /// has no store, or a member in `promised` may still rely on this store.
     pub(super) fn find(sources: &'a Sources<'a>, reach: &'a Reach, promised: &BTreeSet<u64>) -> Option<Self> {
         let (me, inventories) = (sources.me(), &sources.inventories);
         let is_released = |member: &u64| {
@@ -61,8 +63,9 @@ impl<'a> Verifiers<'a> {
         self.is_quorum(&responses.filter(|(_, it)| *it == Ok(Piece::Held)).map(|(id, _)| *id).collect())
     }
 
-    /// Asks the running voters in turn to scrub their store and promise to keep it. Returns the first voter that promises. Skips those that
-    /// do not vote in every configuration, or do not support format version 7.
+    /// Asks the running voters in turn to scrub their store and promise to keep it. Returns the first voter
+    /// that promises. Skips those that do not vote in every configuration, or do not support format
+    /// version 7.
     pub(super) async fn promise(&self) -> Option<u64> {
         for &voter in &self.running {
             if self.configs.iter().all(|voters| voters.contains(&voter))
@@ -81,8 +84,8 @@ impl<'a> Verifiers<'a> {
     }
 }
 
-/// Releases each of this member's promises to keep its store, once the peer that received the promise runs again or is removed. Never
-/// returns.
+/// Releases each of this member's promises to keep its store, once the peer that received the promise runs
+/// again or is removed. Never returns.
 pub(crate) async fn release_promises(own: &ImageSource, links: &Links) {
     loop {
         let seen = own.keeping.until_promised().await;

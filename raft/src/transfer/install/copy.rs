@@ -66,8 +66,8 @@ impl<'a> Bases<'a> {
         }))
     }
 
-    /// Checks that `base` comes from a member that holds the keys of this member's replica set, if the set has any, and has applied the
-    /// logs up to `floor`.
+    /// Checks that `base` comes from a member that holds the keys of this member's replica set, if the set
+    /// has any, and has applied the logs up to `floor`.
     pub(super) fn check(&mut self, base: &Base, floor: &Reach) -> Attempt<()> {
         let (home, origin) = (&base.stored.home, &self.identity.origin);
         // The log is kept for a member from its addition on.
@@ -132,7 +132,8 @@ impl Base {
         }
     }
 
-    /// Copies the keys from a source member that predates format version 6. That member must have every key intact.
+    /// Copies the keys from a source member that predates format version 6. That member must have every key
+    /// intact.
     async fn copy_keys(&self, sources: &Sources<'_>, target: &mut Target) -> Attempt<()> {
         for deleted in [false, true] {
             let mut after = None;

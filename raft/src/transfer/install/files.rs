@@ -26,7 +26,8 @@ pub(super) fn new_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
     Arc::new(Suffixed { disk: Arc::clone(disk), suffix: COPY_SUFFIX })
 }
 
-/// The files that the member in `disk` kept when it last diverged, under their original names. It is empty if there are none.
+/// The files that the member in `disk` kept when it last diverged, under their original names. It is empty if
+/// there are none.
 #[must_use]
 pub fn diverged_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
     Arc::new(Suffixed { disk: Arc::clone(disk), suffix: DIVERGED_SUFFIX })
@@ -77,7 +78,8 @@ pub(super) fn store_bytes(disk: &dyn Disk, suffix: &str) -> io::Result<u64> {
     names(disk, suffix)?.iter().map(|name| disk.open(&format!("{name}{suffix}"))?.len()).sum()
 }
 
-/// Replaces the old store by the new one. `JOINING` records the swap, so it can be repeated after a crash at any point.
+/// Replaces the old store by the new one. `JOINING` records the swap, so it can be repeated after a crash at
+/// any point.
 pub(super) fn swap(disk: &dyn Disk, swap: Swap) -> io::Result<()> {
     // The last process may have ended before its last step was durable.
     disk.sync_dir()?;

@@ -1,8 +1,8 @@
 //! Detects a `--force-new-cluster` that was left in a member's flags after it had done its work.
 //!
-//! The flag is OUTDATED if the store's history includes a forced new cluster, and the members that the cluster
-//! has gained since are running: with this member they are a majority of the voters. Another force would drop
-//! them, and every write that only they have. Members that a force has dropped never count.
+//! The flag is OUTDATED if the store's history includes a forced new cluster, and the members that the
+//! cluster has gained since are running: with this member they are a majority of the voters. Another force
+//! would drop them, and every write that only they have. Members that a force has dropped never count.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,14 @@ use crate::local::identity::Identity;
 use crate::types::request::Member;
 use crate::types::{Dialer, HOME, Result, is_majority};
 
-/// Number of election timeouts for which peers are polled, so that one failed connection does not make the cluster appear down.
+/// Number of election timeouts for which peers are polled, so that one failed connection does not make the
+/// cluster appear down.
 const PATIENCE: u32 = 3;
 /// Pause between two surveys.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether the stopped member in `disk` should start as a member of its cluster instead of forcing a new one. Reads its whole log.
-/// `listed` is as in [`crate::Rebuild::open`].
+/// Whether the stopped member in `disk` should start as a member of its cluster instead of forcing a new one.
+/// Reads its whole log. `listed` is as in [`crate::Rebuild::open`].
 ///
 /// # Errors
 /// [`crate::Error::Storage`]; [`crate::Error::Version`] if the directory's format version is too high.

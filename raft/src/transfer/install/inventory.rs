@@ -12,7 +12,8 @@ use crate::consensus::{Voters, vote_term};
 use crate::types::request::Member;
 use crate::types::sets::SetId;
 
-/// Term and raft index of an entry; zeros for none. A log is more up to date than another if its last entry is greater.
+/// Term and raft index of an entry; zeros for none. A log is more up to date than another if its last entry
+/// is greater.
 pub(super) type EntryId = (u64, u64);
 
 /// The inventory of each member, by member ID.
@@ -25,11 +26,14 @@ pub(crate) struct Inventory {
     pub(super) set: SetId,
     /// Whether raft is running on the member.
     pub(super) is_running: bool,
-    /// Whether the member has a store. It is false for a new member, and for one that has discarded its store.
+    /// Whether the member has a store. It is false for a new member, and for one that has discarded its
+    /// store.
     pub(super) has_store: bool,
-    /// The last home log entry applied to the replicated state that the member can supply; `None` if it can supply no state.
+    /// The last home log entry applied to the replicated state that the member can supply; `None` if it can
+    /// supply no state.
     pub(super) applied: Option<EntryId>,
-    /// The cluster members that the reporting member knows, including removed members that are still in raft's configuration.
+    /// The cluster members that the reporting member knows, including removed members that are still in
+    /// raft's configuration.
     pub(super) members: Vec<Member>,
     /// Members that have left the cluster permanently.
     pub(super) departed: BTreeSet<u64>,
@@ -51,11 +55,13 @@ pub(super) struct GroupInventory {
     pub(super) is_last_known: bool,
     /// The last entry that the member reported during the survey while its raft was running.
     pub(super) running_last: EntryId,
-    /// For each term: its lowest known raft index and, if that is the term's first entry, the term of the preceding entry.
+    /// For each term: its lowest known raft index and, if that is the term's first entry, the term of the
+    /// preceding entry.
     pub(super) terms: BTreeMap<u64, (u64, Option<u64>)>,
     /// The newest voter configuration in the member's log.
     pub(super) voters: Voters,
-    /// The newest voter configuration that the member knows to be committed. The leader may be in this configuration but not in `voters`.
+    /// The newest voter configuration that the member knows to be committed. The leader may be in this
+    /// configuration but not in `voters`.
     pub(super) committed_voters: Voters,
 }
 
@@ -87,7 +93,8 @@ impl Inventory {
         self.groups.get(&group).map_or(self.has_all_groups, |group| group.is_vote_known)
     }
 
-    /// Merges in the same member's report from the survey's first round, since the member may have forgotten a term or an entry meanwhile.
+    /// Merges in the same member's report from the survey's first round, since the member may have forgotten
+    /// a term or an entry meanwhile.
     pub(super) fn add_earlier(&mut self, earlier: &Inventory) {
         for (id, group) in &mut self.groups {
             let Some(earlier) = earlier.groups.get(id) else { continue };
@@ -97,7 +104,8 @@ impl Inventory {
     }
 }
 
-/// Each term of the log that ends at `last`, with its range of raft indexes. Newest first, as far back as the inventories show.
+/// Each term of the log that ends at `last`, with its range of raft indexes. Newest first, as far back as the
+/// inventories show.
 pub(super) fn terms_before(
     inventories: &Inventories,
     group: GroupId,
@@ -115,7 +123,8 @@ pub(super) fn terms_before(
     })
 }
 
-/// The terms of the entries after `base` up to `last`, oldest first. `None` if `last` is not known to follow `base`.
+/// The terms of the entries after `base` up to `last`, oldest first. `None` if `last` is not known to follow
+/// `base`.
 pub(super) fn terms_between(
     inventories: &Inventories,
     group: GroupId,

@@ -17,7 +17,8 @@ use crate::types::request::Member;
 use crate::types::sets::SetId;
 use crate::types::{Dialer, Error, Result};
 
-/// The identity of the member in `disk`, if its store must be rebuilt with [`join`] or [`Rebuild`] before it can start.
+/// The identity of the member in `disk`, if its store must be rebuilt with [`join`] or [`Rebuild`] before it
+/// can start.
 ///
 /// # Errors
 /// [`crate::Error::Storage`] if the directory cannot be read or written.
@@ -40,8 +41,8 @@ pub fn unfinished(disk: &dyn Disk) -> Result<Option<Identity>> {
 /// Lets a member that still has its old store start on it, instead of rebuilding it.
 ///
 /// # Errors
-/// [`crate::Error::Storage`] if the directory cannot be read or written, or if the rebuild has a complete raft snapshot, which may be the
-/// last intact copy of data that is corrupt in the old store.
+/// [`crate::Error::Storage`] if the directory cannot be read or written, or if the rebuild has a complete
+/// raft snapshot, which may be the last intact copy of data that is corrupt in the old store.
 pub fn cancel_rebuild(disk: &dyn Disk) -> Result<()> {
     if files::exists(disk, JOINING).map_err(failed)? {
         Ok(())
@@ -85,8 +86,8 @@ pub async fn join_with_urls(
     Rebuild::open(disk, options, identity, dialer, election_ms, listed).await?.run().await
 }
 
-/// Marks the store in `disk`, which cannot be opened for `reason`, as [`unfinished`]. Returns `false` if `reason` is
-/// not corruption.
+/// Marks the store in `disk`, which cannot be opened for `reason`, as [`unfinished`]. Returns `false` if
+/// `reason` is not corruption.
 ///
 /// # Errors
 /// [`crate::Error::Storage`] if the mark cannot be written.

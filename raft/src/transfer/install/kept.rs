@@ -28,21 +28,23 @@ const HEAD_BYTES: usize = 8;
 
 type Chunk = (GroupId, u64, Vec<(u64, Bytes)>);
 
-/// Describes the file of log entries that an earlier release saved from the old store. It is stored in `JOINING`.
+/// Describes the file of log entries that an earlier release saved from the old store. It is stored in
+/// `JOINING`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Kept {
-    /// For each group, the committed entry just before its first saved entry; zeros for a group that was created later.
+    /// For each group, the committed entry just before its first saved entry; zeros for a group that was
+    /// created later.
     base: Position,
-    /// The minimum term and raft index of the raft snapshot in the home group: at least `base`, and beyond the old store's last applied
-    /// entry.
+    /// The minimum term and raft index of the raft snapshot in the home group: at least `base`, and beyond
+    /// the old store's last applied entry.
     pub(super) reach: (u64, u64),
     /// Length of the file.
     bytes: u64,
 }
 
 impl Kept {
-    /// Appends the saved entries that follow the raft snapshot to `log`, which ends at the snapshot's position `image`. Skips groups for
-    /// which `has_ended` is true. Returns the number of entries appended.
+    /// Appends the saved entries that follow the raft snapshot to `log`, which ends at the snapshot's
+    /// position `image`. Skips groups for which `has_ended` is true. Returns the number of entries appended.
     pub(super) fn restore(
         &self,
         disk: &dyn Disk,

@@ -27,8 +27,8 @@
 //!    why a rebuild waits. `join` has the entry points.
 //! 8. `forced` uses the same survey to check whether a forced start would abandon a running cluster.
 //!
-//! INVARIANT: the old store is removed only after the new one has been read back, or after peers have verified
-//! their copies of it (`consent`).
+//! INVARIANT: the old store is removed only after the new one has been read back, or after peers have
+//! verified their copies of it (`consent`).
 
 mod advice;
 mod background;
@@ -92,7 +92,8 @@ pub(super) enum Failure {
     Interrupted,
     /// No source has an intact copy of the data that the text describes.
     Missing(String),
-    /// This member cannot determine which votes it may have cast or which entries it may have acknowledged; the text says why.
+    /// This member cannot determine which votes it may have cast or which entries it may have acknowledged;
+    /// the text says why.
     Uncertain(String),
     /// There are further members or URLs to survey.
     NewPeers,
@@ -101,8 +102,8 @@ pub(super) enum Failure {
 pub(super) type Attempt<T> = std::result::Result<T, Failure>;
 
 impl Failure {
-    /// Combines the failures of two sources into the one to report if all sources fail. Returns `Err` if `next` rules out trying another
-    /// source.
+    /// Combines the failures of two sources into the one to report if all sources fail. Returns `Err` if
+    /// `next` rules out trying another source.
     fn or_next(self, next: Failure) -> Attempt<Failure> {
         match (self, next) {
             (_, next @ (Failure::Here(_) | Failure::Uncertain(_) | Failure::NewPeers)) => Err(next),
@@ -115,7 +116,8 @@ impl Failure {
 }
 
 impl From<engine::Error> for Failure {
-    /// Converts an engine error from the new store. Corruption counts as missing data, and any other error as a local failure.
+    /// Converts an engine error from the new store. Corruption counts as missing data, and any other error as
+    /// a local failure.
     fn from(error: engine::Error) -> Self {
         if error.is_corruption() {
             Failure::Missing(format!("the new store is corrupt too: {error}"))
@@ -147,7 +149,8 @@ fn failed(error: std::io::Error) -> Error {
     engine::Error::io("data directory", &error).into()
 }
 
-/// The raft index up to which a state has applied each group's log; `u64::MAX` for the groups of other sets, whose logs are not needed.
+/// The raft index up to which a state has applied each group's log; `u64::MAX` for the groups of other sets,
+/// whose logs are not needed.
 fn ends(home: &HomeState) -> Indexes {
     let end = |group: GroupId| if home.is_local(group) { home.last_cut(group) } else { u64::MAX };
     let others = home.groups.keys().map(|group| (*group, end(*group)));
@@ -159,12 +162,13 @@ fn ends(home: &HomeState) -> Indexes {
 pub(crate) enum Want {
     /// Requests the member's current replicated state.
     State,
-    /// Requests the next page of keys after `after`, as of the compaction revision `revision`: the live keys or, if `deleted` is set, the
-    /// keys deleted at that revision.
+    /// Requests the next page of keys after `after`, as of the compaction revision `revision`: the live keys
+    /// or, if `deleted` is set, the keys deleted at that revision.
     Keys { revision: i64, after: Option<Bytes>, deleted: bool },
     /// Requests a group's log entries with `from <= raft index < to`. The response may end before `to`.
     Entries { group: GroupId, from: u64, to: u64 },
-    /// Requests that the member retain each group's log after these raft indexes for a few seconds; its entire logs if `behind` is empty.
+    /// Requests that the member retain each group's log after these raft indexes for a few seconds; its
+    /// entire logs if `behind` is empty.
     Hold { behind: Indexes },
     /// The values of these keys, as written at these revisions (main and sub).
     Values(Vec<(Bytes, (i64, u32))>),
@@ -176,20 +180,22 @@ pub(crate) enum Want {
     Renewal { reach: Reach },
     /// Queries whether this group is retired or dropped. Since format version 3.
     HasEnded(GroupId),
-    /// Requests the member's [`Inventory`]. This variant and all later variants need a peer that supports at least format version 6.
+    /// Requests the member's [`Inventory`]. This variant and all later variants need a peer that supports at
+    /// least format version 6.
     Inventory,
-    /// The next keys after `after`, as of the compaction revision `revision`. Unlike [`Want::Keys`], it returns live and deleted keys
-    /// together, and a corrupt source returns the part that is intact.
+    /// The next keys after `after`, as of the compaction revision `revision`. Unlike [`Want::Keys`], it
+    /// returns live and deleted keys together, and a corrupt source returns the part that is intact.
     Rows { revision: i64, after: Option<Bytes> },
-    /// Requests the log entries of `term` with `from <= raft index < to`; the response may end before `to`. Unlike with [`Want::Entries`],
-    /// a corrupt source returns the part that is intact.
+    /// Requests the log entries of `term` with `from <= raft index < to`; the response may end before `to`.
+    /// Unlike with [`Want::Entries`], a corrupt source returns the part that is intact.
     EntriesOfTerm { group: GroupId, term: u64, from: u64, to: u64 },
-    /// Values to search the log files for, by length and checksum. Unlike [`Want::Values`], it works on a member whose index is corrupt.
+    /// Values to search the log files for, by length and checksum. Unlike [`Want::Values`], it works on a
+    /// member whose index is corrupt.
     Search(Vec<Clue>),
     /// The checksum and the body of an entry, even if they do not match.
     UnverifiedEntry { group: GroupId, term: u64, index: u64 },
-    /// Consent as in [`Want::Renewal`], plus the receiver's durable promise to keep its own store until the requester runs again. Since
-    /// format version 7.
+    /// Consent as in [`Want::Renewal`], plus the receiver's durable promise to keep its own store until the
+    /// requester runs again. Since format version 7.
     Keep { reach: Reach },
 }
 
@@ -202,8 +208,8 @@ pub(crate) enum Piece {
     Keys(Vec<Row>),
     /// Term and body of each entry; never empty.
     Entries(Vec<(u64, Bytes)>),
-    /// The response to `Want::Hold`: the log is retained, unless it is already purged. In response to `Want::Renewal` or `Want::Keep` it
-    /// also gives consent.
+    /// The response to `Want::Hold`: the log is retained, unless it is already purged. In response to
+    /// `Want::Renewal` or `Want::Keep` it also gives consent.
     Held,
     /// The history hash.
     Digest(u32),
@@ -211,10 +217,11 @@ pub(crate) enum Piece {
     Values(Vec<Option<Bytes>>),
     /// The response to [`Want::HasEnded`]: whether the group is retired or dropped.
     HasEnded(bool),
-    /// Replaces [`Piece::State`] if the store has dictionaries: the state, and each encoded dictionary. Since format version 3.
+    /// Replaces [`Piece::State`] if the store has dictionaries: the state, and each encoded dictionary. Since
+    /// format version 3.
     StateWithDictionaries(Bytes, Vec<Bytes>),
-    /// Replaces [`Piece::Keys`] if a value is compressed: each row with its original length and its dictionary, if
-    /// compressed. Since format version 3.
+    /// Replaces [`Piece::Keys`] if a value is compressed: each row with its original length and its
+    /// dictionary, if compressed. Since format version 3.
     CompressedKeys(Vec<(Row, Option<(u32, u32)>)>),
     /// The response to [`Want::Inventory`].
     Inventory(Box<Inventory>),

@@ -180,8 +180,8 @@ impl OldStore {
     }
 }
 
-/// Applies a batch's membership changes and forced new clusters to `home`. The batch may be uncommitted, which is safe: the result only
-/// decides which peers to survey, if any.
+/// Applies a batch's membership changes and forced new clusters to `home`. The batch may be uncommitted,
+/// which is safe: the result only decides which peers to survey, if any.
 fn note_members(home: &mut HomeState, body: &[u8]) {
     let Ok(mut batch) = Decoder::new(Bytes::copy_from_slice(body)) else { return };
     let mut ops = Vec::new();

@@ -25,8 +25,8 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Merges in a peer's list of members and URLs. The list may be outdated, so only `departed` members are dropped. Returns whether
-    /// anything was added.
+    /// Merges in a peer's list of members and URLs. The list may be outdated, so only `departed` members are
+    /// dropped. Returns whether anything was added.
     pub(super) fn learn(
         &mut self,
         members: impl IntoIterator<Item = Member>,
@@ -48,7 +48,8 @@ impl Directory {
         is_new
     }
 
-    /// Adds the URLs in `listed` to the known peers of member `me`, matched by ID or else by name. A peer's address may have changed.
+    /// Adds the URLs in `listed` to the known peers of member `me`, matched by ID or else by name. A peer's
+    /// address may have changed.
     pub(super) fn learn_urls(&mut self, me: u64, listed: &[Member]) {
         for peer in self.members().into_iter().filter(|peer| peer.id != me) {
             let by_name = listed.iter().find(|listed| listed.name == peer.name);
@@ -61,7 +62,8 @@ impl Directory {
         self.members.values().cloned().collect()
     }
 
-    /// A member's URLs, rotated by one on each call, since an outdated URL may now lead to a different member.
+    /// A member's URLs, rotated by one on each call, since an outdated URL may now lead to a different
+    /// member.
     fn urls(&mut self, id: u64) -> Vec<String> {
         let Some(member) = self.members.get_mut(&id) else { return Vec::new() };
         let urls = member.peer_urls.clone();
@@ -76,7 +78,8 @@ pub struct RebuildPort {
     pub(super) links: Arc<Links>,
     pub(super) directory: Arc<Mutex<Directory>>,
     pub(super) old: Arc<Mutex<Arc<OldStore>>>,
-    /// The port's lifecycle. It stops when the rebuild ends, and fails if a peer reports that this member was removed or has lost its data.
+    /// The port's lifecycle. It stops when the rebuild ends, and fails if a peer reports that this member was
+    /// removed or has lost its data.
     pub(super) lifecycle: Arc<Lifecycle>,
 }
 
@@ -124,8 +127,8 @@ impl RebuildPort {
         RebuildPort { links: Arc::new(links), directory, old: Arc::new(Mutex::new(Arc::new(old))), lifecycle }
     }
 
-    /// Serves a peer's transfer connection until it closes or the rebuild ends. Calls `admitted` after the handshake, like
-    /// [`crate::Store::serve_peer_with`].
+    /// Serves a peer's transfer connection until it closes or the rebuild ends. Calls `admitted` after the
+    /// handshake, like [`crate::Store::serve_peer_with`].
     pub async fn serve_peer(&self, connection: impl Connection, admitted: impl FnOnce()) {
         let (us, silence) = (&self.links.us, self.links.silence);
         let respond = async |_, kind, request: Bytes| {

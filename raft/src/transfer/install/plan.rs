@@ -42,8 +42,8 @@ pub(crate) fn reach_of(log: &Log) -> Reach {
     log.groups().into_iter().filter_map(last).collect()
 }
 
-/// Whether a state includes all committed entries up to `reach`. An entry of a later term counts even at a lower index,
-/// because that term's leader had all committed entries.
+/// Whether a state includes all committed entries up to `reach`. An entry of a later term counts even at a
+/// lower index, because that term's leader had all committed entries.
 pub(super) fn has_reached(state: &HomeState, reach: &Reach) -> bool {
     let place = |group: &GroupId| match group {
         &HOME => (state.term, state.index),
@@ -61,8 +61,8 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// Reads the rebuild marker, if there is one. A corrupt file still marks the store; the original reason is detected again if it still
-    /// holds.
+    /// Reads the rebuild marker, if there is one. A corrupt file still marks the store; the original reason
+    /// is detected again if it still holds.
     pub(super) fn load(disk: &dyn Disk) -> Result<Option<Mark>> {
         match sealed_json::read_optional(disk, REBUILD) {
             Err(error) if error.is_corruption() => {

@@ -47,8 +47,8 @@ impl Promises<'_> {
         Ok(())
     }
 
-    /// The entries at which the new log may end, best first: those that cover all of this member's possible acknowledgements, in ascending
-    /// order, then the other safe ones, in descending order.
+    /// The entries at which the new log may end, best first: those that cover all of this member's possible
+    /// acknowledgements, in ascending order, then the other safe ones, in descending order.
     ///
     /// # Errors
     /// The reason why no known entry is a safe end for the log.

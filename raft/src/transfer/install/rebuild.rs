@@ -34,7 +34,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_WITHOUT_DATA: Duration = Duration::from_millis(500);
 /// Pause after an attempt that has filled the disk.
 const PAUSE_WITHOUT_SPACE: Duration = Duration::from_secs(5);
-/// Number of election timeouts within which a running voter leads or campaigns, and so dials every other voter.
+/// Number of election timeouts within which a running voter leads or campaigns, and so dials every other
+/// voter.
 const DIAL_ELECTIONS: u32 = 2;
 /// Extra time to wait for a peer to dial this member. It exceeds a peer's maximum redial backoff.
 const DIAL_PAUSE: Duration = Duration::from_secs(1);
@@ -75,8 +76,8 @@ impl Drop for Rebuild {
 }
 
 impl Rebuild {
-    /// Reads the old store's log, if there is one. `disk` is empty, or [`crate::unfinished`]. Peers are also dialled at the URLs that `listed`
-    /// has under their ID or name, since they may have moved.
+    /// Reads the old store's log, if there is one. `disk` is empty, or [`crate::unfinished`]. Peers are also
+    /// dialled at the URLs that `listed` has under their ID or name, since they may have moved.
     ///
     /// # Errors
     /// [`Error::Storage`]; [`Error::Version`] if the directory's format version is too high.
@@ -123,8 +124,8 @@ impl Rebuild {
     /// Returns once the directory has a verified new store. Waits for peers, and for space.
     ///
     /// # Errors
-    /// [`Error::Removed`]; [`Error::Wiped`]; [`Error::Version`] if this member does not allow the cluster version; [`Error::Storage`] from
-    /// the disk, or if a single member has lost data.
+    /// [`Error::Removed`]; [`Error::Wiped`]; [`Error::Version`] if this member does not allow the cluster
+    /// version; [`Error::Storage`] from the disk, or if a single member has lost data.
     pub async fn run(mut self) -> Result<()> {
         let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
         let mut log = WaitLog::default();
@@ -167,8 +168,8 @@ impl Rebuild {
         }
     }
 
-    /// Waits briefly for any peer to connect, and returns whether a peer is known. A member that founded its cluster alone may have lost
-    /// every record of the members added later.
+    /// Waits briefly for any peer to connect, and returns whether a peer is known. A member that founded its
+    /// cluster alone may have lost every record of the members added later.
     async fn is_dialled(&self) -> bool {
         let deadline = Instant::now() + DIAL_ELECTIONS * self.port.links.silence + DIAL_PAUSE;
         while self.port.peers().is_empty() && Instant::now() < deadline {
@@ -177,8 +178,8 @@ impl Rebuild {
         !self.port.peers().is_empty()
     }
 
-    /// Makes one attempt to build the store. It tries the raft snapshot that is already on disk, then each member's state, and last a
-    /// replay of the whole log.
+    /// Makes one attempt to build the store. It tries the raft snapshot that is already on disk, then each
+    /// member's state, and last a replay of the whole log.
     async fn attempt(&mut self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
         let all = || sources.inventories.values();
         self.learn(
@@ -226,8 +227,8 @@ impl Rebuild {
         Err(failure)
     }
 
-    /// Detects a divergence of the old store that no append has revealed, because the leader had purged that part of the log or the store
-    /// did not open.
+    /// Detects a divergence of the old store that no append has revealed, because the leader had purged that
+    /// part of the log or the store did not open.
     fn check_divergence(&mut self, image: &HomeState, old: &OldStore) -> Result<()> {
         match &mut self.stage {
             Stage::Beside(replacement) if !replacement.has_diverged && image.has_dropped(old.applied) => {
@@ -289,8 +290,8 @@ impl Rebuild {
         Ok(())
     }
 
-    /// Frees disk space after an attempt has filled the disk: removes the partial copy, and then the `RESERVE` file or, if peers consent,
-    /// the old store. Returns whether the next attempt has more space.
+    /// Frees disk space after an attempt has filled the disk: removes the partial copy, and then the
+    /// `RESERVE` file or, if peers consent, the old store. Returns whether the next attempt has more space.
     async fn make_room(&mut self, sources: &Sources<'_>, old: &OldStore) -> Result<bool> {
         let written_bytes = files::store_bytes(&*self.disk, COPY_SUFFIX).map_err(failed)?;
         self.remove_image()?;
@@ -340,8 +341,8 @@ impl Rebuild {
         *self.port.old.lock() = Arc::new(OldStore::none(&self.identity, plan));
     }
 
-    /// Removes the new store, and clears the record that it is complete, so that a restart does not mistake the next, partial copy for a
-    /// complete one.
+    /// Removes the new store, and clears the record that it is complete, so that a restart does not mistake
+    /// the next, partial copy for a complete one.
     fn remove_image(&mut self) -> Result<()> {
         self.has_image = false;
         files::remove_store(&*self.disk, COPY_SUFFIX).map_err(failed)?;
@@ -353,8 +354,8 @@ impl Rebuild {
         Ok(())
     }
 
-    /// Updates the known members. Fails with `Failure::NewPeers` if a member or URL is new: any member may be the leader, and must be asked
-    /// to retain its log.
+    /// Updates the known members. Fails with `Failure::NewPeers` if a member or URL is new: any member may be
+    /// the leader, and must be asked to retain its log.
     fn learn(&mut self, members: Vec<Member>, departed: Vec<u64>) -> Attempt<()> {
         if !self.port.directory.lock().learn(members, departed) {
             return Ok(());

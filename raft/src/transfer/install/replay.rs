@@ -28,7 +28,8 @@ pub(super) struct Replay<'a> {
     /// The state at which the replay ends.
     home: &'a HomeState,
     state: HomeState,
-    /// Entries of groups other than home that were fetched and appended to the new log, and that no cut has covered yet.
+    /// Entries of groups other than home that were fetched and appended to the new log, and that no cut has
+    /// covered yet.
     ahead: BTreeMap<GroupId, VecDeque<Entry>>,
 }
 
@@ -67,8 +68,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Copies entries of `group` to the new log, from index `from` up to at most `to`. They must come from a log that contains the entry
-    /// `last`. Returns them with their local positions.
+    /// Copies entries of `group` to the new log, from index `from` up to at most `to`. They must come from a
+    /// log that contains the entry `last`. Returns them with their local positions.
     async fn fetch(&mut self, (group, last): (GroupId, EntryId), from: u64, to: u64) -> Result<Vec<Entry>> {
         let entries = self.sources.applied_entries(self.base, (group, last), from..to + 1).await?;
         self.target.continue_log(group, from, entries).await
@@ -116,7 +117,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// The entry of another group at `index`, within a cut that ends at `cut_end`. Entries are requested in order.
+    /// The entry of another group at `index`, within a cut that ends at `cut_end`. Entries are requested in
+    /// order.
     async fn next(&mut self, group: GroupId, index: u64, cut_end: Place) -> Result<Entry> {
         if let Some(entry) = self.ahead.get_mut(&group).and_then(VecDeque::pop_front) {
             return Ok(entry);

@@ -18,8 +18,9 @@ pub(super) struct Shortage {
 }
 
 impl Shortage {
-    /// Records a copy that ran out of space after `written_bytes`, in a write of at most `step_bytes`. Call it after removing the copy.
-    /// Another process may have freed space meanwhile, so the current free space is only an upper bound on the space that the copy had.
+    /// Records a copy that ran out of space after `written_bytes`, in a write of at most `step_bytes`. Call
+    /// it after removing the copy. Another process may have freed space meanwhile, so the current free space
+    /// is only an upper bound on the space that the copy had.
     pub(super) fn new(disk: &dyn Disk, written_bytes: u64, step_bytes: u64) -> Shortage {
         let too_few_bytes = (disk.free_bytes().unwrap_or(0) + NOISE_BYTES).min(written_bytes + step_bytes);
         Shortage { too_few_bytes, since: Instant::now() }

@@ -17,8 +17,8 @@ pub(super) fn range_after(after: Option<&Bytes>) -> KeyRange {
     after.map_or_else(KeyRange::all, |after| KeyRange::all().after(after, Direction::Forward))
 }
 
-/// Reads a page of the live and deleted keys after `after`, and ends it early at a corrupt part of the index. The arguments of `keys` are a
-/// range, whether to list deleted keys, and a limit.
+/// Reads a page of the live and deleted keys after `after`, and ends it early at a corrupt part of the index.
+/// The arguments of `keys` are a range, whether to list deleted keys, and a limit.
 pub(super) async fn page(
     after: Option<Bytes>,
     keys: impl Fn(&KeyRange, bool, usize) -> engine::Result<Vec<KeyMeta>>,

@@ -52,7 +52,8 @@ impl Clue {
     }
 }
 
-/// Scans the readable segments and runs of `disk` for the value that matches each clue; `None` for a value that is not found.
+/// Scans the readable segments and runs of `disk` for the value that matches each clue; `None` for a value
+/// that is not found.
 pub(super) async fn search(
     disk: &Arc<dyn Disk>,
     io: &Io,
@@ -77,8 +78,8 @@ pub(super) async fn search(
     Ok(found)
 }
 
-/// Searches `part` of the file for the values that `found` still lacks, and returns the updated `found`. Covers values that start in the
-/// first [`STEP_BYTES`] of `part`.
+/// Searches `part` of the file for the values that `found` still lacks, and returns the updated `found`.
+/// Covers values that start in the first [`STEP_BYTES`] of `part`.
 fn search_part(
     file: &dyn File,
     part: std::ops::Range<u64>,

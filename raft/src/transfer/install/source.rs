@@ -48,8 +48,8 @@ impl ImageSource {
     /// Responds to a request of `member`. Reads the disk for values.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the raft snapshot is no longer retained; [`Error::NoLeader`] if none is available right now;
-    /// [`Error::Storage`].
+    /// [`Error::Compacted`] if the raft snapshot is no longer retained; [`Error::NoLeader`] if none is
+    /// available right now; [`Error::Storage`].
     pub(crate) async fn give(&self, member: u64, want: Want) -> Result<Piece> {
         let engine = &self.engine;
         let value = |at: &Pointer| {
@@ -147,8 +147,8 @@ impl ImageSource {
         }
     }
 
-    /// Consents to `member` discarding its store, once this member has applied the logs up to `reach` and then passed a scrub. Only one
-    /// peer at a time has consent.
+    /// Consents to `member` discarding its store, once this member has applied the logs up to `reach` and
+    /// then passed a scrub. Only one peer at a time has consent.
     async fn consent(&self, member: u64, reach: &Reach) -> Result<()> {
         let _verifying = self.verifying.try_lock().map_err(|_| Error::Unhealthy)?;
         let applying = async {
@@ -171,7 +171,8 @@ impl ImageSource {
         if is_intact && self.holds.consent_to(member) { Ok(()) } else { Err(Error::Unhealthy) }
     }
 
-    /// Consents as [`ImageSource::consent`] does, then durably promises `member` that this member will keep its own store.
+    /// Consents as [`ImageSource::consent`] does, then durably promises `member` that this member will keep
+    /// its own store.
     async fn promise(&self, member: u64, reach: &Reach) -> Result<()> {
         // An older release would ignore the promise after a rollback.
         if !self.versions.allows(FormatVersion::V7) {

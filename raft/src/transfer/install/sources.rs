@@ -43,7 +43,8 @@ pub(in crate::transfer) enum Local<'a> {
 pub(in crate::transfer) struct Sources<'a> {
     links: &'a Links,
     local: Local<'a>,
-    /// The members' reports on their stores. Peers below format version 6 send none, and count as running if they respond.
+    /// The members' reports on their stores. Peers below format version 6 send none, and count as running if
+    /// they respond.
     pub(super) inventories: Inventories,
     /// The members that have responded, best first.
     pub(super) members: Vec<u64>,
@@ -56,7 +57,8 @@ pub(in crate::transfer) struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    /// Requests the inventories of `peers`, twice: an entry may be committed between two responses of one round.
+    /// Requests the inventories of `peers`, twice: an entry may be committed between two responses of one
+    /// round.
     pub(in crate::transfer) async fn survey(
         links: &'a Links,
         local: Local<'a>,
@@ -117,8 +119,8 @@ impl<'a> Sources<'a> {
         self.links.us.versions.peer_knows(member, version)
     }
 
-    /// Whether a member that responded to the survey has since become unreachable. If so, data that seems missing may be intact on that
-    /// member.
+    /// Whether a member that responded to the survey has since become unreachable. If so, data that seems
+    /// missing may be intact on that member.
     pub(in crate::transfer) async fn has_lost_contact(&self) -> bool {
         if !self.was_interrupted.load(Ordering::Relaxed)
             && join_all(self.members.iter().map(|member| self.responds(*member))).await.contains(&false)
@@ -136,8 +138,9 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Backs off after a failed attempt, for `least` plus the attempt's `cost`. Another source may change the outcome, so the wait ends
-    /// early once a silent peer responds, and `cost` is left out if a request failed in transit.
+    /// Backs off after a failed attempt, for `least` plus the attempt's `cost`. Another source may change the
+    /// outcome, so the wait ends early once a silent peer responds, and `cost` is left out if a request
+    /// failed in transit.
     pub(in crate::transfer) async fn pause(&self, least: Duration) {
         let cost =
             if self.was_interrupted.load(Ordering::Relaxed) { Duration::ZERO } else { *self.cost.lock() };
@@ -167,7 +170,8 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Makes all members retain each group's log after its raft index in `behind`; their entire logs if `behind` is empty.
+    /// Makes all members retain each group's log after its raft index in `behind`; their entire logs if
+    /// `behind` is empty.
     pub(super) async fn hold(&self, behind: &Indexes) {
         let asked =
             self.members.iter().map(|member| self.ask(*member, Want::Hold { behind: behind.clone() }));
@@ -190,14 +194,15 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Releases the peers from retaining their logs and from any consent to discard this store. Otherwise they would retain their logs for
-    /// as long as attempts fail.
+    /// Releases the peers from retaining their logs and from any consent to discard this store. Otherwise
+    /// they would retain their logs for as long as attempts fail.
     pub(super) async fn release(&self) {
         let groups = self.inventories.values().flat_map(|it| it.groups.keys().copied());
         self.hold(&groups.chain([HOME]).map(|group| (group, u64::MAX)).collect()).await;
     }
 
-    /// Fetches the term and body of the first entries of `wanted`, which all have `term`. Returns at least one entry.
+    /// Fetches the term and body of the first entries of `wanted`, which all have `term`. Returns at least
+    /// one entry.
     pub(in crate::transfer) async fn entries(
         &self,
         group: GroupId,
@@ -228,8 +233,9 @@ impl<'a> Sources<'a> {
         combine(&copies).map(|body| vec![(term, body)]).ok_or_else(|| missing_entry(group, from))
     }
 
-    /// Fetches the first entries of `wanted` from member `base`, which has applied them, or else from another source. `last` is an applied
-    /// entry at or after the start of `wanted`, and identifies the log that they must come from.
+    /// Fetches the first entries of `wanted` from member `base`, which has applied them, or else from another
+    /// source. `last` is an applied entry at or after the start of `wanted`, and identifies the log that they
+    /// must come from.
     pub(super) async fn applied_entries(
         &self,
         base: u64,
@@ -250,7 +256,8 @@ impl<'a> Sources<'a> {
         found.map_err(|missing| if is_purged { Failure::There(Error::Compacted) } else { missing })
     }
 
-    /// The next keys as of the compaction revision `revision`, with all their values, from the first of `holders` that can read them.
+    /// The next keys as of the compaction revision `revision`, with all their values, from the first of
+    /// `holders` that can read them.
     pub(super) async fn rows(&self, holders: &[u64], revision: i64, after: Option<Bytes>) -> Attempt<Rows> {
         let mut first_error = None;
         for member in holders {

@@ -31,7 +31,8 @@ pub(super) struct NewStore {
 }
 
 impl NewStore {
-    /// Opens the raft snapshot beside the store in `disk`, of a member of `set`. If there is none, the new store starts empty.
+    /// Opens the raft snapshot beside the store in `disk`, of a member of `set`. If there is none, the new
+    /// store starts empty.
     pub(super) fn open(disk: &Arc<dyn Disk>, options: &Options, set: SetId) -> Attempt<NewStore> {
         let opened = Engine::open(files::new_store(disk), options.clone())?;
         let mut home = StoredState::open(opened.state.as_deref()).map_err(Failure::There)?.home;
@@ -39,8 +40,8 @@ impl NewStore {
         Ok(NewStore { engine: Arc::new(opened.engine), home })
     }
 
-    /// Appends the readable entries of the open log `old` that follow the raft snapshot. The only remaining copy of an entry may be in
-    /// `old`'s cache, or in a deleted file that `old` still has open.
+    /// Appends the readable entries of the open log `old` that follow the raft snapshot. The only remaining
+    /// copy of an entry may be in `old`'s cache, or in a deleted file that `old` still has open.
     pub(super) fn append_from(&self, old: &Log) -> engine::Result<()> {
         let log = self.engine.log();
         for group in old.groups().into_iter().filter(|group| !self.home.has_ended(*group)) {
@@ -67,7 +68,8 @@ impl NewStore {
         kept.restore(disk, self.engine.log(), &position_of(&self.home), |group| self.home.has_ended(group))
     }
 
-    /// Writes the entries and the vote that raft's safety requires in each group, and reads the whole store back.
+    /// Writes the entries and the vote that raft's safety requires in each group, and reads the whole store
+    /// back.
     pub(super) async fn complete(&self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
         let (image, log) = (position_of(&self.home), self.engine.log());
         let mut groups = groups_of(sources, old);

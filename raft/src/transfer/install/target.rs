@@ -20,7 +20,8 @@ use crate::types::HOME;
 
 type Result<T> = std::result::Result<T, Failure>;
 
-/// The engine options for a new store that is built next to the old store: no reserved space, and small caches.
+/// The engine options for a new store that is built next to the old store: no reserved space, and small
+/// caches.
 pub(super) fn options_beside(options: &Options) -> Options {
     let mut options = options.clone();
     (options.log.reserve_bytes, options.log.prepare_after_bytes) = (0, u64::MAX);
@@ -74,7 +75,8 @@ impl Target {
         Ok(())
     }
 
-    /// Adds a key as of the compaction revision. For a compressed value, `compression` is its original length and its dictionary ID.
+    /// Adds a key as of the compaction revision. For a compressed value, `compression` is its original length
+    /// and its dictionary ID.
     pub(super) async fn add(&mut self, row: Row, compression: Option<(u32, u32)>) -> Result<()> {
         let checked = |(len, dictionary): (u32, u32)| {
             Compression::new(len.into(), dictionary).ok_or_else(|| malformed("original length out of range"))
@@ -93,8 +95,8 @@ impl Target {
         if self.loader.is_full() { self.write_keys().await } else { Ok(()) }
     }
 
-    /// Finishes loading the keys, and truncates the log entries that only stored their values, so that real entries can use those raft
-    /// indexes.
+    /// Finishes loading the keys, and truncates the log entries that only stored their values, so that real
+    /// entries can use those raft indexes.
     pub(super) async fn end_keys(&mut self) -> Result<()> {
         self.write_keys().await?;
         self.engine.compact(self.compacted);
@@ -106,8 +108,8 @@ impl Target {
         Ok(())
     }
 
-    /// Appends entries to a group's log at `index`; the first call for a group sets the start of its log. Returns the entries with their
-    /// positions.
+    /// Appends entries to a group's log at `index`; the first call for a group sets the start of its log.
+    /// Returns the entries with their positions.
     pub(super) async fn continue_log(
         &mut self,
         group: GroupId,
@@ -119,14 +121,15 @@ impl Target {
         self.on_disk(move |engine| append_entries(engine.log(), group, index, entries)).await
     }
 
-    /// Applies the effects of an entry; `revision` is the store's revision after it. Skips changes up to the compaction revision, which are
-    /// already indexed.
+    /// Applies the effects of an entry; `revision` is the store's revision after it. Skips changes up to the
+    /// compaction revision, which are already indexed.
     pub(super) async fn apply(&mut self, revision: i64, effects: Effects) -> Result<()> {
         apply_effects(&self.engine, effects, revision, self.compacted);
         self.flush_if_due().await
     }
 
-    /// Completes the new store: sets the start of each log, and flushes the index with `stored` as the applied state.
+    /// Completes the new store: sets the start of each log, and flushes the index with `stored` as the
+    /// applied state.
     pub(super) async fn finish(self, stored: &StoredState) -> Result<()> {
         let (home, log) = (&stored.home, self.engine.log());
         let image = position_of(home);

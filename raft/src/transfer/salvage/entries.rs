@@ -38,7 +38,8 @@ pub(super) struct Entries {
     pub(super) files: Scavenged,
     pub(super) groups: BTreeMap<GroupId, GroupLog>,
     pub(super) is_end_known: bool,
-    /// The old store's log, if `files` hold the raft snapshot of an unfinished rebuild. It supplies the entries that follow the snapshot.
+    /// The old store's log, if `files` hold the raft snapshot of an unfinished rebuild. It supplies the
+    /// entries that follow the snapshot.
     later: Option<Box<Entries>>,
 }
 

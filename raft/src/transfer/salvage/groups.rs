@@ -15,8 +15,8 @@ use crate::state::{Cut, Note, SetNote, Slice};
 use crate::types::{HOME, Result};
 
 impl Replay {
-    /// Positions each group's cursor at the last flush, which is at index `flushed` of the home log. Groups that were retired before the
-    /// flush get no cursor.
+    /// Positions each group's cursor at the last flush, which is at index `flushed` of the home log. Groups
+    /// that were retired before the flush get no cursor.
     pub(super) fn start_groups(&mut self, flushed: u64) {
         self.cursors.retain(|group, _| *group == HOME);
         for (group, log) in self.entries.groups.iter().filter(|(group, _)| **group != HOME) {
@@ -54,8 +54,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies the group entries that no cut covers, and that were proposed when their leader's applied home index was at most
-    /// `home_index`.
+    /// Applies the group entries that no cut covers, and that were proposed when their leader's applied home
+    /// index was at most `home_index`.
     pub(super) fn apply_uncut(&mut self, home_index: u64) -> Result<()> {
         loop {
             let mut next = Vec::new();

@@ -52,13 +52,15 @@ impl Salvage {
     /// Reads the tables and the log of `store`, which is `directory` or its diverged store.
     ///
     /// # Errors
-    /// [`Error::Version`] for a later format; [`Error::Storage`] if nothing is intact, or for a failure other than corruption.
+    /// [`Error::Version`] for a later format; [`Error::Storage`] if nothing is intact, or for a failure other
+    /// than corruption.
     pub fn read(directory: &dyn Disk, store: &Arc<dyn Disk>) -> Result<Salvage> {
         Salvage::read_continued(directory, store, None)
     }
 
-    /// Reads the newest data in `directory`. If a rebuild has left a complete raft snapshot, this reads the snapshot, and takes only later
-    /// log entries from the old store. If the snapshot is corrupt too, this reads whichever store has more intact keys.
+    /// Reads the newest data in `directory`. If a rebuild has left a complete raft snapshot, this reads the
+    /// snapshot, and takes only later log entries from the old store. If the snapshot is corrupt too, this
+    /// reads whichever store has more intact keys.
     ///
     /// # Errors
     /// As [`Salvage::read`].
@@ -128,8 +130,9 @@ impl Salvage {
         Ok(Salvage(replay))
     }
 
-    /// Writes a new store without history into an empty directory. `bump` is as in [`Import::finish_bumped`], and `set_quota_bytes` as
-    /// in [`Import::with_set_quota`]. `progress` receives the number of keys written.
+    /// Writes a new store without history into an empty directory. `bump` is as in [`Import::finish_bumped`],
+    /// and `set_quota_bytes` as in [`Import::with_set_quota`]. `progress` receives the number of keys
+    /// written.
     ///
     /// # Errors
     /// Those of [`Import`].
@@ -191,7 +194,8 @@ impl Salvage {
     }
 }
 
-/// Replays `store` on the assumption that its member belongs to `set`. If `old` is given, later log entries are read from it.
+/// Replays `store` on the assumption that its member belongs to `set`. If `old` is given, later log entries
+/// are read from it.
 fn replay_as(store: &Arc<dyn Disk>, old: Option<&Arc<dyn Disk>>, set: SetId) -> Result<Replay> {
     let files = Scavenged::open(Arc::clone(store))?;
     // The flushes of an unfinished bulk load have no state.

@@ -47,15 +47,16 @@ struct Overlap {
 pub(super) struct Replay {
     pub(super) entries: Entries,
     pub(super) index: ScavengedIndex,
-    /// The replicated state. The replay updates only its leases, accounts, ranges and sets; its `index` stays at the last flush.
+    /// The replicated state. The replay updates only its leases, accounts, ranges and sets; its `index` stays
+    /// at the last flush.
     pub(super) home: HomeState,
     pub(super) rows: Rows,
     pub(super) holes: Vec<Hole>,
     pub(super) report: Salvaged,
     pub(super) revision: i64,
     pub(super) cursors: BTreeMap<GroupId, Cursor>,
-    /// The changes from the unbroken sequence of log entries just before the last flush, used to recover lost parts of the index;
-    /// `None` once the replay has reached the flush.
+    /// The changes from the unbroken sequence of log entries just before the last flush, used to recover lost
+    /// parts of the index; `None` once the replay has reached the flush.
     overlap: Option<Overlap>,
     is_renumbered: bool,
     /// The keys of an unfinished large deletion, each with the raft index of its part.
@@ -100,8 +101,8 @@ impl Replay {
         Ok(replay)
     }
 
-    /// Applies a group's entries up to index `last`, and reports those that are missing. `slice` is the slice moved by the home entry whose
-    /// cut covers them, if any.
+    /// Applies a group's entries up to index `last`, and reports those that are missing. `slice` is the slice
+    /// moved by the home entry whose cut covers them, if any.
     pub(super) fn advance(&mut self, group: GroupId, last: u64, slice: Option<&Slice>) -> Result<()> {
         loop {
             let next = self.cursors[&group].index + 1;
@@ -218,7 +219,8 @@ impl Replay {
                 continue;
             };
             match Note::decode(&bytes).map_err(failed)? {
-                // Only an import writes no time. It loads keys and accounts past the log, and may bump the revision.
+                // Only an import writes no time. It loads keys and accounts past the log, and may bump the
+                // revision.
                 Note::Fence if batch.header().wall_time_ms == 0 => self.gap(HOME, index..=index)?,
                 Note::Part => {
                     batch.next_stored(&mut ops).map_err(failed)?;
@@ -277,8 +279,8 @@ impl Replay {
         true
     }
 
-    /// Merges the changes replayed from before the last flush into the rows. Reports the lost parts of the index that those changes do not
-    /// restore.
+    /// Merges the changes replayed from before the last flush into the rows. Reports the lost parts of the
+    /// index that those changes do not restore.
     fn end_overlap(&mut self) {
         let overlap = self.overlap.take().expect("the flush is passed once");
         let shift = self.index.applied.revision.max(1) - self.revision;

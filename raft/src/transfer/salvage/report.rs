@@ -32,7 +32,8 @@ pub struct Salvaged {
     pub lost_values: Vec<Bytes>,
     /// Keys in the new store of which a later change or deletion may be lost.
     pub possibly_stale: Vec<Bytes>,
-    /// Key ranges in which keys may be missing, each with the name of its corrupt table. The name is `None` if the list of tables is lost.
+    /// Key ranges in which keys may be missing, each with the name of its corrupt table. The name is `None`
+    /// if the list of tables is lost.
     pub lost_index: Vec<(Option<String>, KeyRange)>,
     /// Raft indexes of lost entries that no table covers.
     pub lost_entries: Vec<(GroupId, RangeInclusive<u64>)>,

@@ -31,7 +31,8 @@ pub(super) struct Row {
     depth: usize,
 }
 
-/// Lost changes of `keys`. They may have superseded any version with a revision up to `revision` and a depth of at least `depth`.
+/// Lost changes of `keys`. They may have superseded any version with a revision up to `revision` and a depth
+/// of at least `depth`.
 pub(super) struct Hole {
     pub(super) keys: KeyRange,
     pub(super) revision: i64,

@@ -21,12 +21,12 @@ use crate::watch::hub::{Hub, Inner, WatcherId, picks, rest_after};
 use crate::watch::queue::{MERGED_QUEUE_BYTES_MAX, Stamp};
 use crate::watch::sources::Sources;
 
-/// Maximum bytes of changes in one round of a live cohort, and in the rounds of all lagging cohorts of a shard together. To keep up, a
-/// round must carry more than all sets write during one round trip between busy members. A stream's queue holds two rounds, so that it can
-/// send one while it waits for the next.
+/// Maximum bytes of changes in one round of a live cohort, and in the rounds of all lagging cohorts of a
+/// shard together. To keep up, a round must carry more than all sets write during one round trip between busy
+/// members. A stream's queue holds two rounds, so that it can send one while it waits for the next.
 const ROUND_BYTES_MAX: usize = MERGED_QUEUE_BYTES_MAX / 2;
-/// A stream must release a round's shared batch once later rounds have fetched this many bytes. The check runs once per this many bytes, so
-/// a batch may be held for twice as long.
+/// A stream must release a round's shared batch once later rounds have fetched this many bytes. The check
+/// runs once per this many bytes, so a batch may be held for twice as long.
 const SHARED_BYTES: usize = MERGED_QUEUE_BYTES_MAX;
 /// Pause after a round has failed because a source is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -135,8 +135,8 @@ impl Inner {
         self.cohorts.changed.notify_one();
     }
 
-    /// Ends the long polls that began before the last move or assignment of keys: they may be waiting at the wrong set. Call it
-    /// after each applied write.
+    /// Ends the long polls that began before the last move or assignment of keys: they may be waiting at the
+    /// wrong set. Call it after each applied write.
     pub(in crate::watch) fn check_moves(&mut self, sources: &Sources) {
         if self.cohorts.all.is_empty() {
             return;
@@ -198,8 +198,8 @@ impl Inner {
         })
     }
 
-    /// Doubles a stream's [window](super::MergedStream::window_bytes) for a round of its lagging watchers. Returns the byte limit for each
-    /// source set; `sets` is their number.
+    /// Doubles a stream's [window](super::MergedStream::window_bytes) for a round of its lagging watchers.
+    /// Returns the byte limit for each source set; `sets` is their number.
     fn grow_window(&mut self, sources: &Sources, stream: u64, sets: usize) -> usize {
         let lagging =
             self.cohorts.all.len() - self.cohorts.all.keys().take_while(|id| id.stream.is_none()).count();
@@ -290,8 +290,9 @@ impl Inner {
         events
     }
 
-    /// Queues a batch's changes for the cohort's watchers, except those in `behind`. A watcher whose stream is full or has a barrier below
-    /// the batch's end is added to `behind`. Returns the number of events queued.
+    /// Queues a batch's changes for the cohort's watchers, except those in `behind`. A watcher whose stream
+    /// is full or has a barrier below the batch's end is added to `behind`. Returns the number of events
+    /// queued.
     fn offer_round(
         &mut self,
         sources: &Sources,
@@ -319,8 +320,8 @@ impl Inner {
         events
     }
 
-    /// Queues a paged revision for the cohort's watchers, except those in `behind`. A watcher whose stream has a barrier below `revision`
-    /// is added to `behind`.
+    /// Queues a paged revision for the cohort's watchers, except those in `behind`. A watcher whose stream
+    /// has a barrier below `revision` is added to `behind`.
     fn offer_large(
         &mut self,
         id: &CohortId,
@@ -341,8 +342,8 @@ impl Inner {
 }
 
 impl Cohort {
-    /// The revision of the next move that takes watched keys from one of the cohort's source sets to a set outside them.
-    /// Returns the cohort's position if its sources may be outdated already.
+    /// The revision of the next move that takes watched keys from one of the cohort's source sets to a set
+    /// outside them. Returns the cohort's position if its sources may be outdated already.
     fn next_move(&self, id: &CohortId, holders: &EventHolders) -> Option<i64> {
         if self.is_assigned != holders.is_assigned() {
             return Some(self.position);

@@ -35,7 +35,8 @@ pub(in crate::watch) struct Cohorts {
     pub(super) due: BTreeSet<CohortId>,
     /// Wakes the task that runs the rounds.
     pub(super) changed: Arc<Notify>,
-    /// Total bytes of changes in all rounds so far. `checked_bytes` is its value when the streams were last checked for old shared batches.
+    /// Total bytes of changes in all rounds so far. `checked_bytes` is its value when the streams were last
+    /// checked for old shared batches.
     pub(super) offered_bytes: u64,
     pub(super) checked_bytes: u64,
 }
@@ -54,22 +55,25 @@ pub(super) struct Cohort {
     pub(super) number: u64,
     pub(super) watchers: BTreeSet<WatcherId>,
     pub(super) interest: Interest,
-    /// The cohort's key filter. It covers the keys of all current watchers, and of former watchers, which `departed` counts.
+    /// The cohort's key filter. It covers the keys of all current watchers, and of former watchers, which
+    /// `departed` counts.
     pub(super) wants: Arc<Wants>,
     pub(super) departed: usize,
-    /// The revision that the cohort has reached. The next round reads the revisions above it. In a lagging cohort, each round first resets
-    /// it to just below the lowest watcher cursor.
+    /// The revision that the cohort has reached. The next round reads the revisions above it. In a lagging
+    /// cohort, each round first resets it to just below the lowest watcher cursor.
     pub(super) position: i64,
-    /// The placement epoch by which the watchers were grouped. All moves up to this epoch are at or below `position`.
+    /// The placement epoch by which the watchers were grouped. All moves up to this epoch are at or below
+    /// `position`.
     pub(super) epoch: u32,
     /// [`EventHolders::is_assigned`] when the watchers were grouped.
     pub(super) is_assigned: bool,
     /// The revision to reach without long polling: no round waits for a change while `position` is below it.
     pub(super) target: i64,
-    /// Watchers that are due a periodic progress notification, each with the revision that `position` must reach first.
+    /// Watchers that are due a periodic progress notification, each with the revision that `position` must
+    /// reach first.
     pub(super) idle: BTreeMap<WatcherId, i64>,
-    /// The fetched but unmerged changes left by the last round. A lagging cohort keeps them until its client reads, so they are charged to
-    /// the response budget.
+    /// The fetched but unmerged changes left by the last round. A lagging cohort keeps them until its client
+    /// reads, so they are charged to the response budget.
     pub(super) feeds: Option<(Feeds, Option<Held>)>,
     pub(super) running: Option<Running>,
 }
@@ -79,11 +83,11 @@ pub(super) struct Running {
     pub(super) wants: Arc<Wants>,
     /// The newest placement epoch when the round began.
     pub(super) epoch: u32,
-    /// The revision that the round is meant to reach. A joining watcher must not end the round earlier, or repeated joins could starve the
-    /// existing watchers.
+    /// The revision that the round is meant to reach. A joining watcher must not end the round earlier, or
+    /// repeated joins could starve the existing watchers.
     pub(super) target: i64,
-    /// The highest revision that the round may reach. It is lowered to just below the cursor of a watcher that joins during the round, if
-    /// the round does not fetch that watcher's keys.
+    /// The highest revision that the round may reach. It is lowered to just below the cursor of a watcher
+    /// that joins during the round, if the round does not fetch that watcher's keys.
     pub(super) limit: i64,
     pub(super) hurry: Arc<Notify>,
 }
@@ -96,11 +100,12 @@ pub(in crate::watch) struct MergedStream {
     pub(super) cohorts: BTreeMap<CohortId, usize>,
     /// The revision of a progress request that came while an earlier one was pending.
     pub(super) next_progress_at: Option<i64>,
-    /// A revision and a deadline. Events above the revision are held back until the pending progress notification is queued, or the
-    /// deadline passes.
+    /// A revision and a deadline. Events above the revision are held back until the pending progress
+    /// notification is queued, or the deadline passes.
     pub(super) barrier: Option<(i64, Instant)>,
-    /// Bytes that one round reads for the stream's lagging watchers. The window doubles with each round, and is reset if the client does
-    /// not read a round in time. So a fast client outruns the writes, and a slow client wastes little.
+    /// Bytes that one round reads for the stream's lagging watchers. The window doubles with each round, and
+    /// is reset if the client does not read a round in time. So a fast client outruns the writes, and a slow
+    /// client wastes little.
     pub(in crate::watch) window_bytes: usize,
     /// The error that prevents this member from reading a lagging watcher's history. It ends the stream.
     pub(in crate::watch) failure: Option<Error>,
@@ -133,8 +138,9 @@ impl Cohort {
 }
 
 impl Inner {
-    /// Switches all streams to merged watches if the cluster has gained a second replica set since the last call. Call it after reading
-    /// changes or the tail's revision, and before using them: a second set is published before it can hold any key.
+    /// Switches all streams to merged watches if the cluster has gained a second replica set since the last
+    /// call. Call it after reading changes or the tail's revision, and before using them: a second set is
+    /// published before it can hold any key.
     pub(in crate::watch) fn check_division(&mut self, sources: &Sources) {
         let division = sources.applied.division();
         if division == self.division {
@@ -160,8 +166,9 @@ impl Inner {
         self.give_progress(sources);
     }
 
-    /// Puts a watcher into the live cohort for its source sets, or into a lagging cohort if it cannot join. A missing live cohort is
-    /// created only if `keeps_up` is set or the watcher needs no history, so that watchers that join later do not wait for a catch-up.
+    /// Puts a watcher into the live cohort for its source sets, or into a lagging cohort if it cannot join. A
+    /// missing live cohort is created only if `keeps_up` is set or the watcher needs no history, so that
+    /// watchers that join later do not wait for a catch-up.
     pub(in crate::watch) fn place(&mut self, sources: &Sources, id: WatcherId, keeps_up: bool) {
         let watcher = self.watcher(id);
         let live = CohortId { stream: None, sets: sources_of(&sources.applied.event_holders(), watcher) };
@@ -172,7 +179,8 @@ impl Inner {
         self.join(sources, id, CohortId { stream: (!is_live).then_some(id.0), ..live });
     }
 
-    /// Moves a watcher to a lagging cohort of its stream, where it reads from its own cursor at the pace of its client.
+    /// Moves a watcher to a lagging cohort of its stream, where it reads from its own cursor at the pace of
+    /// its client.
     pub(in crate::watch) fn lag(&mut self, sources: &Sources, id: WatcherId) {
         let sets = sources_of(&sources.applied.event_holders(), self.watcher(id));
         self.join(sources, id, CohortId { stream: Some(id.0), sets });

@@ -1,7 +1,7 @@
 //! The changes that a cohort has received from each of its sources, and their merge.
 //!
-//! Sources respond up to different revisions, and a merge ends at the lowest. The rest stays here for the next round, so no source sends a
-//! change twice, however unevenly the writes are spread.
+//! Sources respond up to different revisions, and a merge ends at the lowest. The rest stays here for the
+//! next round, so no source sends a change twice, however unevenly the writes are spread.
 //!
 //! INVARIANT: a feed has all wanted changes of its set above `Feeds::after`, up to its position.
 
@@ -36,7 +36,8 @@ pub(super) struct Merged {
     /// The changes up to `last`, in order.
     pub(super) changes: Vec<KeyChange>,
     pub(super) last: i64,
-    /// Set if revision `last` is not among the changes, and must be read in pages: the lowest and the highest key that may be in it.
+    /// Set if revision `last` is not among the changes, and must be read in pages: the lowest and the highest
+    /// key that may be in it.
     pub(super) large: Option<(Bytes, Bytes)>,
 }
 
@@ -80,7 +81,8 @@ impl Feeds {
 }
 
 impl Feed {
-    /// How many more bytes the feed may request without holding over `bytes_max`; 0 while a large revision is pending.
+    /// How many more bytes the feed may request without holding over `bytes_max`; 0 while a large revision is
+    /// pending.
     pub(super) fn room(&self, bytes_max: usize) -> usize {
         if self.large.is_some() { 0 } else { bytes_max.saturating_sub(self.bytes()) }
     }

@@ -15,7 +15,8 @@ use crate::watch::sources::Sources;
 /// A shard's access to the changes of all replica sets.
 pub(in crate::watch) struct Gateway {
     pub(in crate::watch) sources: Arc<Sources>,
-    /// The client for other replica sets. Weak, since the hubs outlive the store, and its connections must not.
+    /// The client for other replica sets. Weak, since the hubs outlive the store, and its connections must
+    /// not.
     remote: Weak<Remote>,
     lanes: Arc<Lanes>,
     /// History scans for lagging cohorts.
@@ -41,7 +42,8 @@ impl Gateway {
     /// Sends a request to a set, which may be this member's.
     ///
     /// # Errors
-    /// [`Error::Compacted`], [`Error::SetUnavailable`], [`Error::Stopped`]; [`Error::Storage`] from this member's own log.
+    /// [`Error::Compacted`], [`Error::SetUnavailable`], [`Error::Stopped`]; [`Error::Storage`] from this
+    /// member's own log.
     pub(super) async fn ask(&self, set: SetId, request: WatchRequest) -> Result<WatchResponse> {
         let sources = &self.sources;
         let response = if set == sources.applied.own_set() {

@@ -1,11 +1,13 @@
 //! Watches in a cluster with several replica sets (docs/internals/sets.md).
 //!
-//! The event of revision R is with the set that held the key at R − 1: its SOURCE. The watchers of a shard that have the same sources form
-//! a COHORT, which has one position. It advances in ROUNDS: one request to each source, merged by revision and sub revision, up to the
-//! lowest position among the responses. So an event crosses the network once for a shard, and a set that is down stalls only its cohorts.
+//! The event of revision R is with the set that held the key at R − 1: its SOURCE. The watchers of a shard
+//! that have the same sources form a COHORT, which has one position. It advances in ROUNDS: one request to
+//! each source, merged by revision and sub revision, up to the lowest position among the responses. So an
+//! event crosses the network once for a shard, and a set that is down stalls only its cohorts.
 //!
-//! A live cohort's round is a long poll. The lagging watchers of a stream form cohorts of their own, which start a round only when the
-//! stream has room. Their rounds share scans. From the stream's queue on, everything is as with one set.
+//! A live cohort's round is a long poll. The lagging watchers of a stream form cohorts of their own, which
+//! start a round only when the stream has room. Their rounds share scans. From the stream's queue on,
+//! everything is as with one set.
 //!
 //! * `wants`: the keys of a request. `wire`: requests and responses.
 //! * `source`: serves them from the tail or the log. `parked`: the long polls that wait there.
@@ -16,8 +18,10 @@
 //!
 //! INVARIANTS
 //! * A cohort's position is at or below this member's revision, and the position of each of its sources.
-//! * It does not pass a move or the first assignment of its keys to a set that it has not asked. Its watchers are regrouped there.
-//! * A stream's progress notification is at or below the position of each of its watchers, and at or above every event before it.
+//! * It does not pass a move or the first assignment of its keys to a set that it has not asked. Its watchers
+//!   are regrouped there.
+//! * A stream's progress notification is at or below the position of each of its watchers, and at or above
+//!   every event before it.
 
 mod advance;
 mod cohorts;

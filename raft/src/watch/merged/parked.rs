@@ -49,8 +49,8 @@ struct Parked<'a> {
 }
 
 impl ParkedPolls {
-    /// Waits until a change above `after` may affect `keys`, the poll is released, or `timeout` is ready. Returns a revision up to which
-    /// `keys` are known to be unchanged since `after`.
+    /// Waits until a change above `after` may affect `keys`, the poll is released, or `timeout` is ready.
+    /// Returns a revision up to which `keys` are known to be unchanged since `after`.
     pub(super) async fn wait(
         &self,
         tail: &Tail,
@@ -109,7 +109,8 @@ impl ParkedPolls {
 }
 
 impl Inner {
-    /// Wakes the polls that the tail's new changes may concern. Returns the revision reached, if any polls remain parked.
+    /// Wakes the polls that the tail's new changes may concern. Returns the revision reached, if any polls
+    /// remain parked.
     fn advance(&mut self, tail: &Tail) -> Option<i64> {
         if self.polls.is_empty() {
             return None;

@@ -24,8 +24,8 @@ impl StreamState {
         self.merged.as_ref()?.barrier.map(|(revision, _)| revision)
     }
 
-    /// Requests a progress notification at or above `revision`. On a merged stream, the request waits behind a pending request instead of
-    /// replacing it.
+    /// Requests a progress notification at or above `revision`. On a merged stream, the request waits behind
+    /// a pending request instead of replacing it.
     pub(in crate::watch) fn request_progress(&mut self, revision: i64) {
         match &mut self.merged {
             Some(merged) if self.progress_at.is_some() => merged.next_progress_at = Some(revision),
@@ -41,8 +41,8 @@ impl StreamState {
 }
 
 impl Inner {
-    /// Queues the requested progress notification if it is due, and otherwise advances the stream toward it. Returns
-    /// `true` if no request remains pending.
+    /// Queues the requested progress notification if it is due, and otherwise advances the stream toward it.
+    /// Returns `true` if no request remains pending.
     pub(in crate::watch) fn give_merged_progress(&mut self, sources: &Sources, stream: u64) -> bool {
         while let Some(at) = self.streams[&stream].progress_at {
             let position = self.reach(sources, stream, at);
@@ -78,7 +78,8 @@ impl Inner {
         barriers.map(|(_, end)| end).min()
     }
 
-    /// Schedules a periodic progress notification for these live watchers, once their cohorts have reached `revision`.
+    /// Schedules a periodic progress notification for these live watchers, once their cohorts have reached
+    /// `revision`.
     pub(in crate::watch) fn notify_at(&mut self, stream: u64, watch_ids: Vec<i64>, revision: i64) {
         for watch_id in watch_ids {
             let id = self.merged_mut(stream).cohort_of[&watch_id].clone();
@@ -109,8 +110,8 @@ impl Inner {
         }
     }
 
-    /// The revision that all watchers of a stream have reached; `None` if it is below `at`. Makes live cohorts below `at` advance without
-    /// long polling.
+    /// The revision that all watchers of a stream have reached; `None` if it is below `at`. Makes live
+    /// cohorts below `at` advance without long polling.
     fn reach(&mut self, sources: &Sources, stream: u64, at: i64) -> Option<i64> {
         let (state, mut position) = (&self.streams[&stream], sources.engine.revision());
         let cohorts = state.merged.as_ref().expect("a merged stream").cohorts.keys();

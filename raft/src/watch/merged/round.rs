@@ -1,4 +1,5 @@
-//! One round of a cohort: a request to each source whose feed has room. It knows nothing of watchers or moves.
+//! One round of a cohort: a request to each source whose feed has room. It knows nothing of watchers or
+//! moves.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ pub(super) struct Round {
     pub(super) cohort: Option<u64>,
     /// Bytes of changes that each feed may hold.
     pub(super) bytes_max: usize,
-    /// Set if the round is a long poll, which requires empty feeds. The poll ends when a source has a change, or when `hurry` is notified.
+    /// Set if the round is a long poll, which requires empty feeds. The poll ends when a source has a change,
+    /// or when `hurry` is notified.
     pub(super) hurry: Option<Arc<Notify>>,
 }
 

@@ -5,8 +5,8 @@
 //! its place in the queue if the scan has ended before its position. So requests that a scan has served go on
 //! from the same position, and share all later scans.
 //!
-//! Every other scan is for the oldest request, so none starves. The rest are for the one that is nearest to the
-//! present, so one stream after another gains on the writes, however many lag.
+//! Every other scan is for the oldest request, so none starves. The rest are for the one that is nearest to
+//! the present, so one stream after another gains on the writes, however many lag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,10 +52,11 @@ struct Waiting {
 struct Queue {
     waiting: BTreeMap<u64, Waiting>,
     running: usize,
-    /// Whether the next scan starts at the request with the highest cursor, instead of the longest-waiting request. Scans alternate between
-    /// the two.
+    /// Whether the next scan starts at the request with the highest cursor, instead of the longest-waiting
+    /// request. Scans alternate between the two.
     is_for_nearest: bool,
-    /// An estimate of the maximum number of revisions that one scan covers. Requests within this distance share a scan.
+    /// An estimate of the maximum number of revisions that one scan covers. Requests within this distance
+    /// share a scan.
     reach: i64,
 }
 
@@ -65,7 +66,8 @@ impl Scans {
         (Scans(sender), Scanner(receiver))
     }
 
-    /// Reads a request's changes from `set` through a shared scan. The response may end earlier than that of a separate request.
+    /// Reads a request's changes from `set` through a shared scan. The response may end earlier than that of
+    /// a separate request.
     ///
     /// # Errors
     /// Those of the scan; [`Error::Stopped`].
@@ -111,7 +113,8 @@ impl Scanner {
 }
 
 impl Queue {
-    /// Dequeues the next catch-up scan and the requests that it serves. The scan starts at the first request's revision.
+    /// Dequeues the next catch-up scan and the requests that it serves. The scan starts at the first
+    /// request's revision.
     fn start(&mut self) -> Option<(WatchRequest, Vec<(u64, Waiting)>)> {
         let free = RUNNING_MAX - self.running;
         if free == 0 {
@@ -160,7 +163,8 @@ impl Queue {
 }
 
 impl Scan {
-    /// Extracts this request's changes from a shared response. Stops at the first revision boundary after `bytes_max` is reached.
+    /// Extracts this request's changes from a shared response. Stops at the first revision boundary after
+    /// `bytes_max` is reached.
     fn part_of(&self, shared: &WatchResponse) -> WatchResponse {
         let mut end = match &shared.end {
             End::Large(revision, keys) if self.wants.keys.touches(keys) => {

@@ -5,9 +5,9 @@
 //! Recent changes in memory (the tail) are served even below the compaction revision, so a compaction between
 //! two requests does not cancel a watcher that keeps up.
 //!
-//! Only such a watcher's read of the tail runs at once. All other steps take turns with the shard's own lagging
-//! watchers. If its turn does not come in time, a response ends where it is: the gateway must not time out, and
-//! repeat the work at another member.
+//! Only such a watcher's read of the tail runs at once. All other steps take turns with the shard's own
+//! lagging watchers. If its turn does not come in time, a response ends where it is: the gateway must not
+//! time out, and repeat the work at another member.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -28,12 +28,14 @@ use crate::watch::history::{self, PieceCache};
 use crate::watch::large::read_parts;
 use crate::watch::sources::{Sources, before};
 
-/// A revision with more bytes of wanted changes than this is read in pages. Also the cap on a request's `bytes_max`.
+/// A revision with more bytes of wanted changes than this is read in pages. Also the cap on a request's
+/// `bytes_max`.
 const REVISION_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of tail batches that one step reads. `STEP_BYTES` limits a step that reads the log.
 const STEP_BATCHES: usize = 1024;
 const STEP_BYTES: usize = 256 * 1024;
-/// Maximum number of read steps for one response. The response ends after that many, even if it has no changes.
+/// Maximum number of read steps for one response. The response ends after that many, even if it has no
+/// changes.
 const STEPS_MAX: usize = 8;
 
 /// A member's state for merged watches, as a source and as a gateway.
@@ -70,8 +72,8 @@ impl Sources {
         self.merged.parked.run(&self.tail).await;
     }
 
-    /// Serves a peer's request. `None` if the peer should try another member: this one is behind, or cannot read its
-    /// log. A member that `lags` does not wait to catch up.
+    /// Serves a peer's request. `None` if the peer should try another member: this one is behind, or cannot
+    /// read its log. A member that `lags` does not wait to catch up.
     pub(crate) async fn serve(
         self: &Arc<Self>,
         requester: Requester<'_>,
@@ -103,7 +105,8 @@ impl Sources {
         self.merged.compacted.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// The deadline for responding to a request that arrives now: half the timeout after which the gateway tries another member.
+    /// The deadline for responding to a request that arrives now: half the timeout after which the gateway
+    /// tries another member.
     pub(super) fn poll_deadline(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.config.election_ms) / 2
     }
@@ -152,8 +155,8 @@ impl Sources {
         WatchResponse { compacted: self.applied.compacted(), changes, end }
     }
 
-    /// Reads the next batches with revisions above `after`, from the tail, the history cache or the log. Empty if `after` is the newest
-    /// revision.
+    /// Reads the next batches with revisions above `after`, from the tail, the history cache or the log.
+    /// Empty if `after` is the newest revision.
     fn batches_after(&self, after: i64) -> Result<Vec<Arc<Batch>>> {
         if let Recent::Batches(batches) = self.tail.read_first(after, STEP_BATCHES) {
             let mut bytes = 0;
@@ -188,7 +191,8 @@ struct Pace<'a> {
 }
 
 impl Pace<'_> {
-    /// Waits until the pacer allows the next step. `left` is the number of revisions still to read. `None` if the deadline passes first.
+    /// Waits until the pacer allows the next step. `left` is the number of revisions still to read. `None` if
+    /// the deadline passes first.
     async fn turn(&mut self, left: Option<i64>) -> Option<Turn> {
         let Requester { member, lanes } = self.requester;
         let pacer = self
@@ -212,8 +216,8 @@ impl<'a> Found<'a> {
         Found { sources, wants, bytes_max, changes: Vec::new(), bytes: 0 }
     }
 
-    /// Runs `read`, and adds the changes that it finds to the response. If `read` misses the page cache, it is run again on a disk reader
-    /// thread.
+    /// Runs `read`, and adds the changes that it finds to the response. If `read` misses the page cache, it
+    /// is run again on a disk reader thread.
     async fn step<T: Send + 'static>(
         &mut self,
         turn: Option<Turn>,
@@ -231,7 +235,8 @@ impl<'a> Found<'a> {
         Ok(end)
     }
 
-    /// Adds the wanted changes above `after` to the response, in complete revisions. Returns where the response ends.
+    /// Adds the wanted changes above `after` to the response, in complete revisions. Returns where the
+    /// response ends.
     async fn read(&mut self, after: i64, pace: &mut Pace<'_>) -> Result<End> {
         // Revision 1 is the empty store.
         let mut at = after.max(1);
@@ -258,8 +263,8 @@ impl<'a> Found<'a> {
         Ok(End::At(at))
     }
 
-    /// Adds the wanted changes of the next batches above `at`. Returns `Break` if the response ends within them, and otherwise `Continue`
-    /// with the last revision read.
+    /// Adds the wanted changes of the next batches above `at`. Returns `Break` if the response ends within
+    /// them, and otherwise `Continue` with the last revision read.
     fn add_batches(&mut self, mut at: i64) -> Result<ControlFlow<End, i64>> {
         for batch in self.sources.batches_after(at)? {
             if let Some(end) = self.add_batch(&batch, at)? {
@@ -270,7 +275,8 @@ impl<'a> Found<'a> {
         Ok(ControlFlow::Continue(at))
     }
 
-    /// Adds a batch's wanted changes above `after`. Returns the end of the response, if that is within the batch.
+    /// Adds a batch's wanted changes above `after`. Returns the end of the response, if that is within the
+    /// batch.
     fn add_batch(&mut self, batch: &Batch, after: i64) -> Result<Option<End>> {
         let keys = &self.wants.keys;
         let changes = &batch.changes[batch.changes.partition_point(|change| change.revision <= after)..];
@@ -295,7 +301,8 @@ impl<'a> Found<'a> {
         Ok(large.map(|large| End::Large(large.revision, large.keys.clone())))
     }
 
-    /// Adds one page of a revision's changes, from `start` on. Returns the start of the next page; `None` after the last page.
+    /// Adds one page of a revision's changes, from `start` on. Returns the start of the next page; `None`
+    /// after the last page.
     fn read_page(&mut self, revision: i64, start: PageStart) -> Result<Option<PageStart>> {
         let batches = self.sources.batches_after(revision - 1)?;
         let batch =

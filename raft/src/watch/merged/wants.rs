@@ -44,7 +44,8 @@ impl Wants {
     }
 }
 
-/// A set of keys, as sorted intervals that neither overlap nor touch. It may be widened to stay within its size limits.
+/// A set of keys, as sorted intervals that neither overlap nor touch. It may be widened to stay within its
+/// size limits.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Cover(#[serde(with = "interval::list")] Vec<KeyRange>);
 

@@ -8,7 +8,8 @@ use super::wants::Wants;
 use crate::state::{KeyChange, Previous, PutChange};
 use crate::types::request::KeyValue;
 
-/// A response shorter than this is copied once, so that its events do not keep the connection's read buffer alive.
+/// A response shorter than this is copied once, so that its events do not keep the connection's read buffer
+/// alive.
 const SHARED_BYTES_MIN: usize = 64 * 1024;
 
 /// The cohort number that marks a request as a catch-up read for lagging watchers.
@@ -30,8 +31,8 @@ pub(super) enum Subject {
     /// The changes of whole revisions above `after`.
     Changes {
         after: i64,
-        /// The sender's number for its live cohort, or [`CATCH_UP`]. A new request ends the sender's pending long poll with the same
-        /// number.
+        /// The sender's number for its live cohort, or [`CATCH_UP`]. A new request ends the sender's pending
+        /// long poll with the same number.
         cohort: u64,
         /// Whether this is a long poll: the source waits a while if there are no changes.
         waits: bool,
@@ -44,7 +45,8 @@ pub(super) enum Subject {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct PageStart {
     pub(super) sub: u32,
-    /// For a large deletion: the raft index of a part at or before `sub`, and the sub revision of that part's first change.
+    /// For a large deletion: the raft index of a part at or before `sub`, and the sub revision of that part's
+    /// first change.
     pub(super) part: Option<(u64, u32)>,
 }
 
@@ -63,10 +65,11 @@ pub(crate) struct WatchResponse {
 pub(super) enum End {
     /// The response has all changes up to this revision.
     At(i64),
-    /// The response has all changes below this revision, which must be read in pages. The keys are the lowest and the highest that it may
-    /// change.
+    /// The response has all changes below this revision, which must be read in pages. The keys are the lowest
+    /// and the highest that it may change.
     Large(i64, (Bytes, Bytes)),
-    /// The response is one page of a large revision. Holds the start of the next page; `None` after the last page.
+    /// The response is one page of a large revision. Holds the start of the next page; `None` after the last
+    /// page.
     Page(Option<PageStart>),
     /// The first revision that was requested has been compacted.
     Compacted,
@@ -94,8 +97,8 @@ impl WatchResponse {
         }
     }
 
-    /// Decodes an `Option<WatchResponse>`. Keys and values are slices of the message rather than copies, which matters because a gateway
-    /// decodes the events of all sets.
+    /// Decodes an `Option<WatchResponse>`. Keys and values are slices of the message rather than copies,
+    /// which matters because a gateway decodes the events of all sets.
     pub(super) fn decode(mut message: Bytes) -> Option<Self> {
         if message.len() < SHARED_BYTES_MIN {
             message = Bytes::copy_from_slice(&message);

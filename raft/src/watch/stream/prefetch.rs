@@ -17,13 +17,16 @@ use crate::state::KeyChange;
 use crate::types::Result;
 use crate::watch::sources::Sources;
 
-/// Number of changes whose previous values are prefetched after a page cache miss. The prefetch extends to the end of a revision.
+/// Number of changes whose previous values are prefetched after a page cache miss. The prefetch extends to
+/// the end of a revision.
 const CHANGES_AHEAD: usize = 256;
-/// Maximum number of catch-up steps while a prefetch runs. They queue the changes that the next prefetch covers.
+/// Maximum number of catch-up steps while a prefetch runs. They queue the changes that the next prefetch
+/// covers.
 const HISTORY_STEPS: usize = 32;
 /// Maximum number of concurrent disk readers for one stream.
 const READERS_MAX: usize = 4;
-/// Minimum number of values that a disk reader gets before another reader is used. The last reader may get fewer.
+/// Minimum number of values that a disk reader gets before another reader is used. The last reader may get
+/// fewer.
 const VALUES_PER_READER_MIN: usize = 8;
 
 /// The state of a background disk read that brings watch history into the page cache.
@@ -45,8 +48,8 @@ impl Prefetch {
         }
     }
 
-    /// Runs `read` from the page cache only, and returns `None` on a miss. Once the prefetch has completed, `read` may also block on the
-    /// disk.
+    /// Runs `read` from the page cache only, and returns `None` on a miss. Once the prefetch has completed,
+    /// `read` may also block on the disk.
     pub(super) fn attempt<T>(&self, disk: &DiskReads, read: impl FnOnce() -> Result<T>) -> Option<Result<T>> {
         if matches!(self, Prefetch::Done) { Some(read()) } else { disk.try_cached(read) }
     }
@@ -63,8 +66,8 @@ pub(super) struct PreviousPrefetch {
 }
 
 impl PreviousPrefetch {
-    /// Starts prefetching previous values. `queued` are the stream's next changes, each with whether its previous value is wanted. The one
-    /// at position `missed` has missed the page cache.
+    /// Starts prefetching previous values. `queued` are the stream's next changes, each with whether its
+    /// previous value is wanted. The one at position `missed` has missed the page cache.
     pub(super) fn start<'a>(
         sources: &Sources,
         queued: impl Iterator<Item = (&'a KeyChange, bool)>,
@@ -99,7 +102,8 @@ impl PreviousPrefetch {
         !self.running.is_empty()
     }
 
-    /// Whether the stream should read another step of history before it waits for the prefetch. If so, counts that step.
+    /// Whether the stream should read another step of history before it waits for the prefetch. If so, counts
+    /// that step.
     pub(super) fn take_history_step(&mut self) -> bool {
         let is_due = self.is_running() && self.history_steps > 0;
         self.history_steps -= usize::from(is_due);

@@ -9,9 +9,11 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{NoSubscriber, set_default};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
-/// Runs `task`; returns the warnings that this thread logged meanwhile, each as its message followed by ` name=value` for each field.
+/// Runs `task`; returns the warnings that this thread logged meanwhile, each as its message followed by
+/// ` name=value` for each field.
 pub(crate) async fn warnings_of(task: impl Future<Output = ()>) -> Vec<String> {
-    // With a single subscriber, tracing lets the first thread that reaches a log statement decide for all whether it is on.
+    // With a single subscriber, tracing lets the first thread that reaches a log statement decide for all
+    // whether it is on.
     let _second = Dispatch::new(NoSubscriber::new());
     let lines = Arc::default();
     let _default = set_default(Warnings(Arc::clone(&lines)));

@@ -1,4 +1,5 @@
-//! Random requests to a cluster with two sets and to a single store, while ranges move between the sets. Every response is compared.
+//! Random requests to a cluster with two sets and to a single store, while ranges move between the sets.
+//! Every response is compared.
 
 use bytes::Bytes;
 use engine::disk::MemoryDisk;

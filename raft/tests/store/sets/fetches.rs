@@ -84,7 +84,8 @@ async fn a_transaction_keeps_fetching_when_the_last_other_set_is_removed() {
         cluster.kill(id).await;
     }
     let store = cluster.store(1);
-    // The first round waits for the dead set, which has the past of `x`. Only the second one finds that `b` is needed.
+    // The first round waits for the dead set, which has the past of `x`. Only the second one finds that `b`
+    // is needed.
     let request = if_x_is("1", vec![TxnOp::Put(put("b", "1"))], vec![get("x", old)]);
     let remove = async {
         sleep(Duration::from_millis(100)).await;

@@ -1,4 +1,5 @@
-//! The history of a cluster with two replica sets, against that of a single store that gets the same requests.
+//! The history of a cluster with two replica sets, against that of a single store that gets the same
+//! requests.
 
 use std::time::Duration;
 

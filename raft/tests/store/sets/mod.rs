@@ -24,8 +24,8 @@ use raft::{Division, Error};
 
 use crate::harness::cluster::{Cluster, member};
 
-/// Six members that are still down. Members 1 to 3 are set 0, with group 1 and the keys below `m`; 4 to 6 are set 1, with group 2 and the
-/// other keys.
+/// Six members that are still down. Members 1 to 3 are set 0, with group 1 and the keys below `m`; 4 to 6 are
+/// set 1, with group 2 and the other keys.
 pub(crate) fn unstarted() -> Cluster {
     let mut cluster = Cluster::divided(6, &Division { groups: 3, boundaries: vec!["m".to_owned()] });
     cluster.replication_factor = Some(3);

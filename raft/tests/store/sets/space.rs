@@ -1,4 +1,5 @@
-//! The NOSPACE alarm and moves. Under the alarm no put raises the revision, so a compaction cannot pass a move.
+//! The NOSPACE alarm and moves. Under the alarm no put raises the revision, so a compaction cannot pass a
+//! move.
 
 use std::time::Duration;
 

@@ -42,7 +42,8 @@ async fn session(store: &Store, lease: i64) -> Result<i64, Status> {
     Ok(granted.answer.id)
 }
 
-/// The status of a failed step. etcd's lock and election services are clients of its other services, and pass on only the error text.
+/// The status of a failed step. etcd's lock and election services are clients of its other services, and pass
+/// on only the error text.
 fn failed(error: &Error) -> Status {
     let (_, text) = answer(error);
     Status::unknown(text)

@@ -56,8 +56,8 @@ impl Queue {
     }
 }
 
-/// Waits until a key that existed at `revision` is deleted. Also returns if the history since then was compacted, so the caller must check
-/// again.
+/// Waits until a key that existed at `revision` is deleted. Also returns if the history since then was
+/// compacted, so the caller must check again.
 async fn until_deleted(store: &Store, key: Bytes, revision: i64) -> Result<()> {
     store.check_read(&key, b"")?;
     let mut watch = store.watch_stream();
@@ -79,7 +79,8 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Runs `op` if the key's create revision is unchanged. Returns whether `op` ran, and the store's revision.
+    /// Runs `op` if the key's create revision is unchanged. Returns whether `op` ran, and the store's
+    /// revision.
     pub(super) async fn while_owned(&self, store: &Store, op: TxnOp) -> Result<At<bool>> {
         let txn = Txn {
             compare: vec![is_created_at(&self.key, self.created)],
@@ -145,8 +146,8 @@ impl Entrant {
         Ok(Entrant { queue, place: Place { key, created }, value, revision, is_first })
     }
 
-    /// Waits until the session is first in the queue. Returns the revision then, or `None` if its key is gone, as after lease expiry.
-    /// Dropping the future deletes the key.
+    /// Waits until the session is first in the queue. Returns the revision then, or `None` if its key is
+    /// gone, as after lease expiry. Dropping the future deletes the key.
     pub(super) async fn until_first(&self, store: &Store) -> Result<Option<i64>> {
         if self.is_first {
             return Ok(Some(self.revision));

@@ -30,7 +30,8 @@ type Item = (Vec<u8>, Vec<u8>);
 /// The read-ahead jobs that decompress changes and encode them as bbolt items.
 type Ahead = ReadAhead<raft::Result<Vec<Item>>>;
 
-/// Streams a snapshot of `whole` until it is complete or the client disconnects or stalls. The channel applies backpressure.
+/// Streams a snapshot of `whole` until it is complete or the client disconnects or stalls. The channel
+/// applies backpressure.
 pub(super) async fn make(whole: WholeRead, ahead: Ahead, answers: mpsc::Sender<Answer>) {
     let made = async {
         let mut making = Making::new(whole, ahead).await?;
@@ -146,7 +147,8 @@ impl Making {
         Ok(())
     }
 
-    /// Fills the read-ahead queue from the history, runs at most one job, and appends the oldest job's result to `changes` if it is ready.
+    /// Fills the read-ahead queue from the history, runs at most one job, and appends the oldest job's result
+    /// to `changes` if it is ready.
     async fn read_changes(&mut self) -> raft::Result<()> {
         while !self.is_read && self.ahead.has_room() {
             match self.history.next_stored().await? {

@@ -72,7 +72,8 @@ struct Sending {
 }
 
 impl Sending {
-    /// Returns the next message and the remaining stream state. The stream ends after the last message or an error.
+    /// Returns the next message and the remaining stream state. The stream ends after the last message or an
+    /// error.
     async fn send(sending: Option<Self>) -> Option<(Result<SnapshotResponse, Status>, Option<Self>)> {
         let mut sending = sending?;
         let next = tokio::select! {

@@ -20,7 +20,8 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Installs ring as the crypto provider of `jsonwebtoken`. Must be called before any token is signed or verified.
+/// Installs ring as the crypto provider of `jsonwebtoken`. Must be called before any token is signed or
+/// verified.
 pub(super) fn install() {
     // Fails only if a provider is already installed.
     let _ = PROVIDER.install_default();
@@ -53,7 +54,8 @@ fn method(algorithm: Algorithm) -> Method {
     }
 }
 
-/// Derives the public key; `None` if `private` is not valid for the algorithm. An HMAC secret is its own public key.
+/// Derives the public key; `None` if `private` is not valid for the algorithm. An HMAC secret is its own
+/// public key.
 pub(super) fn public_key(algorithm: Algorithm, private: &[u8]) -> Option<Vec<u8>> {
     Some(match method(algorithm) {
         Method::Secret(_) => private.to_vec(),

@@ -1,4 +1,5 @@
-//! `testdata` has keys that are good for nothing else, and the tokens that etcd 3.7.3 gave its user root with them.
+//! `testdata` has keys that are good for nothing else, and the tokens that etcd 3.7.3 gave its user root with
+//! them.
 
 use jsonwebtoken::EncodingKey;
 

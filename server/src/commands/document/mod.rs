@@ -1,7 +1,8 @@
-//! Reads the policy files that operators edit: YAML or JSON, in which sizes and durations may have units. [`text`] prints them.
+//! Reads the policy files that operators edit: YAML or JSON, in which sizes and durations may have units.
+//! [`text`] prints them.
 //!
-//! Each policy has a struct that describes its file. That is deserialized directly from the text, so that errors name the field and the
-//! line.
+//! Each policy has a struct that describes its file. That is deserialized directly from the text, so that
+//! errors name the field and the line.
 
 pub(super) mod text;
 mod units;
@@ -18,7 +19,8 @@ use server::config::{pasted_text_hint, read_text};
 use super::Failure;
 pub(super) use units::{Seconds, Size};
 
-/// Maximum size of a policy file, in MiB. It leaves room for the largest policy with indentation and comments.
+/// Maximum size of a policy file, in MiB. It leaves room for the largest policy with indentation and
+/// comments.
 const FILE_MIB_MAX: u64 = 4;
 
 const NO_VALUE: &str = "no value; give one or remove the field";
@@ -42,8 +44,9 @@ pub(super) fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>
     })
 }
 
-/// Parses `text` as a `File`, and returns the fields that it sets as JSON. A field listed in `sections` may be blank, as when all its
-/// entries are commented out, and then counts as omitted. `reset` is the command that restores the default policy, for the error message.
+/// Parses `text` as a `File`, and returns the fields that it sets as JSON. A field listed in `sections` may
+/// be blank, as when all its entries are commented out, and then counts as omitted. `reset` is the command
+/// that restores the default policy, for the error message.
 pub(super) fn fields<File: Serialize + DeserializeOwned>(
     text: &str,
     sections: &[&str],
@@ -90,7 +93,8 @@ fn document<T: DeserializeOwned>(text: &str) -> Result<Option<T>, String> {
     yaml::only_document(text)
 }
 
-/// Deserializes from any value that contains no null. A blank `prefix:` would otherwise mean all keys, and a blank `hard_bytes:` no limit.
+/// Deserializes from any value that contains no null. A blank `prefix:` would otherwise mean all keys, and a
+/// blank `hard_bytes:` no limit.
 struct Filled;
 
 impl<'de> Deserialize<'de> for Filled {

@@ -1,6 +1,8 @@
-//! Prints a policy as YAML that can be read back: one line for each entry of a list, and sizes and periods with units.
+//! Prints a policy as YAML that can be read back: one line for each entry of a list, and sizes and periods
+//! with units.
 //!
-//! Prefixes and user names are always quoted, with invisible characters escaped. YAML libraries print some of those as they are.
+//! Prefixes and user names are always quoted, with invisible characters escaped. YAML libraries print some of
+//! those as they are.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +41,8 @@ pub(crate) fn changes<P: Serialize>(old: &P, new: &P) -> Vec<String> {
     changes
 }
 
-/// Formats the output of a command that sets a policy: the `changes`, then a line that says whether they were applied.
+/// Formats the output of a command that sets a policy: the `changes`, then a line that says whether they were
+/// applied.
 pub(crate) fn outcome(changes: &[String], dry_run: bool) -> String {
     let outcome = match (changes.is_empty(), dry_run) {
         (true, _) => "No changes.",

@@ -50,7 +50,8 @@ impl<'de> Deserialize<'de> for Seconds {
     }
 }
 
-/// A serde visitor for a quantity with a unit. Holds the constructor for a plain number, and the description for errors.
+/// A serde visitor for a quantity with a unit. Holds the constructor for a plain number, and the description
+/// for errors.
 struct Quantity<T>(fn(u64) -> T, &'static str);
 
 impl<T: FromStr<Err = String>> Visitor<'_> for Quantity<T> {

@@ -16,7 +16,8 @@ pub(super) struct Usage<'a> {
 }
 
 impl<'a> Usage<'a> {
-    /// Pairs the quotas of `policy` with the usage that the server reported for them, which has the same order.
+    /// Pairs the quotas of `policy` with the usage that the server reported for them, which has the same
+    /// order.
     pub(super) fn of_each(policy: &'a Policy, counted: &'a [QuotaUsage]) -> impl Iterator<Item = Usage<'a>> {
         policy.quotas.iter().zip(counted).map(|(quota, counted)| Usage { quota, counted })
     }
@@ -34,7 +35,8 @@ impl<'a> Usage<'a> {
         }
     }
 
-    /// Returns `(unit, limit, used)` for each of the quota's limits of this `kind`, which is `soft` or `hard`.
+    /// Returns `(unit, limit, used)` for each of the quota's limits of this `kind`, which is `soft` or
+    /// `hard`.
     fn limits(self, kind: &str) -> impl Iterator<Item = (&'static str, u64, u64)> {
         let Usage { quota, counted } = self;
         let (bytes, keys) = if kind == "hard" {

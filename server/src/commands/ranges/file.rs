@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::commands::document::{self, Seconds, Size};
 
-/// Parses a range policy file, and returns the fields that it sets. They are not checked against each other, since flags may override some.
+/// Parses a range policy file, and returns the fields that it sets. They are not checked against each other,
+/// since flags may override some.
 pub(super) fn parse(text: &str) -> Result<Map<String, Value>, String> {
     document::fields::<PolicyFile>(text, &["boundaries", "pins"], "keelson ranges policy reset")
 }

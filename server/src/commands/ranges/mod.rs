@@ -1,7 +1,8 @@
 //! `keelson ranges`: lists the key ranges with their raft groups, splits, merges or moves them, and shows the
 //! range reconciler's plan and policy.
 //!
-//! `report` prints ranges and the plan, `moving` moves one, `policy` shows and sets the policy, and `file` parses it.
+//! `report` prints ranges and the plan, `moving` moves one, `policy` shows and sets the policy, and `file`
+//! parses it.
 
 mod file;
 mod moving;
@@ -61,7 +62,8 @@ enum Action {
         #[arg(long, value_name = "KEY")]
         at: String,
     },
-    /// Move the range that contains a key to another group. A move to another replica set goes on in the background
+    /// Move the range that contains a key to another group. A move to another replica set goes on in the
+    /// background
     Move {
         /// Any key in the range
         #[arg(value_name = "KEY")]

@@ -18,8 +18,8 @@ pub(super) enum Action {
     Show,
     /// Replace the policy with a file, or change single thresholds
     ///
-    /// A field that the file omits gets its default, but only `resume` ends a pause. Flags override the file. Without a file, only the
-    /// flags' fields change.
+    /// A field that the file omits gets its default, but only `resume` ends a pause. Flags override the file.
+    /// Without a file, only the flags' fields change.
     #[command(group = ArgGroup::new("change").required(true).multiple(true))]
     Set {
         /// The policy as YAML or JSON; - reads stdin
@@ -51,7 +51,8 @@ pub(super) struct Thresholds {
     /// Merge neighbours that together are below this size; at most half of --split-bytes. 0 turns merges off
     #[arg(long, value_name = "SIZE", group = "change")]
     merge_bytes: Option<Size>,
-    /// Merge only neighbours that together have fewer writes per second; at most half of --split-writes-per-second
+    /// Merge only neighbours that together have fewer writes per second; at most half of
+    /// --split-writes-per-second
     #[arg(long, value_name = "RATE", group = "change")]
     merge_writes_per_second: Option<u64>,
     /// Move ranges only out of groups with more writes per second

@@ -30,7 +30,8 @@ bump off.
 
 Exit codes: 0 nothing is missing, 3 written with the listed losses, 1 not written, 2 usage error.";
 
-/// Create a data directory from the intact keys, leases, users and roles of a corrupt one, and list the losses
+/// Create a data directory from the intact keys, leases, users and roles of a corrupt one, and list the
+/// losses
 #[derive(Debug, Parser)]
 #[command(
     name = "keelson salvage",

@@ -7,7 +7,8 @@ use engine::KeyRange;
 use raft::Salvaged;
 use serde_json::json;
 
-/// Formats the salvage report. The long lists come first, so that the causes and the summary stay on the screen.
+/// Formats the salvage report. The long lists come first, so that the causes and the summary stay on the
+/// screen.
 pub(super) fn text(report: &Salvaged, directory: &Path) -> String {
     let range = |keys: &KeyRange| match &keys.end {
         Some(end) => format!("[\"{}\", \"{}\")", escape(&keys.start), escape(end)),

@@ -60,7 +60,8 @@ pub(super) fn check_names(new: &[Named], status: &SetListResponse) -> Result<(),
 /// Formats the flags with which each new member must be started.
 pub(super) fn report(new: &[Named], response: &SetAddResponse, as_json: bool) -> String {
     let added = || response.added.iter().zip(new);
-    // A joining member matches the others by their peer URLs, so an ID serves where a name is missing or would need quoting.
+    // A joining member matches the others by their peer URLs, so an ID serves where a name is missing or
+    // would need quoting.
     let name = |member: &Member| match added().find(|(id, _)| **id == member.id) {
         Some((_, named)) => named.name.clone(),
         None if is_plain(&member.name) => member.name.clone(),

@@ -37,7 +37,8 @@ pub(in crate::commands) async fn find(
     Ok(moves.into_iter().find(|moving| moving.to_group == group && has_key(moving)))
 }
 
-/// Polls the status of the replica sets, reporting progress, and returns the first one that satisfies `is_done`.
+/// Polls the status of the replica sets, reporting progress, and returns the first one that satisfies
+/// `is_done`.
 pub(in crate::commands) async fn until(
     options: &ClientOptions,
     is_done: impl Fn(&SetListResponse) -> Result<bool, Failure>,
@@ -69,7 +70,8 @@ pub(in crate::commands) async fn until(
     }
 }
 
-/// Checks that `moves`, which have left the queue, were not cancelled: each of their ranges must belong to one of its target groups.
+/// Checks that `moves`, which have left the queue, were not cancelled: each of their ranges must belong to
+/// one of its target groups.
 pub(in crate::commands) fn check_completed(
     moves: &[RangeMove],
     ranges: &[OwnedRange],

@@ -1,7 +1,8 @@
 //! `keelson sets`: lists, adds, drains and removes replica sets, and controls the moves of ranges between
 //! them.
 //!
-//! `add` reads new members and prints their flags, `report` prints sets and moves, and `follow` waits for moves to end.
+//! `add` reads new members and prints their flags, `report` prints sets and moves, and `follow` waits for
+//! moves to end.
 
 mod add;
 pub(super) mod follow;

@@ -9,7 +9,8 @@ use server::pb::keelsonpb::{RangeMove, ReplicaSet, SetFigures, SetListResponse};
 use crate::commands::bytes;
 use crate::commands::table::table;
 
-/// Formats the replica sets. `has_figures` says that statistics were requested, so a set without them is shown as unavailable.
+/// Formats the replica sets. `has_figures` says that statistics were requested, so a set without them is
+/// shown as unavailable.
 pub(super) fn sets(status: &SetListResponse, has_figures: bool, as_json: bool) -> String {
     if as_json {
         return status.sets.iter().map(|set| format!("{}\n", set_fields(set, has_figures))).collect();

@@ -22,7 +22,8 @@ use super::{Failure, output, space};
 /// The timeout of a report request. The serving member itself waits up to 2 s for its peers.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Show the busiest prefixes, keys and clients, the slowest requests, lagging watchers and recent events of the whole cluster
+/// Show the busiest prefixes, keys and clients, the slowest requests, lagging watchers and recent events of
+/// the whole cluster
 #[derive(Debug, Parser)]
 #[command(name = "keelson top", bin_name = "keelson top")]
 struct Flags {
@@ -40,7 +41,8 @@ struct Flags {
     /// Rows of each table, up to 100 [default: 10, or as many as fit the terminal]
     #[arg(long, value_name = "ROWS", value_parser = value_parser!(u32).range(1..=i64::from(ROWS_MAX)))]
     limit: Option<u32>,
-    /// Group keys by this many path segments after PREFIX, up to 16 [default: 1 after a prefix; otherwise the Kubernetes resource, or 2]
+    /// Group keys by this many path segments after PREFIX, up to 16
+    /// [default: 1 after a prefix; otherwise the Kubernetes resource, or 2]
     #[arg(long, value_name = "SEGMENTS", value_parser = value_parser!(u32).range(1..=i64::from(DEPTH_MAX)))]
     depth: Option<u32>,
     /// The order of prefixes, keys and clients
@@ -86,7 +88,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     })
 }
 
-/// Redraws the terminal until the process is interrupted. It changes no mode of the terminal, so there is none to restore.
+/// Redraws the terminal until the process is interrupted. It changes no mode of the terminal, so there is
+/// none to restore.
 async fn live(flags: &Flags, prefix: &Bytes, mut source: Source, terminal: &Term) -> Result<String, Failure> {
     let mut has_drawn = false;
     loop {

@@ -8,7 +8,8 @@ use crate::commands::space::NO_SLASH;
 use crate::commands::table::table;
 
 const TABLES: u32 = 6;
-/// Number of screen lines that are not table rows: the summary, a blank line and a header per table, and the cursor's line.
+/// Number of screen lines that are not table rows: the summary, a blank line and a header per table, and the
+/// cursor's line.
 const OTHER_LINES: u32 = 2 + 2 * TABLES + 1;
 
 /// Formats the report: a summary, then every table that has rows.
@@ -45,8 +46,8 @@ pub(super) fn rows_that_fit(height: u16) -> u32 {
     (u32::from(height).saturating_sub(OTHER_LINES) / TABLES).clamp(1, ROWS_MAX)
 }
 
-/// The terminal output that replaces the screen's contents with `text`, cut to its size. Lines are overwritten in place, which
-/// does not flicker.
+/// The terminal output that replaces the screen's contents with `text`, cut to its size. Lines are
+/// overwritten in place, which does not flicker.
 pub(super) fn frame(text: &str, height: u16, width: u16, has_drawn: bool) -> String {
     let lines = text.lines().take(usize::from(height).saturating_sub(1));
     let lines = lines.map(|line| format!("\x1b[2K{}\n", console::truncate_str(line, width.into(), ">")));

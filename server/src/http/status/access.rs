@@ -1,8 +1,9 @@
-//! Controls access to the status page: checks the host name, requires the root role while authentication is on, and handles logins. TLS
-//! has checked the client's certificate before a request gets here.
+//! Controls access to the status page: checks the host name, requires the root role while authentication is
+//! on, and handles logins. TLS has checked the client's certificate before a request gets here.
 //!
-//! The page is opened in browsers, so other sites must not get at it: there are no CORS headers and no cookies, and without TLS a request
-//! must be addressed to a name that the operator gave, which rules out DNS rebinding.
+//! The page is opened in browsers, so other sites must not get at it: there are no CORS headers and no
+//! cookies, and without TLS a request must be addressed to a name that the operator gave, which rules out DNS
+//! rebinding.
 
 use std::net::IpAddr;
 
@@ -22,7 +23,8 @@ use crate::config::{Allowed, Url};
 use crate::http::access::host;
 use crate::tls::Session;
 
-/// The security headers of every status page response. Trusted Types make the browser reject any attempt to parse a string as markup.
+/// The security headers of every status page response. Trusted Types make the browser reject any attempt to
+/// parse a string as markup.
 const HEADERS: [(HeaderName, &str); 4] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -38,7 +40,8 @@ const HEADERS: [(HeaderName, &str); 4] = [
 pub(super) struct Hosts(Vec<String>);
 
 impl Hosts {
-    /// Allows `localhost` and the hosts of `client_urls` and `whitelist`. A `whitelist` of `*`, which is the default, adds no name.
+    /// Allows `localhost` and the hosts of `client_urls` and `whitelist`. A `whitelist` of `*`, which is the
+    /// default, adds no name.
     pub(super) fn new(whitelist: &Allowed, client_urls: &[String]) -> Hosts {
         let mut names = vec!["localhost".to_owned()];
         names.extend(client_urls.iter().filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())));
@@ -70,8 +73,8 @@ pub(super) async fn confine(State(context): State<Context>, request: Request, ne
     response
 }
 
-/// Middleware that requires the token or certificate of a user with the root role while authentication is on. Rejected requests go to the
-/// audit log.
+/// Middleware that requires the token or certificate of a user with the root role while authentication is on.
+/// Rejected requests go to the audit log.
 pub(super) async fn require_root(
     State(Context { store, logins, .. }): State<Context>,
     request: Request,

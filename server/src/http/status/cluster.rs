@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 use super::{Context, Failure};
 use crate::protocol::space::printable;
 
-/// Maximum number of rows in each list of the status page. The fullest quotas, the largest ranges and the next moves are shown.
+/// Maximum number of rows in each list of the status page. The fullest quotas, the largest ranges and the
+/// next moves are shown.
 const ROWS_MAX: usize = 50;
 /// Maximum bytes of a key or name that are shown.
 const TEXT_BYTES_MAX: usize = 256;
@@ -198,7 +199,8 @@ fn id(id: u64) -> String {
     format!("{id:x}")
 }
 
-/// Truncates `bytes` and escapes them to printable ASCII, so that no control or direction character gets into the page.
+/// Truncates `bytes` and escapes them to printable ASCII, so that no control or direction character gets into
+/// the page.
 fn text(bytes: &[u8]) -> String {
     match bytes.split_at_checked(TEXT_BYTES_MAX) {
         Some((start, [_, ..])) => printable(start) + "...",

@@ -76,8 +76,8 @@ struct Context {
 }
 
 impl StatusPage {
-    /// Creates the status page, and samples metrics for it until `stopping` is raised. Without TLS, it accepts the host names in
-    /// `whitelist` and `client_urls`.
+    /// Creates the status page, and samples metrics for it until `stopping` is raised. Without TLS, it
+    /// accepts the host names in `whitelist` and `client_urls`.
     pub(crate) fn start(
         store: Store,
         metrics: Arc<Metrics>,

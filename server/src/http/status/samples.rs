@@ -1,7 +1,8 @@
 //! Samples this member's request rates and latencies for the status page, and keeps the last hour in memory.
 //!
-//! A sample is the difference between two readings of the metrics that requests update anyway, so the page adds nothing to a request's
-//! cost. Percentiles are interpolated within the histograms' buckets, as by Prometheus.
+//! A sample is the difference between two readings of the metrics that requests update anyway, so the page
+//! adds nothing to a request's cost. Percentiles are interpolated within the histograms' buckets, as by
+//! Prometheus.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -27,7 +28,8 @@ const SAMPLES_MAX: usize = 720;
 #[derive(Default)]
 pub(super) struct Samples(Mutex<VecDeque<Sample>>);
 
-/// The request rates and latencies of one sampling interval. Rates are per second; a latency is `None` if there were no observations.
+/// The request rates and latencies of one sampling interval. Rates are per second; a latency is `None` if
+/// there were no observations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(super) struct Sample {
     /// The end of the interval, in Unix milliseconds.
@@ -173,7 +175,8 @@ impl Durations {
         sum
     }
 
-    /// Estimates a quantile of the observations since `before`, in milliseconds. The result is capped at the last bucket's upper bound.
+    /// Estimates a quantile of the observations since `before`, in milliseconds. The result is capped at the
+    /// last bucket's upper bound.
     #[expect(clippy::cast_possible_truncation, reason = "a chart needs no more digits")]
     fn quantile_ms(&self, before: &Durations, quantile: f64) -> Option<f32> {
         let count = self.count.checked_sub(before.count).filter(|count| *count > 0)?;

@@ -7,7 +7,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub(super) trait ReadFilter: Unpin + Sized {
-    /// Reads from `stream` through the filter into `buffer`. The contract is that of [`AsyncRead::poll_read`].
+    /// Reads from `stream` through the filter into `buffer`. The contract is that of
+    /// [`AsyncRead::poll_read`].
     fn poll_read(
         &mut self,
         stream: Pin<&mut impl AsyncRead>,

@@ -141,7 +141,8 @@ fn frame(kind: u8, flags: u8, len: usize) -> Vec<u8> {
     [&(len as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1], &vec![0; len]].concat()
 }
 
-/// The model: the bytes without the probes outside header blocks, how many those were, and whether another could follow.
+/// The model: the bytes without the probes outside header blocks, how many those were, and whether another
+/// could follow.
 fn without_probes(bytes: &[u8]) -> (Vec<u8>, usize, bool) {
     let Some(mut rest) = bytes.strip_prefix(PREFACE) else { return (bytes.to_vec(), 0, false) };
     let (mut kept, mut probes, mut in_block) = (PREFACE.to_vec(), 0, false);

@@ -21,8 +21,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum number of buffered bytes: as much as the kernel passes to a network card at once.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
-/// Unused bytes at the start of the buffer. rustls copies data to just after the start of a page. On some AMD processors, glibc's
-/// `memcpy` is 25 times slower if the source's offset in its page is up to 31 bytes lower than the destination's.
+/// Unused bytes at the start of the buffer. rustls copies data to just after the start of a page. On some AMD
+/// processors, glibc's `memcpy` is 25 times slower if the source's offset in its page is up to 31 bytes lower
+/// than the destination's.
 const PADDING_BYTES: usize = 256;
 
 /// Holds the write buffer that a shard's connections share, while no connection is using it.
@@ -61,7 +62,8 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
-    /// Sends the buffered bytes and `parts` in one write, if the socket has room. Returns the number of bytes of `parts` that were sent.
+    /// Sends the buffered bytes and `parts` in one write, if the socket has room. Returns the number of bytes
+    /// of `parts` that were sent.
     fn poll_send_with(
         &mut self,
         context: &mut Context<'_>,
@@ -91,7 +93,8 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
         }
     }
 
-    /// If the write buffer is more than twice the size of its unsent bytes, copies those out and returns the buffer to the shard.
+    /// If the write buffer is more than twice the size of its unsent bytes, copies those out and returns the
+    /// buffer to the shard.
     fn shrink(&mut self) {
         let left = &self.waiting[self.sent..];
         if self.waiting.capacity() > 2 * left.len() {

@@ -22,13 +22,14 @@ const IDLE: u8 = 0;
 const REQUESTED: u8 = 1;
 const RESPONDED: u8 = 2;
 
-/// The state of the health probe or other short HTTP/1 request in progress on a connection. Only the connection's task uses it.
+/// The state of the health probe or other short HTTP/1 request in progress on a connection. Only the
+/// connection's task uses it.
 #[derive(Clone, Default)]
 pub(super) struct Exchange(Arc<AtomicU8>);
 
 impl Exchange {
-    /// If `request` is a short HTTP/1 request such as a health probe, starts hiding EOF and returns the handle on which to call
-    /// [`Exchange::responded`].
+    /// If `request` is a short HTTP/1 request such as a health probe, starts hiding EOF and returns the
+    /// handle on which to call [`Exchange::responded`].
     pub(super) fn begin(&self, request: &Request<impl http_body::Body>) -> Option<Exchange> {
         let is_probe = request.version() < Version::HTTP_2
             && request.body().is_end_stream()

@@ -19,8 +19,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use parking_lot::Mutex;
 use tokio::task::yield_now;
 
-/// Maximum number of HTTP/2 frames that a connection reads per poll of its task. The limit is multiplied by the connection's number of time
-/// slices.
+/// Maximum number of HTTP/2 frames that a connection reads per poll of its task. The limit is multiplied by
+/// the connection's number of time slices.
 const TURN_FRAMES_MAX: usize = 256;
 /// Maximum number of bytes that a connection reads per poll of its task.
 const TURN_BYTES_MAX: usize = 256 * 1024;
@@ -52,7 +52,8 @@ struct State {
 }
 
 impl Intake {
-    /// Resets the read budget, unless the connection is still yielding and its task was woken early, for example by a response.
+    /// Resets the read budget, unless the connection is still yielding and its task was woken early, for
+    /// example by a response.
     pub(super) fn begin_turn(&self) {
         let mut state = self.0.lock();
         if !state.is_yielding {

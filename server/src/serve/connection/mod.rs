@@ -62,8 +62,8 @@ const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Maximum size of a request's header list, including HTTP/2's overhead of 32 bytes per field.
 const HEADER_LIST_BYTES: u32 = 512 * 1024;
-/// Maximum number of streams that a client may reset before the server has accepted them. It exceeds the frames that one poll of the
-/// connection reads; see [`Intake`].
+/// Maximum number of streams that a client may reset before the server has accepted them. It exceeds the
+/// frames that one poll of the connection reads; see [`Intake`].
 const UNSEEN_RESETS_MAX: usize = 8192;
 /// Time for the TLS handshake and then HTTP/2's preface or the headers of the first HTTP/1 request.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -135,8 +135,8 @@ impl Connections {
         builder
     }
 
-    /// Serves a connection until either side closes it, or `stopping` is raised and the requests in flight have finished. `front` builds
-    /// the request handler from the TLS session, if there is one.
+    /// Serves a connection until either side closes it, or `stopping` is raised and the requests in flight
+    /// have finished. `front` builds the request handler from the TLS session, if there is one.
     pub(super) async fn serve<F>(
         self,
         mut stream: Accepted,
@@ -262,7 +262,8 @@ mod tests {
     use crate::runtime::stream::Stream;
     use crate::util::flag::FlagPole;
 
-    /// The most requests that a connection accepted and started between two turns of another task, and the most that waited to start.
+    /// The most requests that a connection accepted and started between two turns of another task, and the
+    /// most that waited to start.
     #[derive(Debug, Default)]
     struct Peaks {
         accepted: usize,
@@ -283,7 +284,8 @@ mod tests {
         }
     }
 
-    /// Sends 50,000 requests at once, each of which keeps the thread for `work`, and observes until `count` have started.
+    /// Sends 50,000 requests at once, each of which keeps the thread for `work`, and observes until `count`
+    /// have started.
     async fn flood(work: Duration, count: usize, is_urgent: bool) -> Peaks {
         let (mut client, server) = tokio::io::duplex(16 << 20);
         let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();

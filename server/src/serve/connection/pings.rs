@@ -90,7 +90,8 @@ impl<S> Guarded<S> {
 
     /// Inspects the bytes that were read. Returns how many of them go to hyper now.
     fn sift(&mut self, bytes: &[u8]) -> usize {
-        // Only a whole probe at the end of a read is held. A split one, or one followed by more data, is rare, and is acknowledged at once.
+        // Only a whole probe at the end of a read is held. A split one, or one followed by more data, is
+        // rare, and is acknowledged at once.
         let before = bytes.strip_suffix(probe::FRAME).unwrap_or(bytes);
         self.came(before);
         if before.len() < bytes.len() && self.is_between_frames() && self.probe.keeps() {
@@ -145,7 +146,8 @@ impl<S> Guarded<S> {
         }
     }
 
-    /// Whether a GOAWAY is due and can be sent now: all pings are acknowledged, and the output is at a frame boundary.
+    /// Whether a GOAWAY is due and can be sent now: all pings are acknowledged, and the output is at a frame
+    /// boundary.
     fn must_end(&self) -> bool {
         self.farewell.is_some() && self.pings.unanswered == 0 && self.outgoing.is_between()
     }
@@ -181,7 +183,8 @@ fn goaway(newest: u32) -> Vec<u8> {
 }
 
 impl<S: AsyncRead + Unpin> Guarded<S> {
-    /// Reads from the stream. While a withheld BDP ping is due, stops at the next frame boundary, so that the ping can be inserted there.
+    /// Reads from the stream. While a withheld BDP ping is due, stops at the next frame boundary, so that the
+    /// ping can be inserted there.
     fn poll_stream(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if !self.probe.is_due() || self.farewell.is_some() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
@@ -416,8 +419,9 @@ mod tests {
         Frame { kind, flags, stream }
     }
 
-    /// Plays a story: `p` a ping, `s` a second passes, `m` a minute, `h` an hour, `o` a stream opens, `d` the server sends
-    /// part of a response, `c` it ends the newest stream, `r` the client resets it. Returns which ping exceeded the limit.
+    /// Plays a story: `p` a ping, `s` a second passes, `m` a minute, `h` an hour, `o` a stream opens, `d` the
+    /// server sends part of a response, `c` it ends the newest stream, `r` the client resets it. Returns
+    /// which ping exceeded the limit.
     fn too_much_at(story: &str, min_time: Duration) -> Option<usize> {
         let mut pings = Pings::new(min_time);
         let mut now = Instant::now();

@@ -22,7 +22,8 @@ use tokio::time::{Sleep, sleep};
 /// A PING frame with the payload of grpc-go's probes.
 pub(super) const FRAME: &[u8] = &[0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
 
-/// Number of bytes that must be sent since the last acknowledged BDP ping before the next is acknowledged without delay.
+/// Number of bytes that must be sent since the last acknowledged BDP ping before the next is acknowledged
+/// without delay.
 const WORTH_A_PROBE: usize = 32 * 1024;
 /// Maximum time that a BDP ping is withheld from hyper, however few bytes were sent.
 const HOLD_MAX: Duration = Duration::from_secs(1);
@@ -69,7 +70,8 @@ impl Probe {
         !self.kept.is_empty() && (self.sent >= WORTH_A_PROBE || self.timer.is_none())
     }
 
-    /// Takes up to `room` bytes of the held probe, if it is due. The first byte is released only if `between_frames` is true.
+    /// Takes up to `room` bytes of the held probe, if it is due. The first byte is released only if
+    /// `between_frames` is true.
     pub(super) fn pass(&mut self, room: usize, between_frames: bool) -> Option<&'static [u8]> {
         if !self.is_due() || self.kept == FRAME && !between_frames {
             return None;

@@ -38,8 +38,8 @@ const GREETING_BYTES_MAX: u64 = 4096;
 pub(super) struct Shed {
     /// Raised while the member sheds its clients; `None` at a listener without gRPC.
     shedding: Option<Flag>,
-    /// Notified when the member rejects a call on this connection, which then closes. Set only if the connection was admitted during
-    /// shedding.
+    /// Notified when the member rejects a call on this connection, which then closes. Set only if the
+    /// connection was admitted during shedding.
     rejected: Option<Arc<Notify>>,
 }
 

@@ -10,7 +10,8 @@ use tokio::net::{TcpStream, UnixStream};
 use crate::runtime::stream::Stream;
 use crate::serve::request::slow::Remote;
 
-/// Idle time before the first TCP keepalive probe, and the time between probes; as in etcd. The kernel gives up after nine.
+/// Idle time before the first TCP keepalive probe, and the time between probes; as in etcd. The kernel gives
+/// up after nine.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// An accepted socket that is not registered with any runtime.
@@ -21,7 +22,8 @@ pub(crate) enum Socket {
 }
 
 impl Socket {
-    /// Deregisters a TCP stream from its runtime, and enables `TCP_NODELAY` and TCP keepalive, which detects dead clients.
+    /// Deregisters a TCP stream from its runtime, and enables `TCP_NODELAY` and TCP keepalive, which detects
+    /// dead clients.
     pub(super) fn tcp(stream: TcpStream) -> io::Result<Socket> {
         stream.set_nodelay(true)?;
         let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);

@@ -1,14 +1,17 @@
 //! Runs all streams of an HTTP/2 connection in one task, a time slice at a time.
 //!
-//! The runtime is fair to tasks. With a task for each stream, a connection with 10,000 busy streams would get 10,000 times the share of
-//! any other, and of raft. Here it gets one slice, and then every other task and socket has its turn.
+//! The runtime is fair to tasks. With a task for each stream, a connection with 10,000 busy streams would get
+//! 10,000 times the share of any other, and of raft. Here it gets one slice, and then every other task and
+//! socket has its turn.
 //!
-//! Equal slices would act before the classes of requests do: all heartbeats of a kube-apiserver share one connection. So a connection with
-//! [urgent work](raft::Store::take_urgency) gets several slices in a round. On a busy shard each of them would still wait for all other
-//! connections. So while an urgent connection fills its slices, the others go to the back of the run queue several times before they run.
+//! Equal slices would act before the classes of requests do: all heartbeats of a kube-apiserver share one
+//! connection. So a connection with [urgent work](raft::Store::take_urgency) gets several slices in a round.
+//! On a busy shard each of them would still wait for all other connections. So while an urgent connection
+//! fills its slices, the others go to the back of the run queue several times before they run.
 //!
-//! The age of a backlog on a connection with heartbeats is reported to admission control, which then admits fewer other writes. That can
-//! only give it the time of other tasks, so a backlog counts only while they take more of the shard than the connection's own slices.
+//! The age of a backlog on a connection with heartbeats is reported to admission control, which then admits
+//! fewer other writes. That can only give it the time of other tasks, so a backlog counts only while they
+//! take more of the shard than the connection's own slices.
 //!
 //! `intake` limits how many streams are accepted.
 //!
@@ -34,15 +37,16 @@ use tokio::time::Instant;
 use super::intake::Intake;
 use crate::runtime::executor::Executor;
 
-/// The length of a time slice. Once it has elapsed, a connection's task yields instead of polling another stream.
+/// The length of a time slice. Once it has elapsed, a connection's task yields instead of polling another
+/// stream.
 pub(super) const SLICE: Duration = Duration::from_millis(1);
 
-/// The number of time slices per scheduling round for a connection with urgent work. The connection keeps this share until the end of the
-/// next round.
+/// The number of time slices per scheduling round for a connection with urgent work. The connection keeps
+/// this share until the end of the next round.
 pub(super) const URGENT_SLICES: usize = 8;
 
-/// Number of polls that a non-urgent connection skips before each time slice while an urgent connection is backlogged. Skipping adds no
-/// delay if the thread has no other work.
+/// Number of polls that a non-urgent connection skips before each time slice while an urgent connection is
+/// backlogged. Skipping adds no delay if the thread has no other work.
 const SKIPPED_TURNS: usize = 16;
 /// How long an urgent connection counts as backlogged after it has used up a slice.
 const SHORTAGE: Duration = Duration::from_millis(100);
@@ -166,7 +170,8 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, priorities: Prioriti
             intake.set_slices(1);
         }
         (current, previous, slices) = (Urgency::None, current, 0);
-        // A separate set polls the yield only when the runtime wakes it: a stream that becomes ready must not end the pause.
+        // A separate set polls the yield only when the runtime wakes it: a stream that becomes ready must not
+        // end the pause.
         FuturesUnordered::from_iter([yield_now()]).next().await;
     }
 }
@@ -184,8 +189,8 @@ impl Backlog {
         Backlog { since, recent: since, served: Duration::ZERO }
     }
 
-    /// Records a slice that has just ended. Returns the backlog's age, or zero if this connection itself has used at least half of the
-    /// recent window.
+    /// Records a slice that has just ended. Returns the backlog's age, or zero if this connection itself has
+    /// used at least half of the recent window.
     fn add_slice(&mut self, start: Instant) -> Duration {
         let now = Instant::now();
         self.served += now - start;
@@ -208,7 +213,8 @@ impl Slice {
         *self.0.lock() - SLICE
     }
 
-    /// Whether the time slice has ended, or tokio's budget for the task is used up: no further stream could make progress.
+    /// Whether the time slice has ended, or tokio's budget for the task is used up: no further stream could
+    /// make progress.
     fn is_over(&self) -> bool {
         !coop::has_budget_remaining() || Instant::now() >= *self.0.lock()
     }
@@ -218,8 +224,9 @@ impl Slice {
     }
 }
 
-/// A future that runs one stream. It resolves to `None` when the stream ends, or returns the unfinished stream when the time slice is used
-/// up. Resolving is the only way to stop a [`FuturesUnordered`] from polling the next stream.
+/// A future that runs one stream. It resolves to `None` when the stream ends, or returns the unfinished
+/// stream when the time slice is used up. Resolving is the only way to stop a [`FuturesUnordered`] from
+/// polling the next stream.
 struct Running<'a> {
     stream: Option<Stream>,
     slice: &'a Slice,

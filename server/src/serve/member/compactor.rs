@@ -46,7 +46,8 @@ pub(super) async fn run(store: Store, mode: AutoCompaction, last: IntGauge) {
 
 /// An auto-compaction schedule.
 trait Schedule {
-    /// Called after each pause with the `newest` revision. Returns the revision to compact to, if a compaction is due.
+    /// Called after each pause with the `newest` revision. Returns the revision to compact to, if a
+    /// compaction is due.
     fn tick(&mut self, newest: i64) -> Option<i64>;
 }
 

@@ -28,7 +28,8 @@ const FAILED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause of the log writer when the process has no free descriptor.
 const STALLED_PAUSE: Duration = Duration::from_millis(20);
 
-/// Wakes an idle background thread, or stops it. A wake-up costs one atomic exchange unless the thread is waiting.
+/// Wakes an idle background thread, or stops it. A wake-up costs one atomic exchange unless the thread is
+/// waiting.
 #[derive(Debug, Default)]
 pub(super) struct Bell {
     rings: Notify,
@@ -77,7 +78,8 @@ pub(super) async fn take_time(host: &dyn Host) {
     }
 }
 
-/// Writes and syncs the log whenever `bell` rings, until it ends and no write is pending. Retries during a shortage of descriptors.
+/// Writes and syncs the log whenever `bell` rings, until it ends and no write is pending. Retries during a
+/// shortage of descriptors.
 ///
 /// # Errors
 /// [`ServeError::Storage`]: the log accepts no more writes.
@@ -153,8 +155,8 @@ pub(super) async fn keep_disk_reads(bell: Arc<Bell>, reader: DiskReader, host: A
     }
 }
 
-/// Runs the engine's maintenance until `bell` ends. Corrupt data is reported once and skipped, and failed writes are retried; other
-/// maintenance continues.
+/// Runs the engine's maintenance until `bell` ends. Corrupt data is reported once and skipped, and failed
+/// writes are retried; other maintenance continues.
 ///
 /// # Errors
 /// [`ServeError::Storage`]: the log accepts no more writes.

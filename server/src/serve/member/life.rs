@@ -49,16 +49,16 @@ impl std::fmt::Debug for Start<'_> {
 pub enum End {
     /// The member was shut down, or removed from the cluster.
     Over,
-    /// The member's store is outdated, corrupt or diverged. The caller must restart the member without [`Settings::force_new_cluster`]; it
-    /// then rebuilds the store.
+    /// The member's store is outdated, corrupt or diverged. The caller must restart the member without
+    /// [`Settings::force_new_cluster`]; it then rebuilds the store.
     Behind,
 }
 
-/// Opens a member in the runtime of the calling task, which becomes the home shard. Runs the member until `start.stop` is raised or it
-/// fails.
+/// Opens a member in the runtime of the calling task, which becomes the home shard. Runs the member until
+/// `start.stop` is raised or it fails.
 ///
-/// `serve` starts accepting connections: from members at once, from clients after [`Member::joined`], until [`Member::stopping`] is raised.
-/// The future that it returns completes when the last connection has closed.
+/// `serve` starts accepting connections: from members at once, from clients after [`Member::joined`], until
+/// [`Member::stopping`] is raised. The future that it returns completes when the last connection has closed.
 ///
 /// # Errors
 /// The error that prevented the start or stopped the member.
@@ -73,10 +73,11 @@ where
     live_with_repair(start, drop, serve).await
 }
 
-/// Runs a member like [`live`], but also serves its intact data to peers while it rebuilds its store, so that several members can repair
-/// each other.
+/// Runs a member like [`live`], but also serves its intact data to peers while it rebuilds its store, so that
+/// several members can repair each other.
 ///
-/// `accept` is called only for such a rebuild. It starts accepting peer connections, and stops when its result is dropped.
+/// `accept` is called only for such a rebuild. It starts accepting peer connections, and stops when its
+/// result is dropped.
 ///
 /// # Errors
 /// As [`live`].
@@ -93,7 +94,8 @@ where
     live_once(start, force, accept, serve).await
 }
 
-/// Runs a member like [`live_with_repair`], but `force`, not the settings, decides whether a new cluster is forced.
+/// Runs a member like [`live_with_repair`], but `force`, not the settings, decides whether a new cluster is
+/// forced.
 pub(in crate::serve) async fn live_once<Guard, Serving, Served>(
     start: Start<'_>,
     force: Option<Force>,
@@ -192,7 +194,8 @@ where
     ended.and_then(|ended| closed.map(|()| ended))
 }
 
-/// Maps the store's reason for stopping to an outcome. Removal from the cluster is a clean exit, as in etcd, and so is a pending rebuild.
+/// Maps the store's reason for stopping to an outcome. Removal from the cluster is a clean exit, as in etcd,
+/// and so is a pending rebuild.
 fn end_for(reason: raft::Error) -> Result<End, ServeError> {
     match reason {
         raft::Error::Behind { .. } => {

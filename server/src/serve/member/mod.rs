@@ -88,8 +88,8 @@ impl std::fmt::Debug for Member {
 }
 
 impl Member {
-    /// Starts the member's background tasks for an open store, in the runtime of the calling task. Connections and streams end when
-    /// `stopping` is raised.
+    /// Starts the member's background tasks for an open store, in the runtime of the calling task.
+    /// Connections and streams end when `stopping` is raised.
     #[must_use]
     pub(super) fn begin(
         store: Store,
@@ -170,8 +170,8 @@ impl Member {
         (self.store.cluster_id(), self.store.member_id())
     }
 
-    /// Waits until a quorum knows this member and it can serve, for a few seconds at most. After that it serves what it can without a
-    /// quorum, as etcd does.
+    /// Waits until a quorum knows this member and it can serve, for a few seconds at most. After that it
+    /// serves what it can without a quorum, as etcd does.
     pub async fn joined(&self) {
         let mut stopping = self.stopping.clone();
         tokio::select! {
@@ -230,7 +230,8 @@ impl Member {
         }
     }
 
-    /// Creates a `Port` that serves peer connections. Call it only on the home shard, in whose runtime the store was opened.
+    /// Creates a `Port` that serves peer connections. Call it only on the home shard, in whose runtime the
+    /// store was opened.
     #[must_use]
     pub fn peer_port(&self) -> Port {
         let port = self.client_port();
@@ -309,7 +310,8 @@ async fn report_health(store: Store, health: HealthReporter, mut stopping: Flag)
     }
 }
 
-/// Keeps `shedding` raised whenever this member cannot follow the log while a majority serves without it. Runs until the member stops.
+/// Keeps `shedding` raised whenever this member cannot follow the log while a majority serves without it.
+/// Runs until the member stops.
 async fn shed_clients(store: Store, shedding: FlagPole, mut stopping: Flag) {
     let follow = async {
         loop {
@@ -330,7 +332,8 @@ async fn shed_clients(store: Store, shedding: FlagPole, mut stopping: Flag) {
     }
 }
 
-/// Keeps the metrics of space usage per resource up to date until the member stops. The measurements run on the thread for long reads.
+/// Keeps the metrics of space usage per resource up to date until the member stops. The measurements run on
+/// the thread for long reads.
 async fn report_space(Member { store, readers, metrics, mut stopping, .. }: Member) {
     let measure = |query| {
         let store = store.clone();
@@ -358,7 +361,8 @@ impl std::fmt::Debug for Port {
 }
 
 impl Port {
-    /// Serves one connection until either side closes it, or the member stops and the requests in flight have finished.
+    /// Serves one connection until either side closes it, or the member stops and the requests in flight have
+    /// finished.
     pub async fn serve<S>(self, stream: S)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

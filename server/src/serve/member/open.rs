@@ -76,11 +76,12 @@ pub(super) struct OpenEngine {
     force: Option<Force>,
 }
 
-/// Opens the engine in `disk`, or creates one. During a rebuild, the guard that `accept` returns keeps accepting peers. `seed` must
-/// differ from one start to the next.
+/// Opens the engine in `disk`, or creates one. During a rebuild, the guard that `accept` returns keeps
+/// accepting peers. `seed` must differ from one start to the next.
 ///
 /// # Errors
-/// [`ServeError::Config`] if identity and data do not belong together; [`ServeError::Open`] and [`ServeError::Store`].
+/// [`ServeError::Config`] if identity and data do not belong together; [`ServeError::Open`] and
+/// [`ServeError::Store`].
 pub(super) async fn open_engine<G>(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
@@ -141,8 +142,8 @@ pub(super) async fn open_engine<G>(
     Ok(OpenEngine { opened, known: Identity::load(&**disk)?, is_newcomer, is_rebuilt: true, force })
 }
 
-/// Opens the store in the runtime of the calling task, which becomes the home shard. `spawners`, `wake` and `keep` are those of
-/// [`Store::open_with_spawners`].
+/// Opens the store in the runtime of the calling task, which becomes the home shard. `spawners`, `wake` and
+/// `keep` are those of [`Store::open_with_spawners`].
 ///
 /// # Errors
 /// As [`open_engine`].
@@ -197,8 +198,9 @@ pub(super) async fn open_store(
     Ok(store)
 }
 
-/// Makes the member write to a new log segment. Backups identify a segment by its random incarnation and its length. The directory may be
-/// an older copy, so backups may already hold another continuation of its last segment.
+/// Makes the member write to a new log segment. Backups identify a segment by its random incarnation and its
+/// length. The directory may be an older copy, so backups may already hold another continuation of its last
+/// segment.
 ///
 /// On a nearly full disk the member continues that segment, because it needs the preallocated space.
 fn begin_segment(engine: &Engine) {
@@ -219,8 +221,8 @@ fn has_file(disk: &dyn Disk, name: &str) -> Result<bool, ServeError> {
     Ok(names.iter().any(|found| found == name))
 }
 
-/// Returns this member's identity if its store must be copied from a peer: the member is joining a cluster, or its store is marked for a
-/// rebuild.
+/// Returns this member's identity if its store must be copied from a peer: the member is joining a cluster,
+/// or its store is marked for a rebuild.
 fn to_rebuild(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
@@ -239,7 +241,8 @@ fn to_rebuild(
     Ok(Some(Identity::new(origin, store_id)))
 }
 
-/// Rejects a directory without an identity unless it has no data either. An interrupted first start may have left an empty engine.
+/// Rejects a directory without an identity unless it has no data either. An interrupted first start may have
+/// left an empty engine.
 pub(in crate::serve) fn check_empty(settings: &Settings, disk: &Arc<dyn Disk>) -> Result<(), ServeError> {
     if !has_file(&**disk, MANIFEST_POINTER)? {
         return Ok(());

@@ -13,13 +13,14 @@ use crate::util::clock;
 
 /// Bytes read in one step.
 const STEP_BYTES: u64 = 1 << 20;
-/// Minimum and maximum scrub rate, bytes per second. The minimum keeps a small store's round from lasting days; the maximum leaves disk
-/// bandwidth for other work.
+/// Minimum and maximum scrub rate, bytes per second. The minimum keeps a small store's round from lasting
+/// days; the maximum leaves disk bandwidth for other work.
 const RATES: (f64, f64) = (1048576.0, 16_777_216.0);
 /// Delay of the first round after the start, unless the interval is shorter.
 const FIRST_AFTER: Duration = Duration::from_secs(3600);
 
-/// Verifies the whole store once per `every`, until `bell` ends; zero disables it. Corruption is logged and counted.
+/// Verifies the whole store once per `every`, until `bell` ends; zero disables it. Corruption is logged and
+/// counted.
 pub(super) async fn keep_scrubbed(
     bell: Arc<Bell>,
     store: Store,

@@ -34,14 +34,15 @@ pub enum Urgency {
 
 /// Runs a member's background loops: on threads in the server, and as tasks in the simulator.
 pub trait Host: Send + Sync + 'static {
-    /// Runs the background loop `keeper` to completion, in a runtime that has timers. The loop's steps block on the disk.
+    /// Runs the background loop `keeper` to completion, in a runtime that has timers. The loop's steps block
+    /// on the disk.
     ///
     /// # Errors
     /// [`ServeError::Thread`] if its thread or runtime cannot be created.
     fn run(&self, name: &'static str, urgency: Urgency, keeper: Keeper) -> Result<(), ServeError>;
 
-    /// Runs a background loop whose steps take much CPU time while a client waits. The loop gets its fair share of a busy host, but should
-    /// yield its core at once to a thread that wakes up.
+    /// Runs a background loop whose steps take much CPU time while a client waits. The loop gets its fair
+    /// share of a busy host, but should yield its core at once to a thread that wakes up.
     ///
     /// # Errors
     /// As [`Host::run`].
@@ -54,8 +55,8 @@ pub trait Host: Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// Returns spawners for the shards that run the raft groups other than the home group. If there are none, all groups run on the home
-    /// shard.
+    /// Returns spawners for the shards that run the raft groups other than the home group. If there are none,
+    /// all groups run on the home shard.
     fn spawners(&self) -> Vec<Spawner> {
         Vec::new()
     }
@@ -199,7 +200,8 @@ impl Storage {
     }
 }
 
-/// Waits for a keeper to exit; forever if it has not started or its exit was already reported. A panic counts as a failure.
+/// Waits for a keeper to exit; forever if it has not started or its exit was already reported. A panic counts
+/// as a failure.
 async fn ended(keeper: &mut Option<Ended>) -> Result<(), ServeError> {
     let Some(running) = keeper else { return std::future::pending().await };
     let result = running.await;

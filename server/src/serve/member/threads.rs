@@ -8,15 +8,16 @@ use super::storage::{Host, Keeper, Urgency};
 use crate::errors::ServeError;
 use crate::runtime::thread::start;
 
-/// The nice value of low-priority threads, which get about a tenth of a contended core. That also holds against other processes, so it
-/// suits only work that no client waits for.
+/// The nice value of low-priority threads, which get about a tenth of a contended core. That also holds
+/// against other processes, so it suits only work that no client waits for.
 const BEHIND: i32 = 10;
 
-/// The log thread's scheduler time slice, in nanoseconds: the minimum that Linux allows. A thread with a short slice is scheduled at once
-/// when its I/O completes, and every write waits for this thread.
+/// The log thread's scheduler time slice, in nanoseconds: the minimum that Linux allows. A thread with a
+/// short slice is scheduled at once when its I/O completes, and every write waits for this thread.
 const LOG_SLICE_NANOS: u64 = 100_000;
 
-/// The time slice of a batch thread, in nanoseconds: several times the default, so that any other thread that wakes up preempts it.
+/// The time slice of a batch thread, in nanoseconds: several times the default, so that any other thread that
+/// wakes up preempts it.
 const BATCH_SLICE_NANOS: u64 = 10_000_000;
 
 /// Runs each keeper of the storage on its own thread, since keepers block on the disk.

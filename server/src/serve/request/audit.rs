@@ -70,7 +70,8 @@ impl Drop for Audit {
     }
 }
 
-/// Formats the request's main fields for the audit log. Returns `None` for a read that clients poll, which is logged only if it fails.
+/// Formats the request's main fields for the audit log. Returns `None` for a read that clients poll, which is
+/// logged only if it fails.
 fn subject(method: Method, message: Bytes) -> Option<String> {
     /// A message that does not decode is treated as empty.
     fn read<T: Message + Default>(message: Bytes) -> T {

@@ -1,4 +1,5 @@
-//! Charges a gRPC request to the memory budget as soon as its length is known, before it is buffered or decompressed.
+//! Charges a gRPC request to the memory budget as soon as its length is known, before it is buffered or
+//! decompressed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,10 +19,12 @@ const PREFIX_BYTES: usize = 5;
 /// The estimated memory of a request's stream, headers and futures.
 const OVERHEAD_BYTES: usize = 8 * 1024;
 
-/// The request body of a call that sends a single message. Reading it fails if the message exceeds the memory budget.
+/// The request body of a call that sends a single message. Reading it fails if the message exceeds the memory
+/// budget.
 pub(super) struct Charged {
     body: Source,
-    /// The request's charge against the memory budget. Shared with the response's future, since the message outlives the body.
+    /// The request's charge against the memory budget. Shared with the response's future, since the message
+    /// outlives the body.
     charge: Arc<MemoryCharge>,
     meter: Meter,
 }
@@ -29,12 +32,14 @@ pub(super) struct Charged {
 /// Reads a gRPC message's wire length and uncompressed length from the frames of a body.
 #[derive(Default)]
 struct Meter {
-    /// Maximum message size. The decoder rejects a longer message, with an error that tells the client not to retry.
+    /// Maximum message size. The decoder rejects a longer message, with an error that tells the client not to
+    /// retry.
     bytes_max: usize,
     prefix: SmallVec<[u8; PREFIX_BYTES]>,
     /// Bytes of a compressed message that are still to come.
     compressed_left: usize,
-    /// The last four bytes received of a compressed message. gzip ends with the original length, which the decoder verifies.
+    /// The last four bytes received of a compressed message. gzip ends with the original length, which the
+    /// decoder verifies.
     trailer: u32,
 }
 

@@ -1,4 +1,5 @@
-//! Identifies the client of each connection, so that the store can share its queues fairly among hosts and their connections.
+//! Identifies the client of each connection, so that the store can share its queues fairly among hosts and
+//! their connections.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,14 +15,16 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Assigns the connection and host IDs for a new connection. All connections without an IP address count as one host.
+    /// Assigns the connection and host IDs for a new connection. All connections without an IP address count
+    /// as one host.
     pub(crate) fn next(&self, remote: Remote) -> Client {
         let connection = self.connections.fetch_add(1, Ordering::Relaxed) + 1;
         Client { host: remote.ip().map_or(0, host), connection }
     }
 }
 
-/// Folds an address into 64 bits. IPv4 addresses never collide with each other, nor do the addresses of one IPv6 subnet.
+/// Folds an address into 64 bits. IPv4 addresses never collide with each other, nor do the addresses of one
+/// IPv6 subnet.
 fn host(address: IpAddr) -> u64 {
     let bits = match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),

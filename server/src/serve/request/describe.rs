@@ -53,7 +53,8 @@ impl Answered {
     }
 }
 
-/// Whether the method at `path` can be logged as a slow apply, because it applies an entry or reads keys. The others respond from memory.
+/// Whether the method at `path` can be logged as a slow apply, because it applies an entry or reads keys. The
+/// others respond from memory.
 pub(super) fn is_applied(path: &str) -> bool {
     matches!(
         path,

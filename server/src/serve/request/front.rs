@@ -104,14 +104,15 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// The flag that is raised when the connections of `surface` must be shed; `None` for listeners without gRPC, which are never shed.
+    /// The flag that is raised when the connections of `surface` must be shed; `None` for listeners without
+    /// gRPC, which are never shed.
     pub(crate) fn shedding_at(&self, surface: Surface) -> Option<Flag> {
         surface.has_grpc().then(|| self.shedding.clone())
     }
 }
 
-/// Whether a member that sheds its clients rejects the call at `path`. Administrative calls are still served, so that the member can be
-/// inspected.
+/// Whether a member that sheds its clients rejects the call at `path`. Administrative calls are still served,
+/// so that the member can be inspected.
 pub(crate) fn is_shed(path: &str) -> bool {
     ["/etcdserverpb.KV/", "/etcdserverpb.Watch/", "/etcdserverpb.Lease/", "/v3lockpb.", "/v3electionpb."]
         .iter()
@@ -133,7 +134,8 @@ pub(crate) struct Front {
     pub(crate) registration: Arc<OnceLock<Registration>>,
     /// The watch quota that all streams of the connection share.
     pub(crate) watches: WatchQuota,
-    /// Dropped with the last clone, which signals that the connection, and any WebSocket that it was upgraded to, is no longer in use.
+    /// Dropped with the last clone, which signals that the connection, and any WebSocket that it was upgraded
+    /// to, is no longer in use.
     #[expect(dead_code, reason = "only its end is of interest")]
     pub(crate) in_use: Option<Arc<oneshot::Sender<Infallible>>>,
 }
@@ -155,7 +157,8 @@ impl hyper::service::Service<Request<Incoming>> for Front {
         if request.body().size_hint().lower() == 0 {
             return self.observed(Lingering::wrap(request).map(Source::Wire));
         }
-        // No gRPC library states a length: this is a plain HTTP client, which expects to finish its upload first.
+        // No gRPC library states a length: this is a plain HTTP client, which expects to finish its upload
+        // first.
         let (request, unread) = Unread::of(request);
         let answering = self.observed(request.map(|body| Source::Boxed(Body::new(body))));
         let answer = async move {
@@ -236,7 +239,8 @@ impl Front {
         Answering { call, sent, traced, deadline, charge, ..answering }
     }
 
-    /// The error to return if the member cannot serve `method` now, because it sheds its clients or has not recovered yet.
+    /// The error to return if the member cannot serve `method` now, because it sheds its clients or has not
+    /// recovered yet.
     fn unavailable(&self, method: Method) -> Option<Status> {
         let store = &self.parts.store;
         if store.is_left_behind() && is_shed(method.path()) {
@@ -245,8 +249,8 @@ impl Front {
         store.check_recovered().err().map(|error| status(&error))
     }
 
-    /// Serves a call whose caller may have to be identified: to authorize it, to authorize later requests of its stream, or for the audit
-    /// log.
+    /// Serves a call whose caller may have to be identified: to authorize it, to authorize later requests of
+    /// its stream, or for the audit log.
     fn identified(&self, method: Method, mut request: Request<Noted>, mut audit: Option<Audit>) -> Answering {
         let credentials = Credentials::of(request.headers(), self.session.as_ref());
         if !method.has_one_request() {
@@ -286,7 +290,8 @@ impl Front {
         Answering::new(Box::pin(answer), None)
     }
 
-    /// Checks that `caller` has the privilege that `method` requires. Methods that the store authorizes per request always pass.
+    /// Checks that `caller` has the privilege that `method` requires. Methods that the store authorizes per
+    /// request always pass.
     fn admit(&self, method: Method, caller: &Caller) -> raft::Result<()> {
         let store = || self.parts.store.asked_by(caller.clone());
         match Need::of(method) {

@@ -1,6 +1,7 @@
 //! Keeps an HTTP/2 stream open after an early response, until the client has finished its request.
 //!
-//! h2 resets a stream whose request body is dropped unread. HTTP/2 allows that, but curl and some proxies then discard the response.
+//! h2 resets a stream whose request body is dropped unread. HTTP/2 allows that, but curl and some proxies
+//! then discard the response.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -31,7 +32,8 @@ impl Lingering {
         request.map(|body| Lingering { body: Some(body), lingers })
     }
 
-    /// Makes a drop reset the stream at once. A gRPC request stream has no end to wait for, and the reset stops the client, as in etcd.
+    /// Makes a drop reset the stream at once. A gRPC request stream has no end to wait for, and the reset
+    /// stops the client, as in etcd.
     pub(super) fn reset_when_dropped(&mut self) {
         self.lingers = false;
     }

@@ -21,7 +21,8 @@ const KNOWN: [&str; 8] = [
 ];
 const ENCODING: &str = "grpc-encoding";
 const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
-/// Unused headers are kept if a request has at most this many fields, each of up to `SHORT_BYTES`: that is cheaper than removing them.
+/// Unused headers are kept if a request has at most this many fields, each of up to `SHORT_BYTES`: that is
+/// cheaper than removing them.
 const FEW: usize = 16;
 const SHORT_BYTES: usize = 256;
 

@@ -238,7 +238,8 @@ impl Report {
     }
 }
 
-/// A field that is formatted only if its line is written. Under overload every request is slow, and the rate limit drops nearly all lines.
+/// A field that is formatted only if its line is written. Under overload every request is slow, and the rate
+/// limit drops nearly all lines.
 fn lazy(text: impl Fn() -> String) -> impl Display {
     fmt::from_fn(move |out| out.write_str(&text()))
 }

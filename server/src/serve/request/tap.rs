@@ -78,7 +78,8 @@ impl Kept {
 #[derive(Debug)]
 pub(super) enum Source {
     Wire(Lingering),
-    /// A body from the JSON gateway, or one wrapped by `Unread` (to drain it) or `Charged` (to count it against the memory budget).
+    /// A body from the JSON gateway, or one wrapped by `Unread` (to drain it) or `Charged` (to count it
+    /// against the memory budget).
     Boxed(tonic::body::Body),
 }
 

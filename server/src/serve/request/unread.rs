@@ -26,8 +26,8 @@ use tonic::body::Body;
 
 use super::linger::{DISCARDED_BYTES_MAX, Lingering};
 
-/// How long a response is delayed for each further frame of an HTTP/2 request body. If the body has no declared length, this limits the
-/// total delay instead.
+/// How long a response is delayed for each further frame of an HTTP/2 request body. If the body has no
+/// declared length, this limits the total delay instead.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Drains the body of `request`, and returns `response`, which does not depend on it.

@@ -15,10 +15,12 @@ use crate::settings::Settings;
 use crate::util::clock;
 use crate::util::flag::Flag;
 
-/// Converts the data directory if it has format 1. The conversion runs on its own thread, so that probes and signals are served meanwhile.
+/// Converts the data directory if it has format 1. The conversion runs on its own thread, so that probes and
+/// signals are served meanwhile.
 ///
 /// # Errors
-/// [`ServeError::DataDir`] with the cause and the state that the directory is left in; [`ServeError::Config`]; [`ServeError::Thread`].
+/// [`ServeError::DataDir`] with the cause and the state that the directory is left in;
+/// [`ServeError::Config`]; [`ServeError::Thread`].
 pub(crate) async fn run(
     settings: &Settings,
     disk: &Arc<dyn Disk>,

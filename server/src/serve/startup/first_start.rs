@@ -41,12 +41,14 @@ pub(super) fn adopted_by_etcd_data(
     reconcile(stored, &described_for_etcd(config, stored, has_run), config.force_new_cluster)
 }
 
-/// If the data directory has a stored identity, uses it to fill in the parts of `settings.bootstrap` that the flags do not specify.
+/// If the data directory has a stored identity, uses it to fill in the parts of `settings.bootstrap` that the
+/// flags do not specify.
 pub(crate) fn describe(config: &Config, settings: &mut Settings) {
     // Errors are reported when the store is opened.
     let disk = DirDisk::open_unlocked(&settings.data_dir).ok();
     if let Some(identity) = disk.and_then(|disk| Identity::load(&disk).ok().flatten()) {
-        // An import in place has compared the flags already. A member that copies a store needs their peer URLs.
+        // An import in place has compared the flags already. A member that copies a store needs their peer
+        // URLs.
         let is_checked = settings.data_dir.join(ETCD_SOURCE).exists()
             && ![JOINING, REBUILD].iter().any(|name| settings.data_dir.join(name).exists());
         settings.bootstrap = if is_checked {
@@ -57,11 +59,12 @@ pub(crate) fn describe(config: &Config, settings: &mut Settings) {
     }
 }
 
-/// At the first start on restored or imported data, reconciles the stored identity with the flags, following the table in the module's
-/// documentation. Returns the store and its identity.
+/// At the first start on restored or imported data, reconciles the stored identity with the flags, following
+/// the table in the module's documentation. Returns the store and its identity.
 ///
 /// # Errors
-/// [`ServeError::Config`] if the start is rejected; [`ServeError::Store`] and [`ServeError::Open`] from the disk.
+/// [`ServeError::Config`] if the start is rejected; [`ServeError::Store`] and [`ServeError::Open`] from the
+/// disk.
 pub(crate) fn check(
     settings: &Settings,
     options: &Options,
@@ -91,7 +94,8 @@ pub(crate) fn check(
     Ok((Engine::open(disk, options.clone()).map_err(ServeError::Open)?, identity))
 }
 
-/// Warns if this member is a cluster by itself although the flags list several: each of them may be serving its own copy of the data.
+/// Warns if this member is a cluster by itself although the flags list several: each of them may be serving
+/// its own copy of the data.
 pub(crate) fn warn_if_alone(settings: &Settings, members: &[Member]) {
     let listed = settings.bootstrap.as_ref().map_or(0, |origin| origin.members.len());
     if members.len() == 1 && listed > 1 {
@@ -104,8 +108,8 @@ pub(crate) fn warn_if_alone(settings: &Settings, members: &[Member]) {
     }
 }
 
-/// The cluster that the flags describe. Anything that they do not specify is taken from `stored`: etcd's own recovery procedure starts
-/// restored members without `--initial-cluster`.
+/// The cluster that the flags describe. Anything that they do not specify is taken from `stored`: etcd's own
+/// recovery procedure starts restored members without `--initial-cluster`.
 fn described(config: &Config, stored: &Origin) -> Result<Origin, String> {
     let flags = config.bootstrap().map_err(|error| error.to_string());
     let advertised = &config.initial_advertise_peer_urls;
@@ -119,14 +123,16 @@ fn described(config: &Config, stored: &Origin) -> Result<Origin, String> {
     Ok(Origin { member_id, ..stored.clone() })
 }
 
-/// The cluster that the flags describe, for imported etcd data. Returns `stored` if etcd has run as this member with the same peer URLs.
+/// The cluster that the flags describe, for imported etcd data. Returns `stored` if etcd has run as this
+/// member with the same peer URLs.
 fn described_for_etcd(config: &Config, stored: &Origin, has_run: bool) -> Result<Origin, String> {
     let advertised = config.initial_advertise_peer_urls.iter().collect();
     let is_same_member = has_run && own(stored).is_some_and(|own| urls(own) == advertised);
     if is_same_member { Ok(stored.clone()) } else { described(config, stored) }
 }
 
-/// Reconciles the `stored` identity with the flags. Returns the identity to adopt, or `None` to keep the stored one.
+/// Reconciles the `stored` identity with the flags. Returns the identity to adopt, or `None` to keep the
+/// stored one.
 fn reconcile(
     stored: &Origin,
     described: &Result<Origin, String>,
@@ -152,8 +158,8 @@ fn reconcile(
     Err(ServeError::Config(format!("the data was restored or imported for {created}, but {flags}. {remedy}")))
 }
 
-/// Whether both origins have the same peer URLs, for this member and for all members. IDs are not compared: a restore often uses a
-/// different cluster token.
+/// Whether both origins have the same peer URLs, for this member and for all members. IDs are not compared: a
+/// restore often uses a different cluster token.
 fn is_same(one: &Origin, other: &Origin) -> bool {
     fn all(origin: &Origin) -> BTreeSet<BTreeSet<&String>> {
         origin.members.iter().map(urls).collect()

@@ -17,8 +17,8 @@ pub(crate) fn ready() {
     tell("READY=1");
 }
 
-/// Runs `start`, and meanwhile keeps extending the service manager's start timeout by a minute. A member may wait for its peers, or copy
-/// their data, for hours.
+/// Runs `start`, and meanwhile keeps extending the service manager's start timeout by a minute. A member may
+/// wait for its peers, or copy their data, for hours.
 ///
 /// # Errors
 /// Those of `start`; [`ServeError::Thread`].

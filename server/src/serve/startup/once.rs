@@ -12,9 +12,11 @@ use crate::settings::Settings;
 pub(in crate::serve) struct OneTime {
     /// `--force-new-cluster`.
     pub(in crate::serve) force: Option<Force>,
-    /// `--auto-join-recover`, if it names this member: forces a new cluster only if all other members are empty.
+    /// `--auto-join-recover`, if it names this member: forces a new cluster only if all other members are
+    /// empty.
     pub(in crate::serve) recover: Option<Force>,
-    /// The pending switch for `--import-etcd-data`, if the members still have to vote on the etcd log to import.
+    /// The pending switch for `--import-etcd-data`, if the members still have to vote on the etcd log to
+    /// import.
     pub(in crate::serve) switch: Option<Switch>,
 }
 

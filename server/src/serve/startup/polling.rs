@@ -18,7 +18,8 @@ use crate::tls::Tls;
 
 /// Largest body of a request or a response.
 pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// Timeout for a status request once connected. It includes the peer's name lookups, and a proxy's own connection setup.
+/// Timeout for a status request once connected. It includes the peer's name lookups, and a proxy's own
+/// connection setup.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -10,7 +10,8 @@ use raft::{Identity, Origin};
 use crate::errors::ServeError;
 use crate::settings::Settings;
 
-/// On a founding member, rejects a `--replication-factor` or `--raft-groups` that differs from the value that the cluster was created with.
+/// On a founding member, rejects a `--replication-factor` or `--raft-groups` that differs from the value that
+/// the cluster was created with.
 ///
 /// # Errors
 /// [`ServeError::Config`].
@@ -39,8 +40,8 @@ pub(in crate::serve) fn check_founded(settings: &Settings, identity: &Identity) 
     Ok(())
 }
 
-/// Rejects flags that would divide restored or imported data into other replica sets or raft groups than `stored` has. Runs before the data
-/// adopts `origin`.
+/// Rejects flags that would divide restored or imported data into other replica sets or raft groups than
+/// `stored` has. Runs before the data adopts `origin`.
 ///
 /// # Errors
 /// [`ServeError::Config`].

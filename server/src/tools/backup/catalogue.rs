@@ -45,7 +45,8 @@ pub struct Catalogue {
 }
 
 impl Catalogue {
-    /// Opens a local directory. If `is_writable`, also creates it, locks it and restricts its permissions, as [`Catalogue::open`] does.
+    /// Opens a local directory. If `is_writable`, also creates it, locks it and restricts its permissions, as
+    /// [`Catalogue::open`] does.
     pub(super) fn open_directory(path: &Path, is_writable: bool) -> Result<Catalogue> {
         let disk = if is_writable { DirDisk::open_or_create(path) } else { DirDisk::open_unlocked(path) };
         let unusable = |error| BackupError::Folder(format!("cannot use the backup location: {error}"));
@@ -114,15 +115,16 @@ impl Catalogue {
         self.unreadable.iter().map(|(name, error)| self.unread(name, error))
     }
 
-    /// Maps each stored name to the file's record in the last backup that lists it, and whether that backup was verified.
+    /// Maps each stored name to the file's record in the last backup that lists it, and whether that backup
+    /// was verified.
     pub(super) fn copies(&self) -> HashMap<&str, (&Stored, bool)> {
         let all =
             self.backups.iter().flat_map(|backup| backup.files.iter().map(|file| (file, backup.verified)));
         all.map(|(file, is_verified)| (&*file.stored, (file, is_verified))).collect()
     }
 
-    /// Checks a stored file before a new backup shares it. For an S3 object only the length is compared, since a checksum would need a
-    /// download.
+    /// Checks a stored file before a new backup shares it. For an S3 object only the length is compared,
+    /// since a checksum would need a download.
     pub(super) fn check_shared(&self, stored: &Stored) -> Result<()> {
         if self.storage.is_local() {
             self.check_crc(stored, &mut |_| ())
@@ -131,7 +133,8 @@ impl Catalogue {
         }
     }
 
-    /// Points older backups to the new copies of files that the last backup had to copy again, and removes the receipts.
+    /// Points older backups to the new copies of files that the last backup had to copy again, and removes
+    /// the receipts.
     pub(super) fn finish_sharing(&mut self) -> Result<()> {
         fn content(file: &Stored) -> &str {
             content_id(&file.stored).unwrap_or(&file.stored)
@@ -165,7 +168,8 @@ impl Catalogue {
         Ok(Part { stored: stored.to_owned(), upload, bytes: 0, crc: crc32fast::Hasher::new() })
     }
 
-    /// Completes a backup file, and returns its record for the catalogue entry. `name` is the file's name on the member.
+    /// Completes a backup file, and returns its record for the catalogue entry. `name` is the file's name on
+    /// the member.
     pub(super) fn end(&self, part: Part, name: &str) -> Result<Stored> {
         let Part { stored, upload, bytes, crc } = part;
         let stored = Stored { name: name.to_owned(), stored, bytes, crc: crc.finalize() };
@@ -184,9 +188,9 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Keeps the `keep` backups with the newest data, and removes the others and the files that only they use. Returns the number of
-    /// backups removed. [Stale](Standing::is_stale) backups are removed first. Unless `keep` is 0, the last backup is always kept; if it is
-    /// stale, that can leave `keep + 1` backups.
+    /// Keeps the `keep` backups with the newest data, and removes the others and the files that only they
+    /// use. Returns the number of backups removed. [Stale](Standing::is_stale) backups are removed first.
+    /// Unless `keep` is 0, the last backup is always kept; if it is stale, that can leave `keep + 1` backups.
     ///
     /// # Errors
     /// [`BackupError::Folder`].

@@ -79,7 +79,8 @@ impl Checkpoints {
         })
     }
 
-    /// Opens the checkpoints, and verifies the files in `names`. Corruption is an error only if a restore would read it.
+    /// Opens the checkpoints, and verifies the files in `names`. Corruption is an error only if a restore
+    /// would read it.
     pub(super) fn verify(&self, names: &BTreeSet<String>) -> Result<Verified, Unusable> {
         let tainted = self.find_corrupt(names)?;
         let archive = self.open().map_err(|error| match (error, tainted.first_key_value()) {

@@ -45,8 +45,8 @@ pub(super) async fn write(
     Ok(write_with(fill, backup, catalogue, how, told).await?.0)
 }
 
-/// Builds a temporary store with `fill`, and writes its files to `backup`. `fill` returns the store's revision range and a value of its
-/// own. Returns the total size in bytes, and that value.
+/// Builds a temporary store with `fill`, and writes its files to `backup`. `fill` returns the store's
+/// revision range and a value of its own. Returns the total size in bytes, and that value.
 pub(super) async fn write_with<T: Send + 'static>(
     fill: impl FnOnce(Target) -> raft::Result<(RangeInclusive<i64>, T)> + Send + 'static,
     backup: &mut Backup,

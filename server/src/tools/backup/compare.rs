@@ -8,8 +8,8 @@ use super::{At, Result};
 use crate::tools::diff::{Change, Counts};
 
 impl Catalogue {
-    /// Calls `each` for the keys under `prefix` that differ between two revisions, which may be in different backups. Unlike
-    /// [`crate::diff::diff`], it reports values too.
+    /// Calls `each` for the keys under `prefix` that differ between two revisions, which may be in different
+    /// backups. Unlike [`crate::diff::diff`], it reports values too.
     ///
     /// # Errors
     /// [`super::BackupError`].

@@ -41,7 +41,8 @@ pub(super) struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    /// Copies the `listed` files that the backup location lacks, and releases the members' checkpoints. Returns the number of bytes copied.
+    /// Copies the `listed` files that the backup location lacks, and releases the members' checkpoints.
+    /// Returns the number of bytes copied.
     pub(super) async fn run(self, listed: Lists) -> std::result::Result<u64, CopyError> {
         match &self.how.recipients {
             _ if self.how.is_clean => self.clean(listed).await,
@@ -103,13 +104,15 @@ impl Copier<'_> {
         Ok(clean::write(archive, self.backup, self.catalogue, self.how, self.told).await?)
     }
 
-    /// Fills in the new catalogue entry from `archive`, and checks that the backup may be added to the location.
+    /// Fills in the new catalogue entry from `archive`, and checks that the backup may be added to the
+    /// location.
     fn admit(&mut self, archive: &raft::Archive, clocks: raft::Clocks) -> Result<()> {
         self.backup.describe(archive, clocks);
         self.catalogue.admit(self.backup, self.how.accepts_fresh_start)
     }
 
-    /// Checks that every checkpoint lists the file `CURRENT`. A directory without `CURRENT` could open as a new store.
+    /// Checks that every checkpoint lists the file `CURRENT`. A directory without `CURRENT` could open as a
+    /// new store.
     fn check_current(&self) -> Result<()> {
         let has_it = |source: &Source| source.files.iter().any(|file| file.name == "CURRENT");
         if self.sources.iter().all(has_it) { Ok(()) } else { Err(invalid("it lists no file CURRENT")) }
@@ -133,8 +136,8 @@ impl Copier<'_> {
             .collect())
     }
 
-    /// Runs [`Checkpoints::verify`] on the staged copy if there is one, or else on the members' files. The outer error is a connection
-    /// failure.
+    /// Runs [`Checkpoints::verify`] on the staged copy if there is one, or else on the members' files. The
+    /// outer error is a connection failure.
     async fn verify_before_copy(
         &mut self,
         staged: Option<&Checkpoints>,
@@ -161,7 +164,8 @@ impl Copier<'_> {
         }
     }
 
-    /// Downloads the `wanted` files into the backup, and releases the members' checkpoints. Returns the number of bytes copied.
+    /// Downloads the `wanted` files into the backup, and releases the members' checkpoints. Returns the
+    /// number of bytes copied.
     async fn transfer(&mut self, wanted: Lists) -> Result<u64> {
         let (catalogue, how) = (self.catalogue, self.how);
         let meter = Meter::new(wanted.iter().flatten().map(|file| file.remote.bytes), how.rate, self.told);

@@ -29,8 +29,8 @@ impl Catalogue {
     }
 }
 
-/// The content ID of an encrypted file: a hash of its content's identifier, its length and the recipients. The salt is `store`, the
-/// member's store ID, which is recorded only inside the encrypted files.
+/// The content ID of an encrypted file: a hash of its content's identifier, its length and the recipients.
+/// The salt is `store`, the member's store ID, which is recorded only inside the encrypted files.
 pub(super) fn content_id(recipients: &Recipients, store: u64, content: &str, bytes: u64) -> String {
     let keys: Vec<&str> = recipients.keys.keys().map(String::as_str).collect();
     format!("{:032x}", hash(&format!("{store} {content} {bytes} {}", keys.join(" "))))
@@ -105,7 +105,8 @@ impl Decrypt for Identities {
     }
 }
 
-/// The decrypted view of an encrypted file. A read decrypts the 64 KiB chunks that it touches, and the last one is cached.
+/// The decrypted view of an encrypted file. A read decrypts the 64 KiB chunks that it touches, and the last
+/// one is cached.
 struct Plaintext {
     len: u64,
     stream: Mutex<StreamReader<BufReader<Cursor>>>,

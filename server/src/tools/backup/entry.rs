@@ -13,7 +13,8 @@ use super::names::{self, AGE, ENCRYPTED, ENDING, Listed, TIME};
 const FORMAT: u32 = 1;
 /// The format of a backup with one checkpoint of each replica set. Releases without sets refuse it.
 const FORMAT_OF_SETS: u32 = 2;
-/// The format of an encrypted or offline backup, with or without sets. It is numbered after format version 4, which introduces it.
+/// The format of an encrypted or offline backup, with or without sets. It is numbered after format version 4,
+/// which introduces it.
 const FORMAT_4: u32 = 4;
 
 /// Which data an offline backup includes if the replica sets end at different revisions.
@@ -39,7 +40,8 @@ pub struct Backup {
     pub made_ms: u64,
     /// The latest time of any change, by the leader's clock, in Unix milliseconds.
     pub changed_ms: u64,
-    /// The cluster ID. A restore with the same flags changes only its lower half. An encrypted backup records only the upper half.
+    /// The cluster ID. A restore with the same flags changes only its lower half. An encrypted backup records
+    /// only the upper half.
     pub cluster_id: u64,
     /// The newest revision in the backup.
     pub revision: i64,
@@ -57,7 +59,8 @@ pub struct Backup {
     /// Whether the backup was added only because the operator accepted a fresh start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) fresh_start: bool,
-    /// Whether a quorum confirmed that the backup has every write from before `made_ms`; `None` if a member did not report that.
+    /// Whether a quorum confirmed that the backup has every write from before `made_ms`; `None` if a member
+    /// did not report that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) confirmed: Option<bool>,
     /// The leader's clocks at the last change.
@@ -66,7 +69,8 @@ pub struct Backup {
     /// Whether all of this backup's shareable files were verified against the store's own checksums.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) verified: bool,
-    /// Whether the backup was stale when it was added. Recorded because the earlier backups with newer data may be pruned later.
+    /// Whether the backup was stale when it was added. Recorded because the earlier backups with newer data
+    /// may be pruned later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) stale: bool,
     /// The replica sets that the backup has a checkpoint of, ascending. Empty if one checkpoint has all keys.
@@ -75,14 +79,16 @@ pub struct Backup {
     /// Whether the backup was rewritten from only the uncompacted data, and so has no timestamps of changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) clean: bool,
-    /// Set if the backup was made from the data directories of stopped members. Clients may then have seen higher revisions.
+    /// Set if the backup was made from the data directories of stopped members. Clients may then have seen
+    /// higher revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) offline: Option<OfflineMode>,
     /// Whether the backup has format 4 but is not encrypted, which is the case for a plain offline backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) plain: bool,
     pub(super) files: Vec<Stored>,
-    /// The entry's file name, if the file was renamed or copied so that the name no longer follows from `made_ms`.
+    /// The entry's file name, if the file was renamed or copied so that the name no longer follows from
+    /// `made_ms`.
     #[serde(skip)]
     pub(super) renamed: Option<String>,
 }
@@ -124,13 +130,15 @@ impl Backup {
         self.format == FORMAT_4 && !self.plain
     }
 
-    /// Whether the backup has no remains of compacted data; see [`SaveOptions::is_clean`](super::SaveOptions::is_clean).
+    /// Whether the backup has no remains of compacted data; see
+    /// [`SaveOptions::is_clean`](super::SaveOptions::is_clean).
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.clean
     }
 
-    /// The mode of a backup that was made from the data directories of stopped members; `None` for a backup of running members.
+    /// The mode of a backup that was made from the data directories of stopped members; `None` for a backup
+    /// of running members.
     #[must_use]
     pub fn offline(&self) -> Option<OfflineMode> {
         self.offline
@@ -142,14 +150,15 @@ impl Backup {
         self.confirmed == Some(false) || self.offline.is_some()
     }
 
-    /// Whether the backup's data was verified when it was taken. Releases up to 26ac069 verified only the transfer, except for clean
-    /// backups.
+    /// Whether the backup's data was verified when it was taken. Releases up to 26ac069 verified only the
+    /// transfer, except for clean backups.
     #[must_use]
     pub fn was_verified(&self) -> bool {
         self.verified || self.clean
     }
 
-    /// Whether the backup was added only because of [`SaveOptions::accepts_fresh_start`](super::SaveOptions::accepts_fresh_start).
+    /// Whether the backup was added only because of
+    /// [`SaveOptions::accepts_fresh_start`](super::SaveOptions::accepts_fresh_start).
     #[must_use]
     pub fn is_fresh_start(&self) -> bool {
         self.fresh_start
@@ -169,7 +178,8 @@ impl Backup {
         Backup { format: if is_encrypted || plain { FORMAT_4 } else { older }, sets, plain, ..self }
     }
 
-    /// Fills in this entry's revisions, clocks, store IDs, forks and `imported` flag from the backup's `archive` and `clocks`.
+    /// Fills in this entry's revisions, clocks, store IDs, forks and `imported` flag from the backup's
+    /// `archive` and `clocks`.
     pub(super) fn describe(&mut self, archive: &raft::Archive, clocks: raft::Clocks) {
         (self.forks, self.clocks) = (archive.forks(), Some(clocks));
         (self.revision, self.oldest) = (archive.revision(), archive.oldest());
@@ -177,8 +187,8 @@ impl Backup {
         self.imported = archive.was_imported();
     }
 
-    /// If the backup is encrypted, conceals its IDs: keeps half of the cluster ID and short hashes of the store IDs, which is enough to
-    /// compare backups.
+    /// If the backup is encrypted, conceals its IDs: keeps half of the cluster ID and short hashes of the
+    /// store IDs, which is enough to compare backups.
     pub(super) fn concealed(mut self) -> Backup {
         if self.is_encrypted() {
             self.cluster_id &= u64::MAX << 32;
@@ -220,8 +230,8 @@ impl Backup {
         if self.is_encrypted() { names::validate_encrypted(files) } else { names::validate(files) }
     }
 
-    /// Finishes loading a catalogue entry from the file `name`: records that name if it is not the usual one, and converts the forks that
-    /// older releases list among the stores.
+    /// Finishes loading a catalogue entry from the file `name`: records that name if it is not the usual one,
+    /// and converts the forks that older releases list among the stores.
     pub(super) fn read_from(mut self, name: String) -> Backup {
         // `keelson backup` up to release 26ac069 takes a fork for a store, and conceals its revision.
         let is_concealed = self.is_encrypted();
@@ -255,7 +265,8 @@ impl Backup {
         format!("{}-{name}{}", self.time_in_names(), if self.is_encrypted() { AGE } else { "" })
     }
 
-    /// The name of an encrypted file that later backups may share. No two encryptions are equal, so each has its own name.
+    /// The name of an encrypted file that later backups may share. No two encryptions are equal, so each has
+    /// its own name.
     pub(super) fn shared_name(&self, content_id: &str) -> String {
         format!("{content_id}-{}{AGE}", self.time_in_names())
     }

@@ -1,9 +1,10 @@
 //! Fuzzes the backup catalogue, in a temporary directory that has the files of a small store.
 //!
-//! INPUT: a byte of flags, then a line `NAME JSON` for each entry `NAME.backup`, whose checksum is computed unless bit 0 of the flags
-//! is set. Bit 1 verifies the newest backup's files, bit 2 prunes.
+//! INPUT: a byte of flags, then a line `NAME JSON` for each entry `NAME.backup`, whose checksum is computed
+//! unless bit 0 of the flags is set. Bit 1 verifies the newest backup's files, bit 2 prunes.
 //!
-//! PROPERTIES: every entry is either listed or reported as unreadable. Pruning succeeds, and keeps the newest backup and its files.
+//! PROPERTIES: every entry is either listed or reported as unreadable. Pruning succeeds, and keeps the newest
+//! backup and its files.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};

@@ -29,7 +29,8 @@ impl Recipients {
     /// Parses `keys`, and `files` with one key on each line.
     ///
     /// # Errors
-    /// [`BackupError::Folder`] if a key is invalid, a file is unreadable or has none, or there are none or more than 100.
+    /// [`BackupError::Folder`] if a key is invalid, a file is unreadable or has none, or there are none or
+    /// more than 100.
     pub fn load(keys: &[String], files: &[PathBuf]) -> Result<Recipients> {
         let mut all = BTreeMap::new();
         for (number, key) in (1..).zip(keys) {

@@ -57,8 +57,8 @@ enum Location<'a> {
 }
 
 impl Location<'_> {
-    /// Parses a backup location. Anything that looks like a URL must be a valid `s3://` one: a mistyped URL never
-    /// becomes a local directory.
+    /// Parses a backup location. Anything that looks like a URL must be a valid `s3://` one: a mistyped URL
+    /// never becomes a local directory.
     fn parse(path: &Path) -> Result<Location<'_>> {
         let Some((scheme, rest)) = path.to_str().and_then(split_scheme) else {
             return match path.to_str().and_then(mistake).filter(|_| !path.exists()) {
@@ -103,7 +103,8 @@ pub fn holds_backups(path: &Path) -> bool {
     !is_data_directory(&names) && names.iter().any(|name| name.ends_with(ENDING) || is_ours(name))
 }
 
-/// If `path` looks like a mistake rather than the name of a new local directory, such as an unexpanded `~`, returns the reason.
+/// If `path` looks like a mistake rather than the name of a new local directory, such as an unexpanded `~`,
+/// returns the reason.
 fn mistake(path: &str) -> Option<&'static str> {
     let first = path.split('/').next()?;
     if first.starts_with([' ', '\t', '"', '\'']) {

@@ -1,7 +1,7 @@
 //! File names in a backup directory, and the validation of those that an endpoint or a catalogue supplies.
 //!
-//! [`check_name`] keeps a name inside the directory. The rules here also keep it from replacing the catalogue, the lock or an unrelated
-//! file there.
+//! [`check_name`] keeps a name inside the directory. The rules here also keep it from replacing the
+//! catalogue, the lock or an unrelated file there.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,8 @@ pub(super) const PART: &str = ".part";
 pub(super) const AGE: &str = ".age";
 /// Suffix of a [`receipt`] for a verified file.
 pub(super) const RECEIPT: &str = ".verified";
-/// Prefix of an encrypted backup's entry. It sorts after any timestamp, which keeps release 26b16b3 from pruning the entry as unreadable.
+/// Prefix of an encrypted backup's entry. It sorts after any timestamp, which keeps release 26b16b3 from
+/// pruning the entry as unreadable.
 pub(super) const ENCRYPTED: &str = "encrypted-";
 /// The time format in file names.
 pub(super) const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
@@ -78,8 +79,8 @@ pub(super) fn is_ours(name: &str) -> bool {
     is_content(whole) || is_own(whole) || content_id(whole).is_some() || parse_receipt(whole).is_some()
 }
 
-/// Whether a file that no backup lists may be removed. Stricter than [`is_ours`]: in a name of the form `TIME-NAME`, `NAME` must be a known
-/// store file.
+/// Whether a file that no backup lists may be removed. Stricter than [`is_ours`]: in a name of the form
+/// `TIME-NAME`, `NAME` must be a known store file.
 pub(super) fn is_removable(name: &str) -> bool {
     let Some(file) = own_suffix(name.strip_suffix(PART).unwrap_or(name)) else { return is_ours(name) };
     let file = file.strip_suffix(AGE).unwrap_or(file);
@@ -100,8 +101,8 @@ pub(super) fn content_id(name: &str) -> Option<&str> {
     (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) && is_time(time)).then_some(id)
 }
 
-/// The name of a receipt: an empty file whose name records the length and checksum of a shared encrypted file, until a catalogue entry
-/// lists that file.
+/// The name of a receipt: an empty file whose name records the length and checksum of a shared encrypted
+/// file, until a catalogue entry lists that file.
 pub(super) fn receipt(stored: &str, bytes: u64, crc: u32) -> String {
     format!("{stored}.{bytes}.{crc:08x}{RECEIPT}")
 }
@@ -125,7 +126,8 @@ pub(super) fn is_entry(name: &str) -> bool {
     name.strip_suffix(".new").unwrap_or(name).strip_suffix(ENDING).is_some_and(is_time)
 }
 
-/// Whether a name is that of a file which backups share: `CHECKSUM-NUMBER.tab` or `.run`, or `INCARNATION-NUMBER.seg`.
+/// Whether a name is that of a file which backups share: `CHECKSUM-NUMBER.tab` or `.run`, or
+/// `INCARNATION-NUMBER.seg`.
 fn is_content(name: &str) -> bool {
     let Some((id, rest)) = name.split_once('-') else { return false };
     let (id_like, number) = match rest.split_once('.') {
@@ -143,8 +145,8 @@ fn own_suffix(name: &str) -> Option<&str> {
     name.split_once('-').filter(|(time, _)| is_time(time)).map(|(_, suffix)| suffix)
 }
 
-/// Whether `name` is acceptable for a member's file. It is not checked against a list of known files, so that a newer
-/// member with another kind of file can still be backed up.
+/// Whether `name` is acceptable for a member's file. It is not checked against a list of known files, so that
+/// a newer member with another kind of file can still be backed up.
 fn is_member_name(name: &str) -> bool {
     name.len() <= MEMBER_NAME_BYTES_MAX
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))

@@ -28,7 +28,8 @@ impl DataDirs {
     /// Locks the data directories and replays their logs, for a backup to `destination`.
     ///
     /// # Errors
-    /// [`BackupError::Folder`] if one is in use, incomplete or corrupt, or contains `destination`; or if they do not belong together.
+    /// [`BackupError::Folder`] if one is in use, incomplete or corrupt, or contains `destination`; or if they
+    /// do not belong together.
     pub fn open(paths: &[PathBuf], destination: &Path) -> Result<DataDirs> {
         let (mut locks, mut disks) = (Vec::new(), Vec::new());
         for path in paths {
@@ -42,7 +43,8 @@ impl DataDirs {
         Ok(DataDirs { survivors, locks })
     }
 
-    /// Adds a backup of the data directories to `catalogue`. Also returns a report of what was recovered and what is missing.
+    /// Adds a backup of the data directories to `catalogue`. Also returns a report of what was recovered and
+    /// what is missing.
     ///
     /// # Errors
     /// [`BackupError`]; existing backups are kept.

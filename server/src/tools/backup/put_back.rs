@@ -51,8 +51,8 @@ pub async fn put_back(
     Ok(back)
 }
 
-/// Restores keys like [`put_back`], but `expired_keys` decides about keys whose lease no longer exists. Returns those keys separately,
-/// whether skipped or restored.
+/// Restores keys like [`put_back`], but `expired_keys` decides about keys whose lease no longer exists.
+/// Returns those keys separately, whether skipped or restored.
 ///
 /// # Errors
 /// As [`put_back`].
@@ -67,7 +67,8 @@ pub async fn put_back_with(
     put_back_from(client, &Catalogue::open_read_only(folder)?, prefix, how, expired_keys, each).await
 }
 
-/// Restores keys like [`put_back_with`], from an open catalogue, which may have [identities](Catalogue::with_identities).
+/// Restores keys like [`put_back_with`], from an open catalogue, which may have
+/// [identities](Catalogue::with_identities).
 ///
 /// # Errors
 /// As [`put_back`].

@@ -1,8 +1,8 @@
-//! Verifies members' checkpoints over the network, without copying them first. A backup can thus be validated before any of it is
-//! written, and only metadata and the files to verify are transferred.
+//! Verifies members' checkpoints over the network, without copying them first. A backup can thus be validated
+//! before any of it is written, and only metadata and the files to verify are transferred.
 //!
-//! The engine is synchronous, so it opens the checkpoints on a blocking thread. The calling task forwards each of its file reads
-//! to the member as a request.
+//! The engine is synchronous, so it opens the checkpoints on a blocking thread. The calling task forwards
+//! each of its file reads to the member as a request.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -18,8 +18,8 @@ use super::meter::Meter;
 use super::source::{Source, keep_alive};
 use super::storage::Files;
 
-/// Runs [`Checkpoints::verify`] on the members' files, reading at most `rate` bytes a second. The returned archive has its metadata, but
-/// cannot read keys. The outer error is a connection failure.
+/// Runs [`Checkpoints::verify`] on the members' files, reading at most `rate` bytes a second. The returned
+/// archive has its metadata, but cannot read keys. The outer error is a connection failure.
 pub(super) async fn verify(
     sources: &mut [Source],
     names: BTreeSet<String>,

@@ -50,7 +50,8 @@ pub fn restore(folder: &Path, at: At, settings: &Settings, told: &mut dyn FnMut(
     restore_from(&Catalogue::open_read_only(folder)?, at, None, settings, told)
 }
 
-/// Restores a backup like [`restore`], then raises the revision by `bump` and compacts to it, unless `bump` is 0.
+/// Restores a backup like [`restore`], then raises the revision by `bump` and compacts to it, unless `bump`
+/// is 0.
 ///
 /// # Errors
 /// As [`restore`].
@@ -64,8 +65,8 @@ pub fn restore_bumped(
     restore_from(&Catalogue::open_read_only(folder)?, at, Some(bump), settings, told)
 }
 
-/// Restores a backup like [`restore_bumped`], from an open catalogue, which may have [identities](Catalogue::with_identities). If `bump` is
-/// `None`, the default of [`restore`] applies.
+/// Restores a backup like [`restore_bumped`], from an open catalogue, which may have
+/// [identities](Catalogue::with_identities). If `bump` is `None`, the default of [`restore`] applies.
 ///
 /// # Errors
 /// As [`restore`].
@@ -79,7 +80,8 @@ pub fn restore_from(
     Ok(restore_member(catalogue, at, bump, settings, told)?.0)
 }
 
-/// Restores a backup like [`restore_from`], and also returns the value of `--at` that gives the other members of a cluster the same data.
+/// Restores a backup like [`restore_from`], and also returns the value of `--at` that gives the other members
+/// of a cluster the same data.
 ///
 /// # Errors
 /// As [`restore`].
@@ -92,7 +94,8 @@ pub fn restore_member(
 ) -> Result<(Restored, String)> {
     let scratch = scratch(&settings.data_dir);
     let (mut backup, mut archive, revision) = catalogue.find_moment(at, &scratch)?;
-    // Members form a cluster only from the same backup. So a time takes the one that its revision does, if that is as good.
+    // Members form a cluster only from the same backup. So a time takes the one that its revision does, if
+    // that is as good.
     let by_revision = catalogue.find_revision(revision);
     if let (At::Time(_), Some(other)) = (at, by_revision)
         && other != backup
@@ -140,8 +143,8 @@ pub fn restore_member(
     }
 }
 
-/// The directory that a remote backup is downloaded to: `TMPDIR` if it is set, or else on the data directory's file system, which is sized
-/// for the data.
+/// The directory that a remote backup is downloaded to: `TMPDIR` if it is set, or else on the data
+/// directory's file system, which is sized for the data.
 fn scratch(data_dir: &Path) -> PathBuf {
     let chosen = std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).map(PathBuf::from);
     chosen.unwrap_or_else(|| {
@@ -157,7 +160,8 @@ impl Catalogue {
         self
     }
 
-    /// Opens a backup that covers the restore point `at`, and resolves `at` to a revision. Remote files are downloaded to `scratch`.
+    /// Opens a backup that covers the restore point `at`, and resolves `at` to a revision. Remote files are
+    /// downloaded to `scratch`.
     pub(super) fn find_moment(&self, at: At, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
         let (backup, revision) = match at {
             At::Newest => self.newest().map(|newest| (newest, newest.revision))?,
@@ -185,8 +189,8 @@ impl Catalogue {
         })
     }
 
-    /// Selects the backup from which to restore `revision` of the current history: among the backups that contain it, the first that also
-    /// has a later revision, or else the last.
+    /// Selects the backup from which to restore `revision` of the current history: among the backups that
+    /// contain it, the first that also has a later revision, or else the last.
     fn find_revision(&self, revision: i64) -> Option<&Backup> {
         let (newest, mut all) = (self.newest_readable()?, self.standings());
         all.retain(|(backup, standing)| {
@@ -195,15 +199,16 @@ impl Catalogue {
                     || newest.forked_from(backup).is_some_and(|shared| revision <= shared))
         });
         let (last, _) = all.iter().max_by_key(|(_, standing)| !standing.is_stale)?;
-        // Only members that confirm a backup also record forks. After any other, the revision may have been issued again.
+        // Only members that confirm a backup also record forks. After any other, the revision may have been
+        // issued again.
         let confirmed =
             all.iter().rev().filter(|(_, standing)| !standing.is_stale).map(|(backup, _)| *backup);
         let confirmed = confirmed.take_while(|backup| backup.confirmed.is_some());
         confirmed.filter(|backup| backup.revision > revision).last().or(Some(last))
     }
 
-    /// The default revision bump: `OFFLINE_BUMP` for an offline backup, or for one that is restored in place of a stale
-    /// offline one; otherwise 0.
+    /// The default revision bump: `OFFLINE_BUMP` for an offline backup, or for one that is restored in place
+    /// of a stale offline one; otherwise 0.
     fn default_bump(&self, backup: &Backup) -> u64 {
         let replaces_offline =
             self.stale_last().is_some_and(|(last, newest)| last.offline.is_some() && newest == backup);

@@ -34,12 +34,14 @@ pub struct SaveOptions {
     pub rate: Option<u64>,
     /// The public keys to encrypt the backup to.
     pub recipients: Option<Recipients>,
-    /// Leaves out all remains of compacted data. Such a backup is staged in `TMPDIR`, shares no file, and has no times of changes.
+    /// Leaves out all remains of compacted data. Such a backup is staged in `TMPDIR`, shares no file, and has
+    /// no times of changes.
     pub is_clean: bool,
-    /// Adds the backup even if its cluster neither continues the location's data nor began with a restore or an import.
+    /// Adds the backup even if its cluster neither continues the location's data nor began with a restore or
+    /// an import.
     pub accepts_fresh_start: bool,
-    /// Makes room before the copy: [thins](Catalogue::thin) the location to this many backups, if the running cluster is known by then
-    /// to belong there. They stay deleted if the copy fails.
+    /// Makes room before the copy: [thins](Catalogue::thin) the location to this many backups, if the running
+    /// cluster is known by then to belong there. They stay deleted if the copy fails.
     pub thin_to: Option<NonZeroUsize>,
     /// Exempts the backups made since this time from `thin_to`: milliseconds since 1970.
     pub keep_since_ms: Option<u64>,
@@ -87,11 +89,11 @@ pub async fn save(
         .map_err(|reason| incomplete(&reason))
 }
 
-/// Backs up a cluster like [`save`], but supports several replica sets by copying from one member of each. The members are found among the
-/// endpoints of `options`, or else by their advertised client URLs.
+/// Backs up a cluster like [`save`], but supports several replica sets by copying from one member of each.
+/// The members are found among the endpoints of `options`, or else by their advertised client URLs.
 ///
-/// Also returns the highest revision that one of those members had beforehand; 0 for a single set. If the backup's revision is lower,
-/// another member was behind and could not catch up.
+/// Also returns the highest revision that one of those members had beforehand; 0 for a single set. If the
+/// backup's revision is lower, another member was behind and could not catch up.
 ///
 /// # Errors
 /// [`BackupError`]; existing backups are kept.
@@ -141,8 +143,8 @@ pub async fn save_cluster_with(
     }
 }
 
-/// Opens the checkpoints for one backup. Also returns the highest revision that the chosen members reported just before; 0 for a single
-/// replica set.
+/// Opens the checkpoints for one backup. Also returns the highest revision that the chosen members reported
+/// just before; 0 for a single replica set.
 async fn open_sources(client: &Client, options: &ClientOptions) -> Result<(Vec<Source>, i64)> {
     match Source::open(client, None).await {
         Ok(source) => Ok((vec![source], 0)),
@@ -153,7 +155,8 @@ async fn open_sources(client: &Client, options: &ClientOptions) -> Result<(Vec<S
     }
 }
 
-/// Copies checkpoints, and adds them as one backup. The inner error says why they do not form one complete store.
+/// Copies checkpoints, and adds them as one backup. The inner error says why they do not form one complete
+/// store.
 async fn store(
     mut sources: Vec<Source>,
     made_ms: u64,
@@ -188,8 +191,9 @@ async fn store(
     Ok(Ok(Saved { backup, copied_bytes }))
 }
 
-/// Frees space in the location before the copy. Before it deletes backups or starts a full plain copy, it checks from the members' metadata
-/// that the backup belongs there. The copy's own check comes too late: after the deletion and, for a plain backup, after the transfer.
+/// Frees space in the location before the copy. Before it deletes backups or starts a full plain copy, it
+/// checks from the members' metadata that the backup belongs there. The copy's own check comes too late:
+/// after the deletion and, for a plain backup, after the transfer.
 async fn prepare(
     sources: &mut [Source],
     listed: &Lists,
@@ -216,8 +220,8 @@ async fn prepare(
     catalogue.tidy()
 }
 
-/// Creates the entry for the next backup of `catalogue`, still without files. Fails if the location has backups of another cluster, or
-/// would mix plain and encrypted backups.
+/// Creates the entry for the next backup of `catalogue`, still without files. Fails if the location has
+/// backups of another cluster, or would mix plain and encrypted backups.
 pub(super) fn next_backup(
     catalogue: &Catalogue,
     cluster_id: u64,

@@ -16,14 +16,16 @@ use crate::api::checkpoints::{NeededSets, SETS};
 use crate::client::{Client, ClientError, ClientOptions, STATUS_TIMEOUT};
 use crate::protocol::pb::etcdserverpb::{ResponseHeader, StatusRequest};
 
-/// Extracts the replica sets that a backup must cover from `error`, if a member refused the checkpoint because it has only one set's keys.
+/// Extracts the replica sets that a backup must cover from `error`, if a member refused the checkpoint
+/// because it has only one set's keys.
 pub(super) fn needed(error: &BackupError) -> Option<NeededSets> {
     let BackupError::Store(ClientError::Refused(status)) = error else { return None };
     let sets: NeededSets = serde_json::from_slice(status.metadata().get(SETS)?.as_bytes()).ok()?;
     (!sets.is_empty()).then_some(sets)
 }
 
-/// Opens a checkpoint on one member of each replica set. Also returns the highest revision that those members reported just before.
+/// Opens a checkpoint on one member of each replica set. Also returns the highest revision that those members
+/// reported just before.
 pub(super) async fn open(
     client: &Client,
     options: &ClientOptions,

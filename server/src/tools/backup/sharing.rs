@@ -34,7 +34,8 @@ pub(super) struct Named {
 /// One list of files for each member that the backup copies from.
 pub(super) type Lists = Vec<Vec<Named>>;
 
-/// Validates the file list of `source`, and assigns each file the stored name that it would have in an unencrypted backup.
+/// Validates the file list of `source`, and assigns each file the stored name that it would have in an
+/// unencrypted backup.
 pub(super) fn with_stored_names(source: &Source, backup: &Backup) -> Result<Vec<Named>> {
     let name = |remote: &pb::CheckpointFile| {
         let name = prefix(source.set) + &remote.name;
@@ -89,8 +90,8 @@ pub(super) async fn share_plain(
     Ok(without_shared(lists, backup))
 }
 
-/// Adds to `backup` the files that the location already has encrypted to the same recipients, and returns the others. Unlike
-/// [`share_plain`], it cannot read an unverified copy, and so does not share it.
+/// Adds to `backup` the files that the location already has encrypted to the same recipients, and returns the
+/// others. Unlike [`share_plain`], it cannot read an unverified copy, and so does not share it.
 pub(super) async fn share_encrypted(
     mut lists: Lists,
     sources: &mut [Source],
@@ -100,7 +101,8 @@ pub(super) async fn share_encrypted(
 ) -> Result<Lists> {
     let mut shareable: BTreeMap<_, _> = catalogue.shareable()?;
     for (number, files) in lists.iter_mut().enumerate() {
-        // A member records its store just after its first start. Until then there is no salt, and so no sharing.
+        // A member records its store just after its first start. Until then there is no salt, and so no
+        // sharing.
         let store = backup.stores.get(&sources[number].member_id).copied();
         for file in files {
             let pb::CheckpointFile { content, bytes, .. } = &file.remote;

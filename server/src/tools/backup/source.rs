@@ -40,7 +40,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Requests a checkpoint. The member rejects that unless it has the keys of `set`, or all keys if `set` is `None`.
+    /// Requests a checkpoint. The member rejects that unless it has the keys of `set`, or all keys if `set`
+    /// is `None`.
     pub(super) async fn open(client: &Client, set: Option<SetId>) -> Result<Source> {
         let (asks, asked) = mpsc::unbounded_channel();
         let first = pb::CheckpointRequest::default();

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use engine::disk::File;
 use parking_lot::Mutex;
 
-/// One temporary file that holds local copies of many backup files. It is created on first use, and lives as long as any copy.
+/// One temporary file that holds local copies of many backup files. It is created on first use, and lives as
+/// long as any copy.
 #[derive(Debug)]
 pub(super) struct Spool {
     pub(super) directory: PathBuf,

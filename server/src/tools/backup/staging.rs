@@ -1,7 +1,8 @@
 //! Creates temporary files in `TMPDIR`, for backup data that must be processed before it is written to the
 //! destination.
 //!
-//! INVARIANT: the files have mode 0600 and no name in the file system, so they go with the process, however it ends.
+//! INVARIANT: the files have mode 0600 and no name in the file system, so they go with the process, however
+//! it ends.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};

@@ -1,6 +1,7 @@
 //! Defines the interface to backup storage, which is a local directory or a prefix of an S3 bucket.
 //!
-//! The catalogue sees a flat set of named files through [`Storage`]. A file appears under its name only when it is complete.
+//! The catalogue sees a flat set of named files through [`Storage`]. A file appears under its name only when
+//! it is complete.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use super::entry::Backup;
 use super::names::PART;
 use super::spool::Spool;
 
-/// The error kind for a storage service that failed or rejected the request. It does not mean that a file is missing or corrupt.
+/// The error kind for a storage service that failed or rejected the request. It does not mean that a file is
+/// missing or corrupt.
 pub(super) const UNAVAILABLE: io::ErrorKind = io::ErrorKind::NetworkDown;
 
 /// A catalogue entry as it was read: `None` if it has just been removed, `InvalidData` if it is corrupt.

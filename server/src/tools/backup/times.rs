@@ -19,7 +19,8 @@ use super::{BackupError, Result};
 const STEP_MS: u64 = 1000;
 /// Maximum skew at which the leader's clock counts as agreeing with the backup host's.
 const SKEW_MS: u64 = 60_000;
-/// The allowance for time without a leader, during which lease time does not advance. It applies in addition to a clock step.
+/// The allowance for time without a leader, during which lease time does not advance. It applies in addition
+/// to a clock step.
 const DOWNTIME_MS: u64 = 600_000;
 
 /// The time between a backup and its predecessor.
@@ -127,7 +128,8 @@ impl Catalogue {
         Ok((archive, at.map_err(|error| BackupError::NotThere(error.to_string()))?))
     }
 
-    /// Whether it is certain that nothing was written between a backup's last change and the time it was taken.
+    /// Whether it is certain that nothing was written between a backup's last change and the time it was
+    /// taken.
     fn covers_until_made(&self, backup: &Backup) -> bool {
         self.newest_readable() == Some(backup)
             && !backup.lacked_quorum()
@@ -148,7 +150,8 @@ impl Catalogue {
 }
 
 impl Interval<'_> {
-    /// Whether `time_ms` may lie in this interval, by the backup host's clock or by a leader's clock that agrees with it.
+    /// Whether `time_ms` may lie in this interval, by the backup host's clock or by a leader's clock that
+    /// agrees with it.
     fn is_near(&self, time_ms: u64) -> bool {
         let Some(earlier) = self.earlier else { return false };
         let (start, end) = (readings(earlier), readings(self.backup));
@@ -177,14 +180,16 @@ impl Interval<'_> {
         }
     }
 
-    /// Whether this backup has a predecessor, and the clock readings in their catalogue entries show no sign of a wrong clock.
+    /// Whether this backup has a predecessor, and the clock readings in their catalogue entries show no sign
+    /// of a wrong clock.
     fn is_trusted(&self) -> bool {
         let Backup { made_ms, clocks, .. } = *self.backup;
         self.earlier.is_some()
             && clocks.is_none_or(|clocks| self.is_steady() && clocks.wall_ms.abs_diff(made_ms) <= SKEW_MS)
     }
 
-    /// Whether the backup host's clock, the leader's clock and lease time have advanced equally in this interval.
+    /// Whether the backup host's clock, the leader's clock and lease time have advanced equally in this
+    /// interval.
     fn is_steady(&self) -> bool {
         self.earlier.zip(self.lease_ms()).is_some_and(|(earlier, elapsed_ms)| {
             [(earlier.made_ms, self.backup.made_ms), (leader_ms(earlier), leader_ms(self.backup))]
@@ -197,8 +202,8 @@ impl Interval<'_> {
         self.backup.clocks?.lease_ms.checked_sub(self.earlier?.clocks?.lease_ms)
     }
 
-    /// Whether both backups have the same history or one forked from the other, so that the same revision at the same
-    /// time is the same data.
+    /// Whether both backups have the same history or one forked from the other, so that the same revision at
+    /// the same time is the same data.
     fn is_related_to(&self, other: &Interval<'_>) -> bool {
         self.standing.history == other.standing.history
             || self.backup.forked_from(other.backup).or(other.backup.forked_from(self.backup)).is_some()
@@ -210,8 +215,9 @@ fn leader_ms(backup: &Backup) -> u64 {
     backup.clocks.map_or(backup.changed_ms, |clocks| clocks.wall_ms)
 }
 
-/// The backup host's and the leader's clock readings at a backup, lower one first. The leader's is limited to `SKEW_MS` from the host's,
-/// but has no lower limit unless a quorum confirmed the backup: the last change may be long ago.
+/// The backup host's and the leader's clock readings at a backup, lower one first. The leader's is limited to
+/// `SKEW_MS` from the host's, but has no lower limit unless a quorum confirmed the backup: the last change
+/// may be long ago.
 fn readings(backup: &Backup) -> (u64, u64) {
     let (host_ms, leader_ms) = (backup.made_ms, leader_ms(backup));
     let lowest_ms = if backup.confirmed == Some(true) { host_ms.saturating_sub(SKEW_MS) } else { 0 };

@@ -10,12 +10,12 @@
 //!    restore.
 //! 2. `history` finds deletions and the times of revisions in a running cluster. `source` resolves a restore
 //!    point, such as a time, to a revision.
-//! 3. `changes` buffers the planned writes, `comparison` decides on them according to `options`, and `order` sorts
-//!    them.
-//! 4. `checks` rejects Kubernetes namespaces that cannot be restored. With `outside`, it finds losses that the
-//!    restore cannot undo. `encryption` finds retired encryption keys.
-//! 5. `write` sends the transactions and handles leases. `controllers` restarts kube-controller-manager around them,
-//!    and `verify` checks the result. `plan` runs the two phases.
+//! 3. `changes` buffers the planned writes, `comparison` decides on them according to `options`, and `order`
+//!    sorts them.
+//! 4. `checks` rejects Kubernetes namespaces that cannot be restored. With `outside`, it finds losses that
+//!    the restore cannot undo. `encryption` finds retired encryption keys.
+//! 5. `write` sends the transactions and handles leases. `controllers` restarts kube-controller-manager
+//!    around them, and `verify` checks the result. `plan` runs the two phases.
 
 mod changes;
 mod checks;

@@ -1,7 +1,7 @@
 //! The queue of watch responses between a follower's thread and its consumer.
 //!
-//! It holds a fixed number of bytes in memory. When those are used, responses go to unnamed files if it has a directory for
-//! them; otherwise the sender waits. A file is freed once its last response has been received.
+//! It holds a fixed number of bytes in memory. When those are used, responses go to unnamed files if it has a
+//! directory for them; otherwise the sender waits. A file is freed once its last response has been received.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

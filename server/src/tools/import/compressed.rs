@@ -1,8 +1,9 @@
-//! Decompresses etcd snapshots for an import: gzip files, and single-file zip archives as k3s and RKE2 write them.
+//! Decompresses etcd snapshots for an import: gzip files, and single-file zip archives as k3s and RKE2 write
+//! them.
 //!
-//! The format is recognized by content. A database needs random access, so it is unpacked first, into a file without a name in the new
-//! data directory. Sizes that the archive declares are not trusted: unpacking stops at a limit, and after the first chunk if that is not
-//! the start of a database.
+//! The format is recognized by content. A database needs random access, so it is unpacked first, into a file
+//! without a name in the new data directory. Sizes that the archive declares are not trusted: unpacking stops
+//! at a limit, and after the first chunk if that is not the start of a database.
 
 use std::io::{self, IoSlice, Read};
 use std::sync::Arc;
@@ -49,7 +50,8 @@ impl Format {
     /// Unpacks `file` into a file on `disk` that disappears when it is dropped.
     ///
     /// # Errors
-    /// The reason: a corrupt archive, one without exactly one file, content that is no database or too large, a failed write.
+    /// The reason: a corrupt archive, one without exactly one file, content that is no database or too large,
+    /// a failed write.
     pub(super) fn unpack(self, file: Arc<dyn File>, disk: &dyn Disk) -> Result<Arc<dyn File>, String> {
         let unpack = || {
             // The other half is for the store.

@@ -102,7 +102,8 @@ impl Database {
         self.number("consistent_index")?.ok_or(ReadError::Foreign("consistent_index is missing"))
     }
 
-    /// The member's raft position; `None` if the database does not record its term and voters, as before etcd 3.5.
+    /// The member's raft position; `None` if the database does not record its term and voters, as before etcd
+    /// 3.5.
     pub(super) fn position(&self) -> Result<Option<Position>> {
         let (Some(term), Some(members)) = (self.number("term")?, self.fact("confState")?) else {
             return Ok(None);
@@ -127,7 +128,8 @@ impl Database {
         Ok(self.stored_members()?.into_iter().map(Member::from).collect())
     }
 
-    /// Whether etcd has ever run as member `member_id`, judged by its client URLs. A member that etcdutl has just restored has none.
+    /// Whether etcd has ever run as member `member_id`, judged by its client URLs. A member that etcdutl has
+    /// just restored has none.
     pub(super) fn has_run(&self, member_id: u64) -> Result<bool> {
         Ok(self
             .stored_members()?
@@ -157,7 +159,8 @@ impl Database {
         Ok(alarms)
     }
 
-    /// The compaction revision, including a compaction that was scheduled but not finished; 0 if there was none.
+    /// The compaction revision, including a compaction that was scheduled but not finished; 0 if there was
+    /// none.
     pub(super) fn compacted(&self) -> Result<i64> {
         let mut newest = 0;
         let Some(mut facts) = self.0.bucket("meta")? else { return Ok(0) };
@@ -219,8 +222,9 @@ fn text(name: Vec<u8>) -> Result<String> {
     String::from_utf8(name).map_err(|_| ReadError::Foreign("a name is not valid UTF-8"))
 }
 
-/// The revision of the item if it is the marker that `etcdutl snapshot restore --bump-revision` writes: an empty value, at a revision that
-/// is compacted. etcd loads it as a key with an empty name, which no client can read or delete.
+/// The revision of the item if it is the marker that `etcdutl snapshot restore --bump-revision` writes: an
+/// empty value, at a revision that is compacted. etcd loads it as a key with an empty name, which no client
+/// can read or delete.
 pub(super) fn bump_marker(key: &[u8], value: &[u8], compacted: i64) -> Option<Revision> {
     let (revision, deleted) = revision(key)?;
     (value.is_empty() && !deleted && revision.sub == 0 && revision.main <= compacted).then_some(revision)
@@ -236,7 +240,8 @@ pub(super) fn change(key: &[u8], value: Vec<u8>) -> std::result::Result<Imported
     Ok(ImportedChange { revision, pair, deleted })
 }
 
-/// Decodes a key of etcd's `key` bucket into its revision, and whether it is a tombstone. `None` if it is malformed.
+/// Decodes a key of etcd's `key` bucket into its revision, and whether it is a tombstone. `None` if it is
+/// malformed.
 fn revision(key: &[u8]) -> Option<(Revision, bool)> {
     let deleted = match key.len() {
         17 => false,

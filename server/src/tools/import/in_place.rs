@@ -1,13 +1,16 @@
-//! Implements `--import-etcd-data`, with which a server that is started on etcd's data directory imports the data in place.
+//! Implements `--import-etcd-data`, with which a server that is started on etcd's data directory imports the
+//! data in place.
 //!
-//! The store goes into the subdirectory [`IMPORTED_STORE`], beside etcd's `member`, and is an ordinary data directory. Once it is complete
-//! every start uses it, with or without the flag and whether or not `member` is still there.
+//! The store goes into the subdirectory [`IMPORTED_STORE`], beside etcd's `member`, and is an ordinary data
+//! directory. Once it is complete every start uses it, with or without the flag and whether or not `member`
+//! is still there.
 //!
 //! INVARIANTS
 //! * etcd's files are only read.
-//! * A complete store is never replaced. An incomplete one has never served, and the next start with the flag imports again.
-//! * If etcd's database changes after the import, because etcd ran again or a snapshot was restored, the start is rejected: only the
-//!   operator knows which data is wanted.
+//! * A complete store is never replaced. An incomplete one has never served, and the next start with the flag
+//!   imports again.
+//! * If etcd's database changes after the import, because etcd ran again or a snapshot was restored, the
+//!   start is rejected: only the operator knows which data is wanted.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -42,7 +45,8 @@ pub(crate) struct Location {
 /// Finds the store of `data_dir`; changes nothing. `may_import` is `--import-etcd-data`.
 ///
 /// # Errors
-/// [`ServeError::Config`] if etcd's database has changed since it was imported; [`ServeError::DataDir`] if that cannot be checked.
+/// [`ServeError::Config`] if etcd's database has changed since it was imported; [`ServeError::DataDir`] if
+/// that cannot be checked.
 pub(crate) fn locate(data_dir: &Path, may_import: bool) -> Result<Location, ServeError> {
     let path = super::store_dir(data_dir);
     if path != data_dir {
@@ -57,7 +61,8 @@ pub(crate) fn locate(data_dir: &Path, may_import: bool) -> Result<Location, Serv
 pub(crate) struct EtcdMember {
     /// The member's identity as of the end of its etcd log, in the form of a founder's origin.
     pub(crate) origin: Origin,
-    /// The set of raft voters at the etcd log's commit index, followed by the set after each later membership change.
+    /// The set of raft voters at the etcd log's commit index, followed by the set after each later membership
+    /// change.
     pub(crate) voter_sets: Vec<BTreeSet<u64>>,
     pub(crate) last: EntryId,
     /// The last entry that it knows to be committed.
@@ -119,7 +124,8 @@ impl EtcdMember {
     /// As [`new_data_dir`].
     pub(crate) fn create_store_dir(&self, settings: &Settings) -> Result<Arc<DirDisk>, ServeError> {
         let disk = Arc::new(new_data_dir(&settings.data_dir)?);
-        // Were the subdirectory's name lost in a power cut, the next start would import again and drop acknowledged writes.
+        // Were the subdirectory's name lost in a power cut, the next start would import again and drop
+        // acknowledged writes.
         let parent = DirDisk::open_unlocked(&self.data_dir).map_err(ServeError::Open)?;
         parent.sync_dir().map_err(|error| failed(&self.data_dir, &error))?;
         Ok(disk)
@@ -158,7 +164,8 @@ impl EtcdMember {
     }
 }
 
-/// The last entry of the etcd log from which the store on `disk` was imported, if the members chose that log by a vote.
+/// The last entry of the etcd log from which the store on `disk` was imported, if the members chose that log
+/// by a vote.
 ///
 /// # Errors
 /// [`ServeError::Store`] if the record cannot be read.

@@ -220,8 +220,8 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
     }
 }
 
-/// Decodes the password hash in a logged request. Fails if there is only a plaintext password: up to 3.4, etcd hashed it when it applied
-/// the request.
+/// Decodes the password hash in a logged request. Fails if there is only a plaintext password: up to 3.4,
+/// etcd hashed it when it applied the request.
 fn hash(password: &str, hashed: &str) -> Result<Bytes, &'static str> {
     if !password.is_empty() && hashed.is_empty() {
         return Err("a password that is not hashed");

@@ -10,7 +10,8 @@ use crate::tools::wal::ConfChangeKind;
 /// etcd's members, as its log changes them.
 pub(super) struct Membership {
     pub(super) members: Vec<Member>,
-    /// The voters at the commit index, then after each later change. Any of these sets may have been in force when etcd stopped.
+    /// The voters at the commit index, then after each later change. Any of these sets may have been in force
+    /// when etcd stopped.
     pub(super) voter_sets: Vec<BTreeSet<u64>>,
 }
 
@@ -26,7 +27,8 @@ struct Context {
 }
 
 impl Membership {
-    /// Builds the membership from the database's member records. A learner that is among raft's `voters` counts as promoted.
+    /// Builds the membership from the database's member records. A learner that is among raft's `voters`
+    /// counts as promoted.
     pub(super) fn new(mut members: Vec<Member>, voters: &BTreeSet<u64>) -> Membership {
         for member in &mut members {
             member.is_learner &= !voters.contains(&member.id);
@@ -34,7 +36,8 @@ impl Membership {
         Membership { voter_sets: vec![voters_of(&members)], members }
     }
 
-    /// Applies the next change. etcd validates a change only when it applies it, so the log also has those that it rejects.
+    /// Applies the next change. etcd validates a change only when it applies it, so the log also has those
+    /// that it rejects.
     ///
     /// # Errors
     /// If `context` is malformed.

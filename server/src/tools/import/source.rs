@@ -20,7 +20,8 @@ const SUM_BYTES: u64 = 32;
 const BLOCK_BYTES: u64 = 512;
 /// Bytes read at once for the checksum.
 const READ_BYTES: u64 = 1024 * 1024;
-/// Maximum number of founding members that `founders` looks for in the WAL. The limit keeps a long WAL from being read twice.
+/// Maximum number of founding members that `founders` looks for in the WAL. The limit keeps a long WAL from
+/// being read twice.
 const FOUNDERS_MAX: u64 = 64;
 
 /// The source of an import, validated as far as possible without reading all keys.
@@ -28,14 +29,16 @@ pub(super) struct Source {
     pub(super) database: Database,
     /// The WAL entries that the database has not applied, if the source is a member's directory.
     pub(super) tail: Option<Tail>,
-    /// The members of a directory that was just restored or created; those in its database may be another cluster's.
+    /// The members of a directory that was just restored or created; those in its database may be another
+    /// cluster's.
     pub(super) founders: Option<Vec<Member>>,
     /// Keeps etcd from starting on the directory while it is read.
     _lock: Option<StdFile>,
 }
 
 impl Source {
-    /// Opens a snapshot that is not compressed. With `skips_hash_check` it need not have a checksum, and one that it has is ignored.
+    /// Opens a snapshot that is not compressed. With `skips_hash_check` it need not have a checksum, and one
+    /// that it has is ignored.
     ///
     /// # Errors
     /// The reason, with what to do about it.
@@ -114,7 +117,8 @@ fn folder(
     Ok(Source { database, tail: Some(tail), founders, _lock: Some(lock) })
 }
 
-/// Returns the founding members from the WAL's first entries, if the database has applied exactly those entries, as after a restore.
+/// Returns the founding members from the WAL's first entries, if the database has applied exactly those
+/// entries, as after a restore.
 ///
 /// Such a database's own records are unreliable. etcdctl 3.4 leaves the old cluster's term, voters and
 /// members in it, and etcdutl adds no voters to a snapshot of 3.4. Whatever makes the WAL unreadable here is

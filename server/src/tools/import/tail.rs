@@ -58,7 +58,8 @@ pub(super) enum Extent {
     All,
 }
 
-/// The term and index of an entry in etcd's log. Of two logs, the one whose last entry compares greater is more up to date.
+/// The term and index of an entry in etcd's log. Of two logs, the one whose last entry compares greater is
+/// more up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct EntryId {
     pub(crate) term: u64,

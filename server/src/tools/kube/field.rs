@@ -69,8 +69,8 @@ impl Field {
     }
 }
 
-/// Returns the payload of each occurrence of protobuf field `wanted`, except empty ones, which Kubernetes writes for unset strings. `None`
-/// if the message is malformed.
+/// Returns the payload of each occurrence of protobuf field `wanted`, except empty ones, which Kubernetes
+/// writes for unset strings. `None` if the message is malformed.
 fn occurrences(mut message: Bytes, wanted: u32) -> Option<Vec<Bytes>> {
     let mut found = Vec::new();
     while message.has_remaining() {

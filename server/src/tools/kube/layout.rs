@@ -1,7 +1,8 @@
 //! Builds and parses the keys of Kubernetes objects: `PREFIX/RESOURCE/[NAMESPACE/]NAME`.
 //!
-//! `RESOURCE` is one segment, except for `services/specs`, `services/endpoints` and the `GROUP/PLURAL` of custom resources. A group always
-//! has a dot, and a built-in resource never does. Names have no slash, so `RESOURCE/NAMESPACE/` matches no cluster-scoped object.
+//! `RESOURCE` is one segment, except for `services/specs`, `services/endpoints` and the `GROUP/PLURAL` of
+//! custom resources. A group always has a dot, and a built-in resource never does. Names have no slash, so
+//! `RESOURCE/NAMESPACE/` matches no cluster-scoped object.
 
 use bytes::Bytes;
 

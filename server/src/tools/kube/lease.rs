@@ -9,7 +9,8 @@ use super::object::PROTOBUF;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
-    /// The holder's identity; empty if the lease is free. A Kubernetes component has a new identity in each process.
+    /// The holder's identity; empty if the lease is free. A Kubernetes component has a new identity in each
+    /// process.
     pub(crate) holder: String,
     /// How long candidates wait after the last renewal that they saw.
     pub(crate) duration_seconds: i32,

@@ -1,7 +1,7 @@
 //! Decodes the fields of stored Kubernetes objects that a restore needs.
 //!
-//! Built-in resources are `k8s\0` and a `runtime.Unknown` in protobuf; custom resources are JSON. Tags are those of Kubernetes'
-//! `generated.proto` files.
+//! Built-in resources are `k8s\0` and a `runtime.Unknown` in protobuf; custom resources are JSON. Tags are
+//! those of Kubernetes' `generated.proto` files.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -104,7 +104,8 @@ pub(crate) struct ServiceSpec {
 }
 
 impl ServiceSpec {
-    /// The cluster IPs and node ports that are allocated exclusively to this Service, as text. May contain duplicates.
+    /// The cluster IPs and node ports that are allocated exclusively to this Service, as text. May contain
+    /// duplicates.
     pub(crate) fn allocations(&self) -> impl Iterator<Item = String> {
         let ips = self.cluster_ips.iter().chain([&self.cluster_ip]);
         let ports = self.ports.iter().map(|port| port.node_port).chain([self.health_check_node_port]);
@@ -137,14 +138,16 @@ struct WithMetadata {
     metadata: Bytes,
 }
 
-/// An object's encoded `spec`. It is decoded separately from the metadata, because field 2 is a number in some resources.
+/// An object's encoded `spec`. It is decoded separately from the metadata, because field 2 is a number in
+/// some resources.
 #[derive(Message)]
 struct WithSpec {
     #[prost(bytes = "bytes", tag = "2")]
     spec: Bytes,
 }
 
-/// Decodes a top-level field of a Kubernetes object. `name` is its name in JSON; `pick` extracts it from the protobuf message.
+/// Decodes a top-level field of a Kubernetes object. `name` is its name in JSON; `pick` extracts it from the
+/// protobuf message.
 fn section<Outer: Message + Default, T: Message + Default + DeserializeOwned>(
     value: &Bytes,
     name: &str,

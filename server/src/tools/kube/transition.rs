@@ -1,7 +1,8 @@
-//! Recognizes the changes to an object that kube-apiserver never makes, or that controllers take to be impossible.
+//! Recognizes the changes to an object that kube-apiserver never makes, or that controllers take to be
+//! impossible.
 //!
-//! Immutable fields need no rule, because they are equal in all versions of one UID. The rules are about fields that
-//! move one way, and about those that record something outside the object, such as an allocation.
+//! Immutable fields need no rule, because they are equal in all versions of one UID. The rules are about
+//! fields that move one way, and about those that record something outside the object, such as an allocation.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ const NODE: &Path = &[SPEC, (10, "nodeName")];
 const PHASE: &Path = &[STATUS, (1, "phase")];
 const ALLOCATION: &Path = &[STATUS, (1, "allocation")];
 
-/// Fields that must not revert to an earlier value, each as the object type, the field's path, and its name in messages.
+/// Fields that must not revert to an earlier value, each as the object type, the field's path, and its name
+/// in messages.
 const ONE_WAY: &[(&str, &Path, &str)] = &[
     ("/Pod", NODE, "node"),
     ("/Pod", PHASE, "phase"),
@@ -52,8 +54,8 @@ const ONE_WAY: &[(&str, &Path, &str)] = &[
     ("snapshot.storage.k8s.io/VolumeSnapshotContent", &[STATUS], "status"),
 ];
 
-/// Returns the reason why it is unsafe to replace the `live` value of a Kubernetes object with the `restored` one, if it is. An argument of
-/// `None` stands for a missing key.
+/// Returns the reason why it is unsafe to replace the `live` value of a Kubernetes object with the `restored`
+/// one, if it is. An argument of `None` stands for a missing key.
 pub(crate) fn unsafe_change(live: Option<&Bytes>, restored: Option<&Bytes>) -> Option<String> {
     let is_terminating = |value: &Bytes| Object::parse(value).is_some_and(|it| it.is_terminating());
     let Some(live) = live else {

@@ -28,8 +28,8 @@ pub(super) async fn check(source: &Failover, copied: &Accounts) -> Result<()> {
     if is_same.await? { Ok(()) } else { Err(MigrateError::Users) }
 }
 
-/// Whether the source's users and roles match `copied`. Used for etcd 3.4, which does not report its auth revision. Its
-/// API does not reveal a changed password.
+/// Whether the source's users and roles match `copied`. Used for etcd 3.4, which does not report its auth
+/// revision. Its API does not reveal a changed password.
 async fn has_same_accounts(client: &Client, copied: &Accounts) -> std::result::Result<bool, ClientError> {
     let mut auth = client.auth();
     // No user has an empty name, so only the error differs.

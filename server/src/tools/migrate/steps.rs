@@ -149,8 +149,9 @@ impl<'a> Migration<'a> {
         }
     }
 
-    /// Imports changes until the source's leases can be read without its revision changing. Returns that revision and those leases, so that
-    /// every key's lease is included. Unexpired leases get their full TTL, as after a leader change in etcd.
+    /// Imports changes until the source's leases can be read without its revision changing. Returns that
+    /// revision and those leases, so that every key's lease is included. Unexpired leases get their full TTL,
+    /// as after a leader change in etcd.
     async fn last_changes(
         &mut self,
         import: &mut Import,

@@ -9,8 +9,9 @@ use crate::api::Hasher;
 use crate::client::{ClientError, Failover};
 use crate::protocol::pb::etcdserverpb::{HashKvRequest, HashKvResponse};
 
-/// Compacts `store`, which ends at `revision`, to the source's compaction revision, and checks that both have the same hash. Returns the
-/// hash, or `None` if the source can no longer hash `revision`: the caller must then catch up and retry.
+/// Compacts `store`, which ends at `revision`, to the source's compaction revision, and checks that both have
+/// the same hash. Returns the hash, or `None` if the source can no longer hash `revision`: the caller must
+/// then catch up and retry.
 ///
 /// # Errors
 /// [`MigrateError::Differs`].
@@ -63,7 +64,8 @@ struct Hash {
     compacted: i64,
 }
 
-/// The hash that the source must report. etcd counts the marker of a revision bump as a live key, so it is added at its revision.
+/// The hash that the source must report. etcd counts the marker of a revision bump as a live key, so it is
+/// added at its revision.
 fn hash(store: &mut ImportTail, bump_marker: Option<Revision>) -> Result<Hash> {
     let mut marker = bump_marker.map(|revision| PastChange {
         revision,
@@ -100,7 +102,8 @@ mod tests {
 
     use super::*;
 
-    /// Recorded from etcd 3.7.3, restored with `--bump-revision 100 --mark-compacted` from a snapshot at revision 2.
+    /// Recorded from etcd 3.7.3, restored with `--bump-revision 100 --mark-compacted` from a snapshot at
+    /// revision 2.
     #[test]
     fn the_hash_of_a_bumped_store_is_etcds() {
         let at = |main| Revision { main, sub: 0 };

@@ -1,5 +1,5 @@
-//! Checks what equal histories do not show: that source and target are two clusters, that no other client writes to the target,
-//! and that the source's writers have stopped.
+//! Checks what equal histories do not show: that source and target are two clusters, that no other client
+//! writes to the target, and that the source's writers have stopped.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -22,8 +22,8 @@ const IN_FLIGHT_FOR: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_secs(1);
 const PROBE_TTL_SECONDS: i64 = 60;
 
-/// Fails if source and target are the same cluster. Clusters with the same flags have the same ID, so this grants a lease on the target and
-/// looks for it on the source. A lease without keys consumes no revision.
+/// Fails if source and target are the same cluster. Clusters with the same flags have the same ID, so this
+/// grants a lease on the target and looks for it on the source. A lease without keys consumes no revision.
 pub(super) async fn reject_same_cluster(source: &Failover, target: &Failover, leases: &Leases) -> Result<()> {
     if cluster_id(source).await.map_err(source_error)? != cluster_id(target).await.map_err(target_error)? {
         return Ok(());
@@ -39,8 +39,9 @@ pub(super) async fn reject_same_cluster(source: &Failover, target: &Failover, le
     Ok(())
 }
 
-/// Polls the target, and fails once it has a revision that no mirror has sent. The check does not use the source, so even if the source is
-/// gone, the mirror stops renewing the leases of a target that clients now write to.
+/// Polls the target, and fails once it has a revision that no mirror has sent. The check does not use the
+/// source, so even if the source is gone, the mirror stops renewing the leases of a target that clients now
+/// write to.
 pub(super) async fn reject_other_writers(
     target: Failover,
     confirmed: &watch::Sender<i64>,
@@ -58,7 +59,8 @@ pub(super) async fn reject_other_writers(
     }
 }
 
-/// Whether the source may have changes after `revision` other than lease expiries, which happen on the target too.
+/// Whether the source may have changes after `revision` other than lease expiries, which happen on the target
+/// too.
 pub(super) async fn is_written_since(source: &Failover, revision: i64) -> Result<bool> {
     let newest = source.revision().await.map_err(source_error)?;
     if newest == revision {

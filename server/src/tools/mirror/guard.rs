@@ -1,11 +1,13 @@
-//! Builds the comparisons that make a revision's transaction apply only when the target is at the revision before it.
+//! Builds the comparisons that make a revision's transaction apply only when the target is at the revision
+//! before it.
 //!
-//! etcd's API cannot compare the store's revision, so keys stand in for it: one shows that the previous revision has been applied,
-//! and one that this revision has not. A transaction that overtakes its predecessor, or is repeated, then has no effect and
-//! consumes no revision.
+//! etcd's API cannot compare the store's revision, so keys stand in for it: one shows that the previous
+//! revision has been applied, and one that this revision has not. A transaction that overtakes its
+//! predecessor, or is repeated, then has no effect and consumes no revision.
 //!
-//! One case remains open: a creation that is delayed in the network until its repetition has been applied and the key has been
-//! deleted again. It applies a second time, and the mirror reports that the target has diverged.
+//! One case remains open: a creation that is delayed in the network until its repetition has been applied and
+//! the key has been deleted again. It applies a second time, and the mirror reports that the target has
+//! diverged.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +17,9 @@ use raft::ImportedChange;
 use crate::protocol::pb::etcdserverpb::Compare;
 use crate::protocol::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 
-/// Builds the comparisons that guard the revision `changes`. `unconfirmed` has the earlier revisions that the target may lack, newest
-/// first. `None` if no key can prove that they have all been applied, as when one key is created and then deleted: the caller must wait for
-/// their confirmation.
+/// Builds the comparisons that guard the revision `changes`. `unconfirmed` has the earlier revisions that the
+/// target may lack, newest first. `None` if no key can prove that they have all been applied, as when one key
+/// is created and then deleted: the caller must wait for their confirmation.
 pub(super) fn guard<'a>(
     changes: &[ImportedChange],
     unconfirmed: impl Iterator<Item = &'a [ImportedChange]>,
@@ -51,7 +53,8 @@ fn not_applied(first: &ImportedChange) -> Vec<Compare> {
 /// Comparisons that hold after the newest of `revisions`, and not before it.
 fn all_applied<'a>(revisions: impl Iterator<Item = &'a [ImportedChange]>) -> Option<Vec<Compare>> {
     let (mut guard, mut deleted) = (Vec::new(), BTreeSet::new());
-    // A key that the newest revision deletes. Its absence is proof only if the target is known to have created it.
+    // A key that the newest revision deletes. Its absence is proof only if the target is known to have
+    // created it.
     let mut absent: Option<&Bytes> = None;
     for changes in revisions {
         for change in changes.iter().rev() {

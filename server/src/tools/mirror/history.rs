@@ -20,7 +20,8 @@ const COMPACT_EVERY: Duration = Duration::from_secs(60);
 /// Checks that both clusters have the same history up to `revision`, and returns the source's hash.
 ///
 /// # Errors
-/// [`MirrorError::NoCopy`] if they differ; [`FollowError::Compacted`] if one can no longer be read at `revision`.
+/// [`MirrorError::NoCopy`] if they differ; [`FollowError::Compacted`] if one can no longer be read at
+/// `revision`.
 pub(super) async fn verify(source: &Failover, target: &Failover, revision: i64) -> Result<u32> {
     let (ours, theirs) = tokio::join!(hash(source, revision), hash(target, revision));
     let (ours, mut theirs) = (ours.map_err(source_error)?, theirs.map_err(target_error)?);
@@ -92,7 +93,8 @@ async fn compact(target: &Failover, revision: i64) -> Result<()> {
     }
 }
 
-/// The oldest revision between `from` and `to` that can still be read, or `to`. No request reports it, so it is searched for.
+/// The oldest revision between `from` and `to` that can still be read, or `to`. No request reports it, so it
+/// is searched for.
 async fn oldest(cluster: &Failover, mut from: i64, mut to: i64) -> std::result::Result<i64, ClientError> {
     while from < to {
         let revision = from + (to - from) / 2;
@@ -106,7 +108,8 @@ async fn oldest(cluster: &Failover, mut from: i64, mut to: i64) -> std::result::
     Ok(from)
 }
 
-/// The cluster's HashKV at `revision`; `None` if that is compacted. etcd 3.4 reports the compaction revision itself as compacted too.
+/// The cluster's HashKV at `revision`; `None` if that is compacted. etcd 3.4 reports the compaction revision
+/// itself as compacted too.
 async fn hash(cluster: &Failover, revision: i64) -> std::result::Result<Option<HashKvResponse>, ClientError> {
     let hashed = cluster.call_untimed(async |client| {
         // The member may not have applied it yet.

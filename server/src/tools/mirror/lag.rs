@@ -1,7 +1,8 @@
 //! Measures how far the target is behind, and reports it to the caller, the log and the metrics.
 //!
-//! The lag is the time since the source was last seen at a revision that the target has. It bounds the writes that a promotion
-//! would lose, so it also grows while the source is unavailable. It is infinite until this process has seen such a revision.
+//! The lag is the time since the source was last seen at a revision that the target has. It bounds the writes
+//! that a promotion would lose, so it also grows while the source is unavailable. It is infinite until this
+//! process has seen such a revision.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -24,10 +25,12 @@ const CAUGHT_UP: Duration = Duration::from_secs(1);
 const WARN_AFTER: Duration = Duration::from_secs(10);
 /// How often the state is logged while the lag causes no warning.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// Maximum number of samples of the source's revision. At the limit, a new sample replaces the newest one, so the lag is overestimated.
+/// Maximum number of samples of the source's revision. At the limit, a new sample replaces the newest one, so
+/// the lag is overestimated.
 const SAMPLES_MAX: usize = 100_000;
 
-/// The source's revisions that the target has not reached, each with the last time that it was seen; oldest first.
+/// The source's revisions that the target has not reached, each with the last time that it was seen; oldest
+/// first.
 #[derive(Default)]
 pub(super) struct Lag(Mutex<VecDeque<(i64, Instant)>>);
 

@@ -1,10 +1,10 @@
 //! Mirrors the source's leases to the target under the same IDs, and renews them there.
 //!
 //! INVARIANTS
-//! * No lease expires on the target, since that would consume a revision. Renewals have their own connection and need only the
-//!   target, so they go on while the writer is behind or the source is unavailable.
-//! * A lease that has ended on the source is revoked only after the deletion of its keys has been mirrored like any other change,
-//!   and never while a write that uses it is unconfirmed.
+//! * No lease expires on the target, since that would consume a revision. Renewals have their own connection
+//!   and need only the target, so they go on while the writer is behind or the source is unavailable.
+//! * A lease that has ended on the source is revoked only after the deletion of its keys has been mirrored
+//!   like any other change, and never while a write that uses it is unconfirmed.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,14 +23,17 @@ use crate::client::{Client, ClientError, Failover, REQUEST_TIMEOUT, within};
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::tools::leases::{CONCURRENCY, describe, list};
 
-/// Maximum number of lease renewals that are sent at once. A lease that becomes due waits for at most one such batch.
+/// Maximum number of lease renewals that are sent at once. A lease that becomes due waits for at most one
+/// such batch.
 const RENEWALS_MAX: usize = 256;
-/// How long the target may take for the next renewal, before another member is tried. It doubles with each timeout, up to
-/// [`REQUEST_TIMEOUT`], and halves with each fast response: if all members are slow, changing between them only loses time.
+/// How long the target may take for the next renewal, before another member is tried. It doubles with each
+/// timeout, up to [`REQUEST_TIMEOUT`], and halves with each fast response: if all members are slow, changing
+/// between them only loses time.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the schedule is consulted while nothing is due.
 const RENEW_EVERY: Duration = Duration::from_millis(100);
-/// Minimum pause between two comparisons with the source's leases. The pause is also at least ten times the duration of the last listing.
+/// Minimum pause between two comparisons with the source's leases. The pause is also at least ten times the
+/// duration of the last listing.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 
 /// The target's leases, and their renewal schedule.
@@ -66,8 +69,8 @@ impl Leases {
         self.known.lock().len()
     }
 
-    /// Protects the leases `ids` from revocation until `revision` is confirmed. `false` if the target lacks one of them: see
-    /// [`Leases::grant_needed`].
+    /// Protects the leases `ids` from revocation until `revision` is confirmed. `false` if the target lacks
+    /// one of them: see [`Leases::grant_needed`].
     pub(super) fn reserve(&self, mut ids: impl Iterator<Item = i64>, revision: i64) -> bool {
         let mut known = self.known.lock();
         ids.all(|id| {
@@ -84,8 +87,9 @@ impl Leases {
         }
     }
 
-    /// Grants the `needed` leases that the target lacks, with the source's TTLs. `needed` maps each lease ID to the first revision that
-    /// uses it. If some TTLs were read ahead, only those leases are granted, which avoids waiting for the source.
+    /// Grants the `needed` leases that the target lacks, with the source's TTLs. `needed` maps each lease ID
+    /// to the first revision that uses it. If some TTLs were read ahead, only those leases are granted, which
+    /// avoids waiting for the source.
     pub(super) async fn grant_needed(
         &self,
         needed: &BTreeMap<i64, i64>,
@@ -164,7 +168,8 @@ impl Leases {
         }
     }
 
-    /// Grants the source's leases that no write has used yet, and revokes those that have ended. Returns how long the listing took.
+    /// Grants the source's leases that no write has used yet, and revokes those that have ended. Returns how
+    /// long the listing took.
     pub(super) async fn sync(
         &self,
         source: &Failover,
@@ -213,8 +218,8 @@ impl Leases {
         all.await.map(drop).map_err(target_error)
     }
 
-    /// Revokes the leases in `ids` on the target. Skips a lease that has keys, or that a write after the confirmed `revision` uses: the
-    /// source may have reused its ID.
+    /// Revokes the leases in `ids` on the target. Skips a lease that has keys, or that a write after the
+    /// confirmed `revision` uses: the source may have reused its ID.
     pub(super) async fn revoke(
         &self,
         ids: &[i64],

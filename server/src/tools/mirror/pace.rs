@@ -1,7 +1,8 @@
 //! Decides how many writes are in flight to the target, and how far apart they are sent. It knows no I/O.
 //!
-//! Keelson mostly executes a connection's requests in order, and needs no gap. etcd reorders those that arrive together. A reordering
-//! costs round trips and a gap costs itself, so the gap is adjusted until both cost about the same.
+//! Keelson mostly executes a connection's requests in order, and needs no gap. etcd reorders those that
+//! arrive together. A reordering costs round trips and a gap costs itself, so the gap is adjusted until both
+//! cost about the same.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ pub(super) struct Pace {
     pub(super) window: usize,
     /// The time from one request to the next.
     pub(super) gap: Duration,
-    /// The send time of the first applied request since the last reordering or reduction of `gap`. Elapsed time is measured because actual
-    /// gaps are longer than `gap` on a busy host.
+    /// The send time of the first applied request since the last reordering or reduction of `gap`. Elapsed
+    /// time is measured because actual gaps are longer than `gap` on a busy host.
     since: Option<Instant>,
     /// The lowest latency since the last failure. Higher ones include the wait behind other requests.
     round_trip: Duration,

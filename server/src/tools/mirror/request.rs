@@ -26,8 +26,9 @@ impl Request {
         Request::Write(guard, changes.iter().map(op).collect())
     }
 
-    /// Builds the request for a revision that changes more than `ops_max` keys, by deleting ranges or by ending a lease. The target must be
-    /// at the revision before it. `None` if it cannot be expressed in that many operations.
+    /// Builds the request for a revision that changes more than `ops_max` keys, by deleting ranges or by
+    /// ending a lease. The target must be at the revision before it. `None` if it cannot be expressed in that
+    /// many operations.
     pub(super) async fn by_range(
         guard: Vec<pb::Compare>,
         changes: &[ImportedChange],
@@ -90,8 +91,8 @@ impl Request {
     }
 }
 
-/// The number of leading deletions in the sorted `run` that one range deletion can replace, because the target has no other key between
-/// them; at least 1.
+/// The number of leading deletions in the sorted `run` that one range deletion can replace, because the
+/// target has no other key between them; at least 1.
 async fn adjacent(run: &[ImportedChange], target: &Failover) -> Result<usize, ClientError> {
     let (mut low, mut high, mut count) = (1, run.len(), run.len());
     while low < high {

@@ -1,7 +1,7 @@
 //! Decides which of the target's leases are renewed next. It knows no I/O.
 //!
-//! A lease is due after a quarter of its TTL. Among those that are due, the one that expires first goes first, so thousands of long
-//! leases never hold up a short one.
+//! A lease is due after a quarter of its TTL. Among those that are due, the one that expires first goes
+//! first, so thousands of long leases never hold up a short one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -36,7 +36,8 @@ impl Schedule {
         Schedule { unknown: ids.iter().copied().collect(), ..Schedule::default() }
     }
 
-    /// Schedules the renewal of a lease whose granted TTL is `ttl`, and whose remaining TTL at `now` is `left`.
+    /// Schedules the renewal of a lease whose granted TTL is `ttl`, and whose remaining TTL at `now` is
+    /// `left`.
     pub(super) fn set(&mut self, id: i64, now: Instant, ttl: Duration, left: Duration) {
         self.remove(id);
         let (ttl, left) = (ttl.min(TTL_MAX), left.min(TTL_MAX));

@@ -1,28 +1,31 @@
 //! The TTLs of the source's leases, read ahead of a writer that is behind.
 //!
-//! A put needs its lease on the target, and a watch event lacks the TTL. It cannot be guessed and corrected later: that takes a
-//! revocation, which deletes the lease's keys. With the TTLs at hand, queued revisions are applied even after the source is lost.
+//! A put needs its lease on the target, and a watch event lacks the TTL. It cannot be guessed and corrected
+//! later: that takes a revocation, which deletes the lease's keys. With the TTLs at hand, queued revisions
+//! are applied even after the source is lost.
 
 use std::collections::BTreeMap;
 
 use crate::client::{ClientError, Failover};
 use crate::tools::leases::{describe, list};
 
-/// The TTL that the target grants to a lease that has already ended on the source, but that revisions yet to be mirrored still use.
+/// The TTL that the target grants to a lease that has already ended on the source, but that revisions yet to
+/// be mirrored still use.
 pub(super) const ENDED_TTL_SECONDS: i64 = 60;
 
 /// One listing of the source's leases.
 #[derive(Default, Clone)]
 pub(super) struct Ttls {
-    /// The source's revision before the listing. A lease that was used up to then, and is not listed, has ended.
+    /// The source's revision before the listing. A lease that was used up to then, and is not listed, has
+    /// ended.
     revision: i64,
     /// The TTL of each listed lease, by ID; `None` if the target had the lease, so that its TTL was not read.
     listed: BTreeMap<i64, Option<i64>>,
 }
 
 impl Ttls {
-    /// Returns a new listing of the source's leases. Known TTLs are reused; an unknown TTL is read only if `is_needed` returns true for the
-    /// lease's ID.
+    /// Returns a new listing of the source's leases. Known TTLs are reused; an unknown TTL is read only if
+    /// `is_needed` returns true for the lease's ID.
     pub(super) async fn refreshed(
         &self,
         source: &Failover,
@@ -42,8 +45,8 @@ impl Ttls {
         Ok(Ttls { revision, listed })
     }
 
-    /// The TTL with which to grant lease `id`, which revision `used_at` uses. `None` if this listing cannot tell, and the source must be
-    /// queried.
+    /// The TTL with which to grant lease `id`, which revision `used_at` uses. `None` if this listing cannot
+    /// tell, and the source must be queried.
     pub(super) fn get(&self, id: i64, used_at: i64) -> Option<i64> {
         if used_at > self.revision {
             return None;

@@ -1,10 +1,10 @@
 //! Applies the source's revisions to the target, with many requests in flight.
 //!
-//! The target may execute concurrent requests in any order. Each has a guard (`guard`), so one that comes too early has no effect,
-//! and neither have those after it. They are sent again, and further apart (`pace`).
+//! The target may execute concurrent requests in any order. Each has a guard (`guard`), so one that comes too
+//! early has no effect, and neither have those after it. They are sent again, and further apart (`pace`).
 //!
-//! When a request fails, its outcome is unknown. The target's revision settles it: what the target has beyond the last confirmed
-//! revision is compared with the source's changes, and the rest is sent again.
+//! When a request fails, its outcome is unknown. The target's revision settles it: what the target has beyond
+//! the last confirmed revision is compared with the source's changes, and the rest is sent again.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,7 +29,8 @@ use crate::tools::follow::{FollowError, Follower};
 
 /// Maximum bytes of keys and values in flight.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
-/// No more revisions are taken from the follower while this many are unconfirmed, or while they total `QUEUE_BYTES_MAX`.
+/// No more revisions are taken from the follower while this many are unconfirmed, or while they total
+/// `QUEUE_BYTES_MAX`.
 const QUEUE_MAX: usize = 4 * WINDOW_MAX;
 const QUEUE_BYTES_MAX: usize = 4 * WINDOW_BYTES_MAX;
 /// How often an idle target is checked for writes by other clients.
@@ -46,7 +47,8 @@ pub(super) struct Writer<'a> {
     confirmed: &'a watch::Sender<i64>,
     /// The newest revision that was sent.
     sent: &'a Cell<i64>,
-    /// A transaction comparison that holds while the target is at the confirmed revision. `None` unless that revision ends with a put.
+    /// A transaction comparison that holds while the target is at the confirmed revision. `None` unless that
+    /// revision ends with a put.
     witness: Option<Compare>,
     /// The revisions after the confirmed one, without gaps.
     queue: VecDeque<Vec<ImportedChange>>,
@@ -221,7 +223,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Checks that the target's unconfirmed revisions match the source's, and marks them confirmed. Returns whether there were any.
+    /// Checks that the target's unconfirmed revisions match the source's, and marks them confirmed. Returns
+    /// whether there were any.
     async fn settle(&mut self) -> Result<bool> {
         let (known, newest) = (self.revision(), self.target.revision().await.map_err(target_error)?);
         if newest == known {
@@ -266,7 +269,8 @@ impl<'a> Writer<'a> {
         Some(guard)
     }
 
-    /// Makes sure that the target has the leases of the revision at `index`, and records that revision as sent.
+    /// Makes sure that the target has the leases of the revision at `index`, and records that revision as
+    /// sent.
     async fn prepare(&self, index: usize) -> Result<()> {
         while !self.try_reserve_leases(index) {
             // Those of later revisions share the round trips.
@@ -280,8 +284,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Protects the leases that the revision at `index` uses from revocation until it is confirmed. `false` if the target lacks one of
-    /// them.
+    /// Protects the leases that the revision at `index` uses from revocation until it is confirmed. `false`
+    /// if the target lacks one of them.
     fn try_reserve_leases(&self, index: usize) -> bool {
         let changes = &self.queue[index];
         self.leases.reserve(leases_of(changes), changes[0].revision.main)

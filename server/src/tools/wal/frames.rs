@@ -26,8 +26,9 @@ const RECORD_BYTES_MAX: u64 = 1 << 29;
 const SECTOR_BYTES: u64 = 512;
 /// The minimum size of a read.
 const READ_BYTES: u64 = 1024 * 1024;
-/// Limits the search for intact records after an apparent end of the log: it may read and decode this many times the file's length (taken
-/// as at least [`READ_BYTES`]). A torn write needs one pass; only data crafted to look like many overlapping records needs more.
+/// Limits the search for intact records after an apparent end of the log: it may read and decode this many
+/// times the file's length (taken as at least [`READ_BYTES`]). A torn write needs one pass; only data crafted
+/// to look like many overlapping records needs more.
 const SEARCH_PASSES_MAX: u64 = 16;
 
 /// The result of reading the next record.

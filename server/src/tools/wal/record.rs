@@ -2,7 +2,8 @@
 
 use prost::Message;
 
-/// A record as it is stored: protobuf, whose checksum is CRC-32C over the data of this and of all records before it.
+/// A record as it is stored: protobuf, whose checksum is CRC-32C over the data of this and of all records
+/// before it.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Stored {
     #[prost(int64, tag = "1")]

@@ -129,7 +129,8 @@ fn any_bytes_are_read_or_refused() {
         bytes[at] = bytes[at].wrapping_add(n as u8 | 1);
         match open(&[(name(0, 0), bytes)], 0) {
             Err(_) => refused += 1,
-            // Padding, or a length that ends in the same frame: nothing else may pass, and not one entry may be lost.
+            // Padding, or a length that ends in the same frame: nothing else may pass, and not one entry may
+            // be lost.
             Ok(log) => assert_eq!(log.last(), 59, "byte {at}"),
         }
     }
@@ -159,7 +160,8 @@ fn the_fields_of_a_record_may_come_in_any_order() {
 
 #[test]
 fn the_search_behind_the_end_is_complete_or_fails() {
-    // A zeroed frame header, `count` frames of `len` bytes that only begin like records, and perhaps real ones.
+    // A zeroed frame header, `count` frames of `len` bytes that only begin like records, and perhaps real
+    // ones.
     let log = |count: usize, len: u64, has_records: bool| {
         let mut file = WalFile::after(0);
         file.entry(1, 1, b"a");

@@ -1,4 +1,5 @@
-//! The properties of a location and its members. Each exception and bound here is one that docs/operate/backup.md states.
+//! The properties of a location and its members. Each exception and bound here is one that
+//! docs/operate/backup.md states.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -89,7 +90,8 @@ impl Life {
     /// Returns whether the time restores to exactly its revision.
     pub(super) fn check_time(&self, moment: Moment) -> bool {
         let covering = self.model.covering(moment);
-        // A wrong clock may have shown the same time in another backup. That is noticed if the right one has the right time.
+        // A wrong clock may have shown the same time in another backup. That is noticed if the right one has
+        // the right time.
         let is_excused = self.has_clock_steps && !covering.is_some_and(|it| it.was_on_time);
         match self.restore(&self.reader(), At::Time(moment.time_ms)) {
             Ok(got) if self.is_state(&got, moment.history, moment.revision) => return true,

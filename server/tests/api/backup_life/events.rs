@@ -251,7 +251,8 @@ impl Life {
         }
     }
 
-    /// Member `n` misses writes, the others are lost, and the periodic job reaches it. Then they return, or it is forced to go on alone.
+    /// Member `n` misses writes, the others are lost, and the periodic job reaches it. Then they return, or
+    /// it is forced to go on alone.
     async fn lose_majority(&mut self, n: usize) {
         println!("m{n} lags");
         let revision = self.diverge_from(n).await;
@@ -320,8 +321,9 @@ impl Life {
         }
     }
 
-    /// An empty cluster takes the members' addresses, and the periodic job reaches its member `n`. It has their flags, unless it is
-    /// foreign. Then the old directories return, or the operator restores the cluster or accepts the fresh start.
+    /// An empty cluster takes the members' addresses, and the periodic job reaches its member `n`. It has
+    /// their flags, unless it is foreign. Then the old directories return, or the operator restores the
+    /// cluster or accepts the fresh start.
     async fn start_other_cluster(&mut self, n: usize, is_foreign: bool) {
         println!("start an empty cluster, foreign: {is_foreign}");
         self.cluster.stop_all().await;
@@ -400,7 +402,8 @@ impl Life {
         }
     }
 
-    /// A value, or the header of its segment, rots on member `n`, which is backed up before and after the repair. The value may be old, or compacted.
+    /// A value, or the header of its segment, rots on member `n`, which is backed up before and after the
+    /// repair. The value may be old, or compacted.
     async fn rot_member(&mut self, n: usize) {
         let key = Bytes::from_static(b"rot");
         if self.random.u32(..4) > 0 || !self.model.keys().contains_key(&key) {
@@ -450,7 +453,8 @@ impl Life {
     }
 }
 
-/// A flipped bit. When it is dropped, the bit is restored, unless that part of the file was written meanwhile.
+/// A flipped bit. When it is dropped, the bit is restored, unless that part of the file was written
+/// meanwhile.
 struct Rot {
     file: std::fs::File,
     offset: u64,

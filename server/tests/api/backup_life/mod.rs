@@ -1,7 +1,8 @@
-//! The whole life of a backup location, drawn from a seed and compared with a model of what each revision and time held.
+//! The whole life of a backup location, drawn from a seed and compared with a model of what each revision and
+//! time held.
 //!
-//! `cluster` runs the members, `model` is the reference, `events` draws what happens, and `checks` has the properties. A seed fixes the
-//! events, but not their timing: members and files are real.
+//! `cluster` runs the members, `model` is the reference, `events` draws what happens, and `checks` has the
+//! properties. A seed fixes the events, but not their timing: members and files are real.
 //!
 //! `BACKUP_SEEDS=100..300 cargo test --test api backup_life` runs other seeds.
 

@@ -1,4 +1,5 @@
-//! What each revision and time held, and which backups were reported. It knows nothing of how a location is organized.
+//! What each revision and time held, and which backups were reported. It knows nothing of how a location is
+//! organized.
 
 use std::collections::BTreeMap;
 

@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 #[allow(unused_imports, reason = "only the process tests use them")]
 pub use {proxy::Proxy, slow_syncs::SlowSyncs};
 
-/// A command made by [`super::program::keelson`], with its arguments and variables, that can have at most `limit` files open. It is
-/// the hard limit, so the member cannot raise it.
+/// A command made by [`super::program::keelson`], with its arguments and variables, that can have at most
+/// `limit` files open. It is the hard limit, so the member cannot raise it.
 pub fn with_open_files(command: &Command, limit: u32) -> Command {
     let mut limited = Command::new("sh");
     limited.arg("-c").arg(format!(r#"ulimit -n {limit} && exec "$0" "$@""#));

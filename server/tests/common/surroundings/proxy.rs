@@ -1,4 +1,5 @@
-//! A TCP proxy on loopback that adds latency. Delays overlap, as on a long wire, so throughput is not limited by them.
+//! A TCP proxy on loopback that adds latency. Delays overlap, as on a long wire, so throughput is not limited
+//! by them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,7 +27,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Forwards to `port` of 127.0.0.1, at first without delay. While nothing listens there, it accepts connections and closes them.
+    /// Forwards to `port` of 127.0.0.1, at first without delay. While nothing listens there, it accepts
+    /// connections and closes them.
     pub fn to(port: u16) -> Proxy {
         let address = SocketAddr::from(([127, 0, 0, 1], super::super::ports::port()));
         let listener = std::net::TcpListener::bind(address).expect("it is reserved");
@@ -48,7 +50,8 @@ impl Proxy {
         self.address
     }
 
-    /// Sets how long an accepted connection waits before it is forwarded. Also applies to those that are waiting.
+    /// Sets how long an accepted connection waits before it is forwarded. Also applies to those that are
+    /// waiting.
     pub fn set_connect_delay(&self, delay: Duration) {
         self.connect_delay.send_replace(delay);
     }

@@ -1,7 +1,8 @@
 //! A disk whose syncs are slow.
 //!
-//! The engine's durability comes from the C library's `fdatasync` and `fsync` alone, so a preloaded library can delay it. That needs a
-//! dynamically linked binary, as Cargo builds it for glibc, and the C compiler that the build needs anyway.
+//! The engine's durability comes from the C library's `fdatasync` and `fsync` alone, so a preloaded library
+//! can delay it. That needs a dynamically linked binary, as Cargo builds it for glibc, and the C compiler
+//! that the build needs anyway.
 
 use std::process::Command;
 use std::time::Duration;

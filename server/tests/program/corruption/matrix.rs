@@ -37,7 +37,8 @@ async fn every_fault_of_a_stopped_member_is_repaired_or_has_a_remedy() {
     .await;
 }
 
-/// Runs `cell` on the same files of the stopped victim. Nothing is written meanwhile, so they never become an outdated copy.
+/// Runs `cell` on the same files of the stopped victim. Nothing is written meanwhile, so they never become an
+/// outdated copy.
 async fn each_cell(cell: impl AsyncFn(&mut Cluster, Fault, &(PathBuf, u64))) {
     let mut cluster = Cluster::found();
     let dictionary = fill(&mut cluster).await;

@@ -1,4 +1,5 @@
-//! The mirror with the wrong cluster, other writers, a lost source, a frozen member, and expiring credentials.
+//! The mirror with the wrong cluster, other writers, a lost source, a frozen member, and expiring
+//! credentials.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;

@@ -39,7 +39,8 @@ async fn a_rebuild_without_a_quorum_rejects_clients_and_advises_a_force() {
     assert_eq!(hosts.get(0, "key").await.as_deref(), Some("value"));
 }
 
-/// Returns five members, after removing member `removed` while the rebuild of member 3 waits for the stopped member 4.
+/// Returns five members, after removing member `removed` while the rebuild of member 3 waits for the stopped
+/// member 4.
 async fn remove_during_a_rebuild(removed: usize) -> Hosts {
     let mut hosts = Hosts::found(5);
     hosts.put(4, "key", "value").await;

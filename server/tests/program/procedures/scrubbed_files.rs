@@ -31,8 +31,8 @@ impl Reads {
     }
 }
 
-/// Asserts that the scrub reads every file that member `n` needs in order to start. The member must be stopped,
-/// with its store in `dir`. Returns the files that its start reads.
+/// Asserts that the scrub reads every file that member `n` needs in order to start. The member must be
+/// stopped, with its store in `dir`. Returns the files that its start reads.
 fn assert_scrubbed(hosts: &mut Hosts, n: usize, dir: &Path, origin: &str) -> BTreeSet<String> {
     let start = Reads::watch(dir);
     hosts.start(n, n + 1, "--scrub-interval=0s");
@@ -53,7 +53,8 @@ fn assert_scrubbed(hosts: &mut Hosts, n: usize, dir: &Path, origin: &str) -> BTr
         }
     }
     hosts.stop(n);
-    // A start also looks at files that it does not need, such as spare segments. Their corruption must change nothing.
+    // A start also looks at files that it does not need, such as spare segments. Their corruption must change
+    // nothing.
     if !unread.is_empty() {
         unread.iter().for_each(|name| Fault::ZeroedPage.inject(&(dir.join(name), 0)));
         hosts.start(n, n + 1, "--scrub-interval=0s");

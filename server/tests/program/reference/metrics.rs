@@ -119,7 +119,8 @@ async fn scrape_all(address: SocketAddr) -> String {
     }
 }
 
-/// Adds the string literals below `path` that are metric names. A scrape alone would miss a family that has no series yet.
+/// Adds the string literals below `path` that are metric names. A scrape alone would miss a family that has
+/// no series yet.
 fn collect_declared(path: &Path, names: &mut BTreeSet<String>) {
     if path.is_dir() {
         for entry in std::fs::read_dir(path).expect("a readable directory") {

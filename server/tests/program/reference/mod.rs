@@ -1,6 +1,7 @@
 //! The pages of docs/reference that are generated from the binary: from its `--help` and from its `/metrics`.
 //!
-//! After changing a flag, subcommand or metric, run `UPDATE_GOLDENFILES=1 cargo test --test program reference::`.
+//! After changing a flag, subcommand or metric, run
+//! `UPDATE_GOLDENFILES=1 cargo test --test program reference::`.
 
 mod flags;
 mod metrics;

@@ -1,6 +1,7 @@
 //! The fixtures of the releases with format version 3 or later: dictionaries, policies and replica sets.
 //!
-//! Beside the record, each data fixture has `state.json`: what the release's subcommands printed about that state.
+//! Beside the record, each data fixture has `state.json`: what the release's subcommands printed about that
+//! state.
 
 use serde_json::{Deserializer, Map, Value};
 
@@ -61,7 +62,8 @@ async fn backups_are_restored_with_all_their_data() {
     }
 }
 
-/// Unpacks data directories, and checks that they hold what they are meant to test. `groups` has the owner of each range.
+/// Unpacks data directories, and checks that they hold what they are meant to test. `groups` has the owner of
+/// each range.
 fn unpack(release: &str, name: &str, groups: &[u64]) -> Fixture {
     let fixture = Fixture::unpack(release, name);
     for kind in ["auth ", "permission ", "lease ", "event delete "] {

@@ -1,5 +1,5 @@
-//! The current binary on what each release wrote, against what that release served and offered. `scripts/upgrade/fixtures.py` made the
-//! files in `compat/releases`.
+//! The current binary on what each release wrote, against what that release served and offered.
+//! `scripts/upgrade/fixtures.py` made the files in `compat/releases`.
 
 #![allow(clippy::disallowed_methods, reason = "the real binary, seen from outside")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
@@ -95,7 +95,8 @@ impl Fixture {
         }
     }
 
-    /// The member serves the record, again after a kill, and then accepts writes and leaves an intact directory.
+    /// The member serves the record, again after a kill, and then accepts writes and leaves an intact
+    /// directory.
     async fn serves_and_continues(&self, skipped: &[&str]) {
         let [member] = self.start();
         self.compare(&member, skipped).await;

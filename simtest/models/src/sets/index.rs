@@ -1,5 +1,5 @@
-//! A member's index: the versions of each key. A move between sets adds versions called transfers: a tombstone
-//! in the source set, and a copy of the key's row in the target set.
+//! A member's index: the versions of each key. A move between sets adds versions called transfers: a
+//! tombstone in the source set, and a copy of the key's row in the target set.
 //!
 //! PROMISES: a key that moves into a set is not already live there, and the log entry with the moved rows has
 //! not been freed when the member indexes them.

@@ -1,4 +1,5 @@
-//! Drains among what real clusters contain: webhooks, stubborn PDBs, pods that return or never terminate, and failing providers.
+//! Drains among what real clusters contain: webhooks, stubborn PDBs, pods that return or never terminate, and
+//! failing providers.
 
 mod other_tools;
 mod outages;
@@ -45,7 +46,8 @@ async fn run_for(cluster: &Cluster, seconds: u64) {
     operate(cluster, false, seconds, |_| false).await;
 }
 
-/// Runs `replicas` pods without a PDB on `node`, changed by the merge patch `template`. Replacements are scheduled freely.
+/// Runs `replicas` pods without a PDB on `node`, changed by the merge patch `template`. Replacements are
+/// scheduled freely.
 fn place(cluster: &Cluster, app: &str, replicas: usize, node: &str, mut template: Value) {
     template["spec"]["nodeName"] = node.into();
     cluster.with(|world| {

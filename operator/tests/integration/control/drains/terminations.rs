@@ -1,4 +1,5 @@
-//! Machines that a provider cannot terminate, or that change between attempts. Tests that call an HTTP stub use the real clock.
+//! Machines that a provider cannot terminate, or that change between attempts. Tests that call an HTTP stub
+//! use the real clock.
 
 use super::*;
 use crate::providers::ec2::{TERMINATE_IN_GROUP, failing_group};
@@ -61,7 +62,8 @@ async fn bypassing_the_group_is_reported() {
     assert!(has_logged(&cluster, "bypasses any lifecycle hooks"), "{}", summary(&cluster));
 }
 
-/// Compute Engine reports a machine as gone if it is newer than `since`, or than the operation that the key finds.
+/// Compute Engine reports a machine as gone if it is newer than `since`, or than the operation that the key
+/// finds.
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_is_recreated_between_attempts_gets_its_own_time_and_key() {
     let cluster = pool("gce://shop/eu-b/node-0");

@@ -1,4 +1,5 @@
-//! What is true of a fleet. The scenario records its own actions here, and the checker records the operator's.
+//! What is true of a fleet. The scenario records its own actions here, and the checker records the
+//! operator's.
 
 use std::collections::BTreeMap;
 

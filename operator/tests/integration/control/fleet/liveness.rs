@@ -1,4 +1,5 @@
-//! Checks that the operator does in time what it certainly can do. Bounds count from the recovery from the last fault.
+//! Checks that the operator does in time what it certainly can do. Bounds count from the recovery from the
+//! last fault.
 //!
 //! Where the operator's view may differ from the facts, counts of unavailable nodes are upper bounds.
 
@@ -8,7 +9,8 @@ use super::facts::{Facts, Machine};
 use super::rules::{LAST_CALL, MUST_GO, Pool, SETTLE};
 use crate::control::sim::{Id, World};
 
-/// Seconds to cordon a node with a notice, to take any other step, and to finish a drain, which waits for pods and the machine.
+/// Seconds to cordon a node with a notice, to take any other step, and to finish a drain, which waits for
+/// pods and the machine.
 const NOTICE: i64 = 5;
 const STEP: i64 = 15;
 const DRAIN: i64 = 300;
@@ -51,7 +53,8 @@ impl Liveness {
                     expected.push((("release the budget of", name()), STEP, facts.api_recovered));
                 }
                 Some("Draining" | "Terminating" | "Removing") => {
-                    // `settle` starts when the operator has seen the machine end, which can be after the Node's deletion.
+                    // `settle` starts when the operator has seen the machine end, which can be after the
+                    // Node's deletion.
                     facts.groups[pool()].shrunk = facts.now;
                     expected.push((("remove", name()), DRAIN, facts.recovered()));
                 }
@@ -114,8 +117,8 @@ fn must_migrate(facts: &Facts, machine: &Machine, world: &World) -> bool {
         && !(group.was_migrated && is_in("Completed") || group.has_launched_wrong && is_in("Paused"))
 }
 
-/// An upper bound on what the operator counts against the pool's budget: the unavailable nodes, plus the number
-/// of ready nodes by which the pool is short of its size. An unready replacement counts in both.
+/// An upper bound on what the operator counts against the pool's budget: the unavailable nodes, plus the
+/// number of ready nodes by which the pool is short of its size. An unready replacement counts in both.
 fn unavailable(facts: &Facts, pool: usize) -> usize {
     let Pool { size, is_autoscaled, .. } = facts.pools[pool];
     let filled = facts.of_pool(pool).filter(|machine| machine.is_ready && !machine.is_ending).count();

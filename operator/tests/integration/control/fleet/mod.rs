@@ -1,9 +1,11 @@
 //! Seeded fleets: real replicas operate several pools for two simulated weeks, and are checked once a second.
 //!
-//! `scenario` acts on the cluster. `safety` and `liveness` check the operator against `rules` and `facts`, and use none of its code.
+//! `scenario` acts on the cluster. `safety` and `liveness` check the operator against `rules` and `facts`,
+//! and use none of its code.
 //!
-//! Quiet time is skipped: the wall clock jumps while tokio's clock stands still, so leases and watches cost nothing. A jump ends
-//! `LEAD` seconds before the next event or boundary, with one watch event, so the operator's own timers must find that boundary.
+//! Quiet time is skipped: the wall clock jumps while tokio's clock stands still, so leases and watches cost
+//! nothing. A jump ends `LEAD` seconds before the next event or boundary, with one watch event, so the
+//! operator's own timers must find that boundary.
 
 mod facts;
 mod liveness;
@@ -28,7 +30,8 @@ use liveness::Liveness;
 use safety::Safety;
 use scenario::Scenario;
 
-/// Seconds without a write before a jump, and seconds between a jump and the next event. Both exceed the operator's batching delay.
+/// Seconds without a write before a jump, and seconds between a jump and the next event. Both exceed the
+/// operator's batching delay.
 const QUIET: i64 = 2;
 const LEAD: i64 = 3;
 

@@ -1,4 +1,5 @@
-//! The settings of a pool, as plain numbers for the checker and as resources for the operator. Times are Unix seconds.
+//! The settings of a pool, as plain numbers for the checker and as resources for the operator. Times are Unix
+//! seconds.
 
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -10,7 +11,8 @@ pub(super) const DAY: i64 = 24 * HOUR;
 pub(super) const LIFETIME: i64 = 11 * DAY;
 pub(super) const START_AFTER: i64 = 8 * DAY;
 
-/// The ages from which a preemptible node ignores windows, and all budgets, with the default `deadline.after`.
+/// The ages from which a preemptible node ignores windows, and all budgets, with the default
+/// `deadline.after`.
 pub(super) const MUST_GO: i64 = LIFETIME - 2 * HOUR;
 pub(super) const LAST_CALL: i64 = LIFETIME - 600;
 

@@ -1,4 +1,5 @@
-//! What users, node groups and faults do to a fleet. Events come in bursts, so that faults meet running drains.
+//! What users, node groups and faults do to a fleet. Events come in bursts, so that faults meet running
+//! drains.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The API server: objects, versions, preconditions, finalizers, evictions, and the history that watches read.
+//! The API server: objects, versions, preconditions, finalizers, evictions, and the history that watches
+//! read.
 
 use http::Method;
 use jiff::Timestamp;

@@ -130,8 +130,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans moves off `group`. `limit` maps the group's load to the maximum load of a target group. Returns whether any move was found,
-    /// even if it must wait for a cooldown.
+    /// Plans moves off `group`. `limit` maps the group's load to the maximum load of a target group. Returns
+    /// whether any move was found, even if it must wait for a cooldown.
     fn try_moves(
         &mut self,
         group: GroupId,
@@ -154,7 +154,8 @@ impl Planner<'_> {
         true
     }
 
-    /// Chooses the ranges to move, each with its target group. Empty if the moves would barely reduce the load of `group`.
+    /// Chooses the ranges to move, each with its target group. Empty if the moves would barely reduce the
+    /// load of `group`.
     fn choose_moves(
         &self,
         group: GroupId,

@@ -1,5 +1,5 @@
-//! Chooses the key at which a range is split: the most balanced one, by bytes or writes, at the shallowest path
-//! depth that allows an even enough split.
+//! Chooses the key at which a range is split: the most balanced one, by bytes or writes, at the shallowest
+//! path depth that allows an even enough split.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,14 @@ use super::Point;
 use crate::types::path_of;
 use crate::types::ranges::RangePolicy;
 
-/// A function that returns a split key above its first argument and not above its second, if the boundary rule allows one.
+/// A function that returns a split key above its first argument and not above its second, if the boundary
+/// rule allows one.
 type Between<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Bytes>;
 
-/// Chooses a split key within `keys` that leaves sample `points` on both sides. Each side must get at least `percent_min` of the older
-/// samples' weight, and of the recent samples' weight. This rules out splitting a queue, whose writes only move from one side to the other.
-/// Prefers the key with the fewest path segments, and falls back to any key if the policy allows that.
+/// Chooses a split key within `keys` that leaves sample `points` on both sides. Each side must get at least
+/// `percent_min` of the older samples' weight, and of the recent samples' weight. This rules out splitting a
+/// queue, whose writes only move from one side to the other. Prefers the key with the fewest path segments,
+/// and falls back to any key if the policy allows that.
 pub(in crate::cluster::ranges) fn split_key(
     policy: &RangePolicy,
     keys: &KeyRange,
@@ -44,8 +46,8 @@ pub(in crate::cluster::ranges) fn split_key(
     by_rule.or_else(|| policy.split_anywhere.then(|| best(&|low, high| Some(shortest_between(low, high))))?)
 }
 
-/// A split key between `low` and `high`, if they differ in their first `count` path segments: the start of `high`'s prefix, or else the end
-/// of `low`'s.
+/// A split key between `low` and `high`, if they differ in their first `count` path segments: the start of
+/// `high`'s prefix, or else the end of `low`'s.
 fn between_paths(policy: &RangePolicy, count: u32, low: &[u8], high: &[u8]) -> Option<Bytes> {
     let path_without = |key: &[u8], other: &[u8]| {
         let path = path_of(key, count).filter(|path| !other.starts_with(path))?;
@@ -63,8 +65,8 @@ fn shortest_between(low: &[u8], high: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&high[..=shared])
 }
 
-/// Returns `key`, unless it is inside a `never_inside` prefix. In that case returns the start or the end of that prefix, whichever
-/// separates `low` from `high`, or `None` if neither does.
+/// Returns `key`, unless it is inside a `never_inside` prefix. In that case returns the start or the end of
+/// that prefix, whichever separates `low` from `high`, or `None` if neither does.
 fn outside_undivided(policy: &RangePolicy, key: Bytes, low: &Bytes, high: &Bytes) -> Option<Bytes> {
     let Some(prefix) = policy.divided_by(&key) else { return Some(key) };
     let KeyRange { start, end } = KeyRange::prefix(prefix);

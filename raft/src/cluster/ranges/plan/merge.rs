@@ -51,8 +51,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans a merge of the range at `left` with the next range. If a policy rule requires the merge (`is_demanded`), the groups' load is
-    /// ignored.
+    /// Plans a merge of the range at `left` with the next range. If a policy rule requires the merge
+    /// (`is_demanded`), the groups' load is ignored.
     fn try_merge(&mut self, left: usize, is_demanded: bool, reason: String) {
         let (ranges, right) = (&self.layout.ranges, left + 1);
         if self.is_taken[left] || self.is_taken[right] {

@@ -38,7 +38,8 @@ use crate::types::ranges::{RangeAction, RangePolicy};
 
 /// The fixed-point scale of load values: this value stands for one write per second.
 pub(super) const LOAD_UNIT: u64 = 1000;
-/// Maximum number of explanatory notes in a plan. Further notes are replaced by a single note with their count.
+/// Maximum number of explanatory notes in a plan. Further notes are replaced by a single note with their
+/// count.
 const NOTES_MAX: usize = 100;
 
 /// The measured ranges, groups and members: the planner's input.
@@ -48,7 +49,8 @@ pub(super) struct Layout {
     pub(super) ranges: Vec<RangeView>,
     /// Only the groups that may be given ranges.
     pub(super) groups: BTreeMap<GroupId, GroupView>,
-    /// Whether the cluster has several replica sets. If so, the layout describes one set, and the home group takes no ranges.
+    /// Whether the cluster has several replica sets. If so, the layout describes one set, and the home group
+    /// takes no ranges.
     pub(super) is_divided: bool,
     /// The voters that are available.
     pub(super) members: BTreeSet<u64>,
@@ -93,7 +95,8 @@ pub(super) struct GroupView {
 pub(super) struct Point {
     pub(super) key: Bytes,
     pub(super) weight: u64,
-    /// Whether the sample is from the later half of the periods in which the range was written. Always `false` for size points.
+    /// Whether the sample is from the later half of the periods in which the range was written. Always
+    /// `false` for size points.
     pub(super) is_recent: bool,
 }
 
@@ -172,7 +175,8 @@ struct Planner<'a> {
     required: BTreeMap<Bytes, &'a str>,
     /// The group that each range is pinned to.
     pins: Vec<Option<GroupId>>,
-    /// For each range, whether it is excluded from further actions: this plan changes it, the next one must, or it is fixed.
+    /// For each range, whether it is excluded from further actions: this plan changes it, the next one must,
+    /// or it is fixed.
     is_taken: Vec<bool>,
     /// The number of ranges after the splits so far.
     range_count: usize,
@@ -190,15 +194,16 @@ impl Planner<'_> {
         self.plan.notes.push(note);
     }
 
-    /// Records that `condition` holds now. Returns the number of seconds until it will have held for `seconds`, or `None` if it already
-    /// has.
+    /// Records that `condition` holds now. Returns the number of seconds until it will have held for
+    /// `seconds`, or `None` if it already has.
     fn must_hold(&mut self, condition: Condition, seconds: u64) -> Option<u64> {
         let held = self.held.get(&condition).copied().unwrap_or_default();
         self.plan.conditions.insert(condition);
         seconds_left(held, seconds)
     }
 
-    /// The remaining cooldown, in seconds, of a range or leader that last changed `age` ago; `None` if the cooldown is over.
+    /// The remaining cooldown, in seconds, of a range or leader that last changed `age` ago; `None` if the
+    /// cooldown is over.
     fn must_rest(&self, age: Duration) -> Option<u64> {
         seconds_left(age, self.policy.rest_seconds)
     }

@@ -13,8 +13,8 @@ use super::{Condition, LOAD_UNIT, Planner};
 use crate::types::ranges::RangePolicy;
 use crate::types::ranges::{Quoted, RangeAction};
 
-/// The minimum share of the writes on each side of a split by load, in percent. Otherwise the range of one hot key
-/// would be split repeatedly.
+/// The minimum share of the writes on each side of a split by load, in percent. Otherwise the range of one
+/// hot key would be split repeatedly.
 const LOAD_PERCENT_MIN: u64 = 10;
 
 impl RangeView {
@@ -77,7 +77,8 @@ impl Planner<'_> {
         self.layout.ranges[at].load_split_key(self.policy)
     }
 
-    /// Plans a split at `key`, if there is one and the limit on ranges allows it; otherwise adds the reason to the plan's notes.
+    /// Plans a split at `key`, if there is one and the limit on ranges allows it; otherwise adds the reason
+    /// to the plan's notes.
     pub(super) fn try_split(&mut self, at: usize, key: Option<Bytes>, reason: String) -> bool {
         let ranges_max = self.policy.ranges_max;
         match key {

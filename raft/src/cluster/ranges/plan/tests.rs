@@ -34,7 +34,8 @@ fn policy(changes: &Value) -> RangePolicy {
 }
 
 impl Model {
-    /// `keys` are words `KEY:BYTES:WRITES`. `starts` are words `KEY:GROUP`, with `!` at the end if made by hand; the first has no key.
+    /// `keys` are words `KEY:BYTES:WRITES`. `starts` are words `KEY:GROUP`, with `!` at the end if made by
+    /// hand; the first has no key.
     fn new(keys: &str, starts: &str) -> Model {
         let number = |text: &str| text.trim_end_matches('!').parse::<u32>().expect("a number");
         let words = |text: &'_ str| -> Vec<Vec<String>> {

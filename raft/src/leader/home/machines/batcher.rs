@@ -30,14 +30,14 @@ use crate::leader::inbox::{Queued, TURN_REQUESTS_MAX, expected_bytes};
 use crate::leader::pipeline::{BUSY_REQUESTS, DEPTH_MIN, Pipeline};
 use crate::state::{Cut, Order};
 
-/// The request count and the byte size, either of which justifies a new batch while a busy batch is in flight. Evaluating that much takes
-/// about as long as a fast sync.
+/// The request count and the byte size, either of which justifies a new batch while a busy batch is in
+/// flight. Evaluating that much takes about as long as a fast sync.
 const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
-/// Maximum time, per member, that the next cut waits for the groups' commits. The wait scales with the member count, since every member
-/// processes each entry. A group needs about one sync and one round trip to commit.
+/// Maximum time, per member, that the next cut waits for the groups' commits. The wait scales with the member
+/// count, since every member processes each entry. A group needs about one sync and one round trip to commit.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
-/// Maximum time that the next cut waits for the groups' commits when there are several replica sets. Up to this limit, it may wait as long
-/// as the last commit took, which grows with the members' load.
+/// Maximum time that the next cut waits for the groups' commits when there are several replica sets. Up to
+/// this limit, it may wait as long as the last commit took, which grows with the members' load.
 const LOADED_PAUSE_MAX: Duration = Duration::from_millis(40);
 
 /// Numbers and paces batches. `P` is the handle with which the owner awaits a proposal.
@@ -99,7 +99,8 @@ impl<P> Batcher<P> {
         }
     }
 
-    /// Starts numbering batches under a new fence, which is higher than both the `applied` fence and this batcher's previous fence.
+    /// Starts numbering batches under a new fence, which is higher than both the `applied` fence and this
+    /// batcher's previous fence.
     pub(crate) fn fence(&mut self, term: u64, applied: Order) {
         self.order = applied.fence(term, self.order);
     }
@@ -147,16 +148,16 @@ impl<P> Batcher<P> {
         self.paused_until = Some(now + pause);
     }
 
-    /// Ends the wait for the groups' commits if it has timed out, and clears the set of active groups. The next cut determines that set
-    /// again.
+    /// Ends the wait for the groups' commits if it has timed out, and clears the set of active groups. The
+    /// next cut determines that set again.
     pub(crate) fn end_pause_if_over(&mut self, now: Instant) {
         if self.paused_until.take_if(|until| *until <= now).is_some() {
             self.active.clear();
         }
     }
 
-    /// Records that some group may have committed entries, so that a cut is wanted. If all [active](Self::active) groups have (`has_all`),
-    /// the cut waits no longer.
+    /// Records that some group may have committed entries, so that a cut is wanted. If all
+    /// [active](Self::active) groups have (`has_all`), the cut waits no longer.
     pub(crate) fn note_commits(&mut self, has_all: bool) {
         self.is_cut_wanted = true;
         self.paused_until.take_if(|_| has_all);

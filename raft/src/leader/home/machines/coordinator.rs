@@ -1,6 +1,7 @@
 //! Coordinates cross-group transactions, and other commands that touch keys outside the home group.
 //!
-//! 1. A transaction starts once no earlier one conflicts with its CLAIMS: it shares the keys that it only reads.
+//! 1. A transaction starts once no earlier one conflicts with its CLAIMS: it shares the keys that it only
+//!    reads.
 //! 2. Each group that owns some of them is sent a lock request, which is retried until the lock is in that
 //!    group's log.
 //! 3. Once a cut (the home log record that assigns revisions to a group's entries) covers the lock, all
@@ -13,8 +14,8 @@
 //! the next leader's first batch (its fence) releases the locks. A group that does not lock in time also ends
 //! the transaction without effect.
 //!
-//! A write that cannot start in time is SHED: it is rejected without effect, and its router retries it. One whose
-//! client no longer waits is dropped.
+//! A write that cannot start in time is SHED: it is rejected without effect, and its router retries it. One
+//! whose client no longer waits is dropped.
 //!
 //! With several sets, a transaction that needs an unresponsive group is WITHDRAWN: it ends without effect,
 //! and its request is parked until the group responds or its deadline passes (see `remote::outages`). A
@@ -46,8 +47,8 @@ use crate::types::{Command, Error, HOME, Lock, Reply, TxnId};
 
 /// Pause before a lock is requested again.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
-/// Extra time before the revocation of an expired lease times out. No client waits for that revocation, and on slow disks a retry would
-/// time out again.
+/// Extra time before the revocation of an expired lease times out. No client waits for that revocation, and
+/// on slow disks a retry would time out again.
 const EXPIRY_EXTENSION: Duration = Duration::from_secs(60);
 
 /// Coordinates the cross-group transactions: running, waiting and parked.
@@ -55,15 +56,16 @@ const EXPIRY_EXTENSION: Duration = Duration::from_secs(60);
 pub(crate) struct Coordinator {
     /// The fence under which locks are taken.
     fence: Order,
-    /// Whether several transactions may lock a key at once if they only read it. This needs cluster version 7: in earlier versions, such
-    /// readers could starve a group's own writes.
+    /// Whether several transactions may lock a key at once if they only read it. This needs cluster version
+    /// 7: in earlier versions, such readers could starve a group's own writes.
     shares_claims: bool,
     /// The number to assign to the next transaction that starts.
     next: u64,
     running: BTreeMap<u64, Transaction>,
     /// The waiting transactions, in order of arrival.
     waiting: Vec<Transaction>,
-    /// Whether `waiting` has new transactions. They are started together after the turn, because each start scans all transactions.
+    /// Whether `waiting` has new transactions. They are started together after the turn, because each start
+    /// scans all transactions.
     has_arrivals: bool,
     /// The transaction numbers under which unfinished transactions took locks in earlier phases.
     earlier_phases: BTreeSet<u64>,
@@ -186,7 +188,8 @@ impl Coordinator {
         }
     }
 
-    /// Removes the waiting writes that are abandoned, or whose deadline is not after `deadline`. Returns their replies.
+    /// Removes the waiting writes that are abandoned, or whose deadline is not after `deadline`. Returns
+    /// their replies.
     pub(crate) fn shed(&mut self, deadline: Instant) -> Vec<Reply> {
         let is_shed = |txn: &mut Transaction| {
             txn.command.as_write().is_some()
@@ -232,7 +235,8 @@ impl Coordinator {
         requests
     }
 
-    /// The transactions that hold all their locks or are past their deadline, each with whether it holds them.
+    /// The transactions that hold all their locks or are past their deadline, each with whether it holds
+    /// them.
     pub(crate) fn decidable(
         &self,
         is_held: impl Fn(GroupId, TxnId) -> bool,
@@ -263,15 +267,15 @@ impl Coordinator {
         self.running.get_mut(&number).expect("it runs").reply.take()
     }
 
-    /// Fails the running slice transaction with `error`. The transaction must have been submitted without keys, which guarantees that it is
-    /// running rather than waiting on a conflict.
+    /// Fails the running slice transaction with `error`. The transaction must have been submitted without
+    /// keys, which guarantees that it is running rather than waiting on a conflict.
     pub(crate) fn fail_slice(&mut self, error: Error) {
         let slice = self.running.values_mut().find(|txn| txn.is_slice());
         slice.expect("nothing conflicts with it").supply = Supply::Failed(error);
     }
 
-    /// Requeues a running transaction to lock `keys` in a further phase, ahead of all waiting transactions. It keeps its existing locks
-    /// until it ends.
+    /// Requeues a running transaction to lock `keys` in a further phase, ahead of all waiting transactions.
+    /// It keeps its existing locks until it ends.
     pub(crate) fn start_next_phase(&mut self, number: u64, keys: Vec<KeyRange>) {
         let mut running = self.running.remove(&number).expect("it runs");
         running.earlier_phases.push(number);
@@ -334,7 +338,8 @@ impl Coordinator {
             .collect()
     }
 
-    /// The first unresponsive group in `needed`, if any. In the usual case that all groups respond, `needed` is not iterated.
+    /// The first unresponsive group in `needed`, if any. In the usual case that all groups respond, `needed`
+    /// is not iterated.
     pub(crate) fn first_silent(&self, needed: impl IntoIterator<Item = GroupId>) -> Option<GroupId> {
         if self.silent.is_empty() {
             return None;
@@ -362,7 +367,8 @@ impl Coordinator {
         self.revoking.contains(&lease)
     }
 
-    /// Whether any running or waiting transaction locks keys or a lease in `group`, or moves a range to `group`.
+    /// Whether any running or waiting transaction locks keys or a lease in `group`, or moves a range to
+    /// `group`.
     pub(crate) fn needs(&self, group: GroupId) -> bool {
         self.running.values().chain(&self.waiting).any(|txn| {
             txn.locks.contains_key(&group)
@@ -404,8 +410,8 @@ impl Coordinator {
         TxnId { term: self.fence.term, generation: self.fence.generation, number }
     }
 
-    /// Ends a stalled transaction, and parks its request. A slice, an expiry or a retirement has no reply, and restarts
-    /// by itself.
+    /// Ends a stalled transaction, and parks its request. A slice, an expiry or a retirement has no reply,
+    /// and restarts by itself.
     fn withdraw(&mut self, txn: Transaction, number: Option<u64>, group: GroupId) -> Ended {
         let ended = self.end_phases(&txn, number);
         let command = match txn.command {

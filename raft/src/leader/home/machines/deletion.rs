@@ -63,7 +63,8 @@ pub(crate) enum DeletionStep {
 /// A deletion in progress.
 pub(crate) struct LargeDeletion {
     keys: Keys,
-    /// The key range that remains to be deleted. For a lease, this is a range of the lease's attachment records.
+    /// The key range that remains to be deleted. For a lease, this is a range of the lease's attachment
+    /// records.
     rest: KeyRange,
     response: DeleteRangeAnswer,
     /// Limits the size of the previous values in the response.
@@ -75,7 +76,8 @@ pub(crate) struct LargeDeletion {
     seq: u64,
     /// The number of the cross-group transaction that this deletion runs in, if any.
     across: Option<u64>,
-    /// The keys fetched from the replica sets that hold them; `None` if the keys are read from this member's index.
+    /// The keys fetched from the replica sets that hold them; `None` if the keys are read from this member's
+    /// index.
     fetched: Option<FetchedKeys>,
 }
 
@@ -105,7 +107,8 @@ impl LargeDeletion {
         LargeDeletion { keys, rest, response, allowance, reply, bounds, seq: 0, across, fetched: None }
     }
 
-    /// Makes the deletion use fetched keys instead of the local index, if its transaction's `supply` was fetched.
+    /// Makes the deletion use fetched keys instead of the local index, if its transaction's `supply` was
+    /// fetched.
     pub(crate) fn with(self, supply: &Supply) -> Self {
         let row = |key: &Bytes| SentRow { key: key.clone(), ..SentRow::default() };
         let fetched = match supply {
@@ -143,8 +146,8 @@ impl LargeDeletion {
         }
     }
 
-    /// Whether `command` must wait for this deletion even before it is evaluated: any lease revocation, or a renewal of the lease being
-    /// revoked.
+    /// Whether `command` must wait for this deletion even before it is evaluated: any lease revocation, or a
+    /// renewal of the lease being revoked.
     pub(crate) fn delays(&self, command: &Command) -> bool {
         match command {
             Command::LeaseRevoke(_) => true,
@@ -159,7 +162,8 @@ impl LargeDeletion {
         self.seq <= applied_seq && !self.fetched.as_ref().is_some_and(|fetched| fetched.is_awaited)
     }
 
-    /// Returns the next step. A part has at most `keys_max` keys, which are read from `engine` unless they are fetched.
+    /// Returns the next step. A part has at most `keys_max` keys, which are read from `engine` unless they
+    /// are fetched.
     ///
     /// # Errors
     /// The keys cannot be read, or the response is too large.

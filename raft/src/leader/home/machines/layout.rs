@@ -13,7 +13,8 @@ use crate::state::{HomeState, Note, OpenLeases, Place, Placed, Ranges, Sets, ass
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Command, Error, HOME, Result, Write};
 
-/// The home leader's copy of the replicated ranges, groups and sets. Every change to this copy must also be logged as a note.
+/// The home leader's copy of the replicated ranges, groups and sets. Every change to this copy must also be
+/// logged as a note.
 #[derive(Default)]
 pub(crate) struct Layout {
     /// For each other group, the position up to which its entries have revisions.
@@ -107,7 +108,8 @@ impl Layout {
         (Division::GROUPS_MAX as usize).saturating_sub(1 + self.groups.len() + reserved)
     }
 
-    /// Rejects a change with `reason` if the range policy pins keys to a group for which `is_affected` is true.
+    /// Rejects a change with `reason` if the range policy pins keys to a group for which `is_affected` is
+    /// true.
     pub(crate) fn check_unpinned(&self, is_affected: impl Fn(GroupId) -> bool, reason: &str) -> Result<()> {
         let Some(pin) = self.ranges.automatic.policy().pins.into_iter().find(|pin| is_affected(pin.group))
         else {
@@ -131,7 +133,8 @@ impl Layout {
         Note::Assign { start: keys.start, end: keys.end, group }
     }
 
-    /// Records whether a placement decision was made by the reconciler or by an operator; returns the note for the log.
+    /// Records whether a placement decision was made by the reconciler or by an operator; returns the note
+    /// for the log.
     pub(crate) fn place(&mut self, placed: Placed) -> Note {
         self.ranges.automatic.record(placed.clone());
         Note::Placed(placed)

@@ -28,9 +28,11 @@ use crate::state::{ExpiringLeases, Leases, TTL_SECONDS_MAX};
 use crate::types::request::LeaseGrant;
 use crate::types::{Error, Result};
 
-/// The grace period before a lease expires: the time for a renewal to get from a socket to the evaluator's queue.
+/// The grace period before a lease expires: the time for a renewal to get from a socket to the evaluator's
+/// queue.
 const GRACE: Duration = Duration::from_millis(100);
-/// Maximum number of concurrent revocations per queue. They are limited because each repeats its lock requests until it times out.
+/// Maximum number of concurrent revocations per queue. They are limited because each repeats its lock
+/// requests until it times out.
 const RUNNING_MAX: usize = 64;
 
 /// The groups that a revocation needs locks from.
@@ -55,13 +57,13 @@ pub(crate) struct LeaseWork {
     pub(crate) batch_at: Option<Instant>,
     /// The lease time of a barrier that must be queued now, for [`Lessor::pass_barrier`].
     pub(crate) barrier_ms: Option<u64>,
-    /// When [`Lessor::next_work`] must be called again. Set only if that time is within [`LEASE_TIME_EVERY`], or an expiry round is waiting
-    /// for it.
+    /// When [`Lessor::next_work`] must be called again. Set only if that time is within [`LEASE_TIME_EVERY`],
+    /// or an expiry round is waiting for it.
     pub(crate) wake_at: Option<Instant>,
 }
 
-/// The progress of lease expiry: for each step of a round (see the module comment), the latest lease time that has reached it. The times
-/// descend in field order.
+/// The progress of lease expiry: for each step of a round (see the module comment), the latest lease time
+/// that has reached it. The times descend in field order.
 #[derive(Default)]
 struct Expiry {
     proposed_ms: u64,
@@ -89,7 +91,8 @@ impl Lessor {
         Lessor { leases, expiry, ttl_seconds_min, random, queues, running, silent }
     }
 
-    /// Reloads the lease table from the applied `leases` at a new fence. Revocations continue across a fence within a term.
+    /// Reloads the lease table from the applied `leases` at a new fence. Revocations continue across a fence
+    /// within a term.
     pub(crate) fn fence(&mut self, leases: Leases) {
         self.leases = ExpiringLeases::new(leases);
     }
@@ -129,8 +132,8 @@ impl Lessor {
         self.leases.end(id);
     }
 
-    /// Advances the expiry round and the scan for expiring leases, and returns the work that is due. `now` is called only if there are
-    /// leases.
+    /// Advances the expiry round and the scan for expiring leases, and returns the work that is due. `now` is
+    /// called only if there are leases.
     pub(crate) fn next_work(
         &mut self,
         last_proposal: Instant,
@@ -179,8 +182,8 @@ impl Lessor {
         self.expiry.held_until = Some(until);
     }
 
-    /// Records that all renewals that arrived before lease time `upto_ms` have been evaluated. A barrier from before a reset does not
-    /// count.
+    /// Records that all renewals that arrived before lease time `upto_ms` have been evaluated. A barrier from
+    /// before a reset does not count.
     pub(crate) fn pass_barrier(&mut self, upto_ms: u64) {
         self.expiry.expired_ms = upto_ms.min(self.expiry.queued_ms);
     }
@@ -223,8 +226,8 @@ impl Lessor {
         self.resume();
     }
 
-    /// Makes queued expired leases eligible for revocation again, up to `RUNNING_MAX` per queue. Skips queues that need an unresponsive
-    /// group.
+    /// Makes queued expired leases eligible for revocation again, up to `RUNNING_MAX` per queue. Skips queues
+    /// that need an unresponsive group.
     pub(crate) fn resume(&mut self) {
         self.queues.retain(|needed, queue| {
             let mut room = if needed.is_disjoint(&self.silent) { RUNNING_MAX - queue.running } else { 0 };

@@ -132,8 +132,8 @@ impl Mover {
         self.not_before = Some(now + pause);
     }
 
-    /// Records a failed slice, and delays the next slice by an election timeout. If other moves are queued, returns the note that defers
-    /// the failed move.
+    /// Records a failed slice, and delays the next slice by an election timeout. If other moves are queued,
+    /// returns the note that defers the failed move.
     pub(crate) fn failed(&mut self, sets: &Sets, now: Instant) -> Option<SetNote> {
         self.not_before = Some(now + self.election);
         (sets.jobs.len() > 1).then_some(SetNote::Defer)

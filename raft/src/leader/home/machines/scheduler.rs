@@ -84,8 +84,8 @@ impl Agenda {
     }
 }
 
-/// All kinds of work, least recently run first. A round-robin cursor would starve work that waits for room in the pipeline, because work
-/// that needs no room would advance the cursor past it.
+/// All kinds of work, least recently run first. A round-robin cursor would starve work that waits for room in
+/// the pipeline, because work that needs no room would advance the cursor past it.
 pub(crate) struct Scheduler([Work; Work::ALL.len()]);
 
 impl Scheduler {

@@ -36,10 +36,11 @@ pub(crate) struct Transaction {
     pub(crate) caller: Caller,
     pub(crate) command: Command,
     pub(super) reply: Option<Reply>,
-    /// All keys that the transaction accesses. For a move, this is the range as it was when requested, whatever is split or merged later.
+    /// All keys that the transaction accesses. For a move, this is the range as it was when requested,
+    /// whatever is split or merged later.
     pub(crate) keys: Vec<KeyRange>,
-    /// The subset of `keys` that the transaction claims exclusively, while it shares the remaining keys with other readers. `None` if all
-    /// its claims are exclusive.
+    /// The subset of `keys` that the transaction claims exclusively, while it shares the remaining keys with
+    /// other readers. `None` if all its claims are exclusive.
     pub(super) written: Option<Vec<KeyRange>>,
     /// Leases that the transaction revokes, or attaches keys to.
     pub(super) leases: Vec<i64>,
@@ -49,7 +50,8 @@ pub(crate) struct Transaction {
     pub(super) earlier_phases: Vec<u64>,
     /// The groups that lock the lease being revoked, in this phase.
     pub(crate) lease_locks: BTreeSet<GroupId>,
-    /// When to request the transaction's missing locks again; `None` before the first request of the current phase.
+    /// When to request the transaction's missing locks again; `None` before the first request of the current
+    /// phase.
     pub(super) retry_at: Option<Instant>,
     pub(super) supply: Supply,
     pub(super) deadline: Instant,
@@ -60,9 +62,10 @@ impl Transaction {
         if let Command::LeaseRevoke(id) = self.command { Some(id) } else { None }
     }
 
-    /// The groups to open this write's leases for, each with those leases. An opened group may attach keys to the lease by itself. A group
-    /// in the first set is opened only if the write concerns no other group; the next such write can then bypass the home leader. Groups
-    /// outside the first set are always opened, since a revocation finds keys there only in opened groups.
+    /// The groups to open this write's leases for, each with those leases. An opened group may attach keys to
+    /// the lease by itself. A group in the first set is opened only if the write concerns no other group; the
+    /// next such write can then bypass the home leader. Groups outside the first set are always opened, since
+    /// a revocation finds keys there only in opened groups.
     pub(crate) fn opens(&self, sets: &Sets) -> Vec<(GroupId, Vec<i64>)> {
         let opens = |group: &&GroupId| {
             self.revokes().is_none() && (self.locks.len() == 1 || sets.of_group(**group) != FIRST_SET)
@@ -97,15 +100,18 @@ impl Transaction {
     }
 }
 
-/// The keys and leases claimed by earlier transactions, against which a waiting transaction is checked for conflicts.
+/// The keys and leases claimed by earlier transactions, against which a waiting transaction is checked for
+/// conflicts.
 ///
-/// Transactions share the keys that none of them writes. A revocation needs its lease exclusively, while any number of writes may attach
-/// keys to it. Revocations share keys with each other, since each deletes only those that are attached to its own lease at the end.
+/// Transactions share the keys that none of them writes. A revocation needs its lease exclusively, while any
+/// number of writes may attach keys to it. Revocations share keys with each other, since each deletes only
+/// those that are attached to its own lease at the end.
 #[derive(Default)]
 pub(super) struct Claims {
     of_revocations: (Latches, BTreeSet<i64>),
     of_others: (Latches, BTreeSet<i64>),
-    /// All keys of the non-revocation transactions that claim some keys as shared. `of_others` has only their exclusive keys.
+    /// All keys of the non-revocation transactions that claim some keys as shared. `of_others` has only their
+    /// exclusive keys.
     read: Latches,
 }
 

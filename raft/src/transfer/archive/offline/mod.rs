@@ -69,11 +69,12 @@ impl std::fmt::Debug for Survivors {
 }
 
 impl Survivors {
-    /// Opens and replays the data directories `disks`, each paired with a name for error messages. This writes to them, so pass copies or
-    /// [shadows](engine::disk::ShadowDisk).
+    /// Opens and replays the data directories `disks`, each paired with a name for error messages. This
+    /// writes to them, so pass copies or [shadows](engine::disk::ShadowDisk).
     ///
     /// # Errors
-    /// [`Error::SetChange`] unless the directories belong to one cluster and to different sets; [`Error::Storage`], naming the directory.
+    /// [`Error::SetChange`] unless the directories belong to one cluster and to different sets;
+    /// [`Error::Storage`], naming the directory.
     pub fn open(disks: Vec<(String, Arc<dyn Disk>)>, options: &Options) -> Result<Survivors> {
         let open =
             |(name, disk): (String, _)| Survivor::open(&name, disk, options.clone()).map_err(within(&name));
@@ -136,8 +137,8 @@ impl Survivors {
         })
     }
 
-    /// Writes a new store without history. Each key comes from the survivor that owned it last; leases, users and roles are the newest.
-    /// The cluster may never have been in that state.
+    /// Writes a new store without history. Each key comes from the survivor that owned it last; leases, users
+    /// and roles are the newest. The cluster may never have been in that state.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -193,7 +194,8 @@ impl Survivors {
         lost
     }
 
-    /// Builds the recovery report for a store without history, whose only revision is the highest in the survivors' logs.
+    /// Builds the recovery report for a store without history, whose only revision is the highest in the
+    /// survivors' logs.
     fn report(&self) -> Result<Recovered> {
         let end = &self.end;
         let mut sets: BTreeMap<_, _> = end.sets.ids().map(|set| (set, None)).collect();

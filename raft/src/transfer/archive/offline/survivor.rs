@@ -34,7 +34,8 @@ pub(super) struct Survivor {
     pub(super) identity: Identity,
     pub(super) engine: Engine,
     pub(super) state: HomeState,
-    /// Raft index up to which this member's home log matches the newest among the survivors. Invariant: state.index <= agreed.
+    /// Raft index up to which this member's home log matches the newest among the survivors. Invariant:
+    /// state.index <= agreed.
     agreed: u64,
     /// Entries of other groups that were read, and have no revisions yet.
     ahead: BTreeMap<GroupId, VecDeque<Entry>>,
@@ -63,8 +64,8 @@ impl Survivor {
         self.engine.log().bounds(HOME).map_or((0, 0), |bounds| bounds.last)
     }
 
-    /// The state at the end of the member's home log, and the terms from raft index `from` on. Needs no other group's log, since each cut
-    /// records its number of transactions.
+    /// The state at the end of the member's home log, and the terms from raft index `from` on. Needs no other
+    /// group's log, since each cut records its number of transactions.
     pub(super) fn read_to_end(&self, from: u64) -> Result<(HomeState, Terms)> {
         let purged = self.engine.log().bounds(HOME).map_or((0, 0), |bounds| bounds.purged);
         let (mut end, mut terms) = (self.state.clone(), Terms::from([purged]));
@@ -75,8 +76,8 @@ impl Survivor {
         Ok((end, terms))
     }
 
-    /// Truncates this member's home log after the last entry that is known to be committed or is also in the newest survivor's log, whose
-    /// terms are `newest`.
+    /// Truncates this member's home log after the last entry that is known to be committed or is also in the
+    /// newest survivor's log, whose terms are `newest`.
     pub(super) fn agree_with(&mut self, newest: &Terms) -> Result<()> {
         let (saved, mut agreed) = (CommitFile::open(Arc::clone(self.engine.disk())).position(), self.agreed);
         self.read_after(HOME, agreed, |entry| {
@@ -99,8 +100,8 @@ impl Survivor {
         Ok(())
     }
 
-    /// Applies the home log, extended with entries from the logs of `others`. Stops at the first entry that needs a write which this member
-    /// lacks.
+    /// Applies the home log, extended with entries from the logs of `others`. Stops at the first entry that
+    /// needs a write which this member lacks.
     pub(super) fn replay(&mut self, others: &[Survivor]) -> Result<()> {
         while self.state.index < self.agreed || self.extend_from(others)? {
             for entry in self.read(HOME, self.state.index + 1)? {
@@ -142,8 +143,9 @@ impl Survivor {
         self.state.sets.of_group(self.state.ranges.owner(key)) == self.state.own_set
     }
 
-    /// Appends the next home log entries from another survivor to this member's log; returns `false` if no survivor has them. They must be
-    /// copied because this member's index can point only to values in its own log.
+    /// Appends the next home log entries from another survivor to this member's log; returns `false` if no
+    /// survivor has them. They must be copied because this member's index can point only to values in its own
+    /// log.
     fn extend_from(&mut self, others: &[Survivor]) -> Result<bool> {
         let next = self.agreed + 1;
         for other in others.iter().filter(|other| other.agreed >= next) {
@@ -160,7 +162,8 @@ impl Survivor {
         Ok(false)
     }
 
-    /// Returns the cuts in the home log `entry` that cover groups of this member's set, and whether the entry moves keys to this set.
+    /// Returns the cuts in the home log `entry` that cover groups of this member's set, and whether the entry
+    /// moves keys to this set.
     fn needs(&self, entry: &Entry) -> std::result::Result<(Vec<Cut>, bool), Malformed> {
         let (mut cuts, mut adopts) = (Vec::new(), false);
         if is_batch(entry) {
@@ -182,14 +185,16 @@ impl Survivor {
         Ok((cuts, adopts))
     }
 
-    /// Whether this member has the last entry that a cut covers, and therefore all earlier entries of that group.
+    /// Whether this member has the last entry that a cut covers, and therefore all earlier entries of that
+    /// group.
     fn has(&self, Cut { group, to, .. }: &Cut) -> Result<bool> {
         let is_last = |entry: &Entry| (entry.term, entry.index) == (to.term, to.index);
         Ok(self.ahead.get(group).is_some_and(|ahead| ahead.iter().any(is_last))
             || self.engine.log().entries(*group, to.index, to.index + 1, READ_BYTES)?.iter().any(is_last))
     }
 
-    /// Adds to `effects` the writes that the cuts cover. Cuts of groups that are not in `present` only advance the revision.
+    /// Adds to `effects` the writes that the cuts cover. Cuts of groups that are not in `present` only
+    /// advance the revision.
     fn number(&mut self, numbering: Numbering, present: &[GroupId], effects: &mut Effects) -> Result<()> {
         let mut revision = numbering.after;
         for cut in numbering.cuts {

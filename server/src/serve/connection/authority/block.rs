@@ -12,7 +12,8 @@ use loona_hpack::{Decoder, Encoder};
 use super::{HEADER_LIST_BYTES, invalid};
 
 const AUTHORITY: &[u8] = b":authority";
-/// The value that replaces an invalid `:authority`. It is not `localhost`, which `--host-whitelist` may allow.
+/// The value that replaces an invalid `:authority`. It is not `localhost`, which `--host-whitelist` may
+/// allow.
 pub(super) const REPLACEMENT: &[u8] = b"authority.invalid";
 /// Maximum size of the HPACK dynamic table: HTTP/2's default, which the server does not raise.
 const TABLE_BYTES_MAX: usize = 4096;
@@ -20,7 +21,8 @@ const TABLE_BYTES_MAX: usize = 4096;
 const FIELD_BYTES: usize = 32;
 /// Maximum number of pseudo-headers in a request. They precede all other fields.
 const PSEUDO_HEADERS_MAX: usize = 5;
-/// Maximum number of Huffman-coded bytes in a header block. Each string is charged an extra [`HUFFMAN_STRING_BYTES`].
+/// Maximum number of Huffman-coded bytes in a header block. Each string is charged an extra
+/// [`HUFFMAN_STRING_BYTES`].
 const HUFFMAN_BYTES_MAX: usize = 64 * 1024;
 const HUFFMAN_STRING_BYTES: usize = 64;
 /// The cost of decoding one Huffman-coded byte, in bytes charged to the connection's read budget.
@@ -52,7 +54,8 @@ impl Transcoder {
         Transcoder { decoder: decoder(), encoder }
     }
 
-    /// Re-encodes a header block with a valid `:authority`. Also returns the CPU cost, expressed as an equivalent number of bytes read.
+    /// Re-encodes a header block with a valid `:authority`. Also returns the CPU cost, expressed as an
+    /// equivalent number of bytes read.
     ///
     /// # Errors
     /// If the block is malformed or exceeds a limit. The connection cannot go on.

@@ -1,10 +1,12 @@
 //! Replaces an `:authority` that is not a valid URI authority, before h2 resets the stream for it.
 //!
-//! gRPC's C core sends a socket's path or a list of addresses there, and etcd's Go client 3.5.0 sends `#initially=[...]`. etcd accepts such requests.
+//! gRPC's C core sends a socket's path or a list of addresses there, and etcd's Go client 3.5.0 sends
+//! `#initially=[...]`. etcd accepts such requests.
 //!
-//! A connection's first request determines whether its headers are rewritten. If its authority is valid, or it cannot be read, the connection passes
-//! unchanged and is not looked at again. Otherwise every header block is decoded and encoded again (`block`),
-//! since HPACK's dynamic table makes each block depend on earlier ones.
+//! A connection's first request determines whether its headers are rewritten. If its authority is valid, or
+//! it cannot be read, the connection passes unchanged and is not looked at again. Otherwise every header
+//! block is decoded and encoded again (`block`), since HPACK's dynamic table makes each block depend on
+//! earlier ones.
 //!
 //! INVARIANTS
 //! * Only header blocks change, and they are not subject to flow control.
@@ -46,7 +48,8 @@ struct Filter {
     input: BytesMut,
     /// The part of the preface that has not been received yet.
     preface: &'static [u8],
-    /// Number of input bytes that remain to be passed through unchanged, from the current frame or the preface.
+    /// Number of input bytes that remain to be passed through unchanged, from the current frame or the
+    /// preface.
     passing: usize,
     /// The fragments of the current header block, from the frames in `input[..scanned]`.
     block: Vec<u8>,
@@ -100,7 +103,8 @@ impl Filter {
         Ok(Step::Output(self.input.split_to(len).freeze()))
     }
 
-    /// Continues parsing the header block at the start of the input. `first` is the header of the block's first frame.
+    /// Continues parsing the header block at the start of the input. `first` is the header of the block's
+    /// first frame.
     fn header_block(&mut self, first: Head) -> io::Result<Step> {
         loop {
             let Some(head) = Head::parse(&self.input[self.scanned..]) else { return Ok(Step::NeedsInput) };
@@ -154,7 +158,8 @@ impl Head {
         payload.get(if has(PRIORITY) { PRIORITY_BYTES } else { 0 }..)
     }
 
-    /// Encodes `block` as HEADERS and CONTINUATION frames, with the stream ID and `END_STREAM` flag of this frame header.
+    /// Encodes `block` as HEADERS and CONTINUATION frames, with the stream ID and `END_STREAM` flag of this
+    /// frame header.
     fn frames(self, mut block: &[u8]) -> Vec<u8> {
         let mut frames = Vec::with_capacity(HEADER_BYTES + block.len());
         let (mut kind, mut flags) = (HEADERS, self.flags & END_STREAM);

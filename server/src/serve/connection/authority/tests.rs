@@ -17,7 +17,8 @@ fn authority(value: &str) -> Vec<u8> {
     [&[0x41, value.len() as u8], value.as_bytes()].concat()
 }
 
-/// What h2 gets after the preface if `frames` arrive in chunks, and whether the filter is still in place. `None` for an error.
+/// What h2 gets after the preface if `frames` arrive in chunks, and whether the filter is still in place.
+/// `None` for an error.
 fn filtered(frames: &[u8], chunk_bytes: usize) -> Option<(Vec<u8>, bool)> {
     let mut filter = Repaired::new(Intake::default()).filter.expect("it is new");
     let (input, mut output) = ([PREFACE, frames].concat(), Vec::new());

@@ -36,8 +36,8 @@ pub(in crate::serve) struct Admission {
     store: Store,
     token: String,
     tls: Option<Arc<Tls>>,
-    /// Whether new members join as learners; false with `--max-learners=0`. Even then, raft lets a new member vote only once it has the
-    /// log.
+    /// Whether new members join as learners; false with `--max-learners=0`. Even then, raft lets a new member
+    /// vote only once it has the log.
     adds_learners: bool,
 }
 
@@ -148,7 +148,8 @@ fn check_and_sort(peer_urls: &mut [String]) -> Result<(), String> {
     Ok(())
 }
 
-/// The member that `request` replaces: the one with the same peer URLs. A partial match is left to the operator.
+/// The member that `request` replaces: the one with the same peer URLs. A partial match is left to the
+/// operator.
 fn predecessor(members: &[Member], request: &JoinRequest) -> Result<Option<u64>, String> {
     let mut found = None;
     for member in members {

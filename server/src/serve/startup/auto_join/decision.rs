@@ -22,9 +22,9 @@ pub(super) enum Decision {
     Wait(String),
 }
 
-/// Decides from the peers' statuses whether to join a cluster, found one, or wait. `responses` are in the order of [`AutoJoin::peers`].
-/// `previous` has the ids of the round before, if that ended with [`Decision::Confirm`]. `has_data` is true only for the member that
-/// recovers the cluster from its data.
+/// Decides from the peers' statuses whether to join a cluster, found one, or wait. `responses` are in the
+/// order of [`AutoJoin::peers`]. `previous` has the ids of the round before, if that ended with
+/// [`Decision::Confirm`]. `has_data` is true only for the member that recovers the cluster from its data.
 pub(super) fn decide(
     settings: &AutoJoin,
     has_data: bool,

@@ -35,8 +35,8 @@ pub(in crate::serve) use start::{Candidate, promote_self};
 /// The settings of `--auto-join`.
 #[derive(Debug, Clone)]
 pub(crate) struct AutoJoin {
-    /// The cluster that the flags describe. Its IDs are derived from the flags, and serve to check that members are
-    /// configured alike; they are not the IDs of the running cluster.
+    /// The cluster that the flags describe. Its IDs are derived from the flags, and serve to check that
+    /// members are configured alike; they are not the IDs of the running cluster.
     listed: Origin,
     token: String,
     /// Whether `--auto-join-recover` names this member.
@@ -112,12 +112,14 @@ impl AutoJoin {
         self.listed.members.iter().filter(|member| member.id != self.listed.member_id)
     }
 
-    /// The only member that may found an empty cluster: the first by name or, with `--replication-factor`, the first one listed.
+    /// The only member that may found an empty cluster: the first by name or, with `--replication-factor`,
+    /// the first one listed.
     fn founder(&self) -> &Member {
         &self.listed.members[0]
     }
 
-    /// A hash of the cluster flags. It is equal on members that have the same peer URLs, token, raft groups, replica sets and founder.
+    /// A hash of the cluster flags. It is equal on members that have the same peer URLs, token, raft groups,
+    /// replica sets and founder.
     fn fingerprint(&self) -> u64 {
         let mut parts = vec![self.listed.cluster_id, self.founder().id];
         if let Some(size) = self.set_size {

@@ -30,7 +30,8 @@ impl AutoJoin {
     }
 }
 
-/// The existing replica set for a joining member: the set of the member that it replaces, or else of the members that it is listed with.
+/// The existing replica set for a joining member: the set of the member that it replaces, or else of the
+/// members that it is listed with.
 pub(super) fn existing_set(
     sets: &[SetStatus],
     members: &[Member],
@@ -43,8 +44,8 @@ pub(super) fn existing_set(
     found.map(|set| set.id).or_else(|| listed?.previous.is_empty().then_some(FIRST_SET))
 }
 
-/// Polls the members of the new replica set `listed`, which the member at `requester` asks to add. Returns them with the IDs that their
-/// processes have generated.
+/// Polls the members of the new replica set `listed`, which the member at `requester` asks to add. Returns
+/// them with the IDs that their processes have generated.
 ///
 /// # Errors
 /// The reason why the set cannot be added yet.

@@ -24,7 +24,8 @@ pub(in crate::serve) struct Candidate {
     tls: Option<Arc<Tls>>,
     /// The ID that this member takes if it has no data.
     id: u64,
-    /// Whether the member reports itself to its peers as having no data. Once false, it never becomes true again.
+    /// Whether the member reports itself to its peers as having no data. Once false, it never becomes true
+    /// again.
     is_empty: AtomicBool,
 }
 
@@ -44,7 +45,8 @@ impl Candidate {
         }
     }
 
-    /// Responds to a peer's request before the store is open: with this member's status on the status route, and with 503 otherwise.
+    /// Responds to a peer's request before the store is open: with this member's status on the status route,
+    /// and with 503 otherwise.
     pub(in crate::serve) fn respond(&self, method: &Method, path: &str) -> Response {
         if method != Method::GET || path != protocol::PATH {
             return (StatusCode::SERVICE_UNAVAILABLE, "the member has no store yet\n").into_response();
@@ -57,7 +59,8 @@ impl Candidate {
         })
     }
 
-    /// For a member without data: waits until it may found a cluster or has been admitted to one, and returns its identity.
+    /// For a member without data: waits until it may found a cluster or has been admitted to one, and returns
+    /// its identity.
     pub(in crate::serve) async fn found_or_join(&self) -> Origin {
         let mut log = WaitLog::default();
         let origin = loop {
@@ -72,8 +75,8 @@ impl Candidate {
         origin
     }
 
-    /// Waits until the peers' states are known, and returns whether this member is the only one with data. Called on the member that
-    /// `--auto-join-recover` names.
+    /// Waits until the peers' states are known, and returns whether this member is the only one with data.
+    /// Called on the member that `--auto-join-recover` names.
     pub(in crate::serve) async fn is_sole_survivor(&self) -> bool {
         let Some(members) = self.find_cluster(true, &mut WaitLog::default()).await else {
             tracing::warn!("all other members are empty; forcing a new cluster from this member's data");
@@ -108,7 +111,8 @@ impl Candidate {
     fn found(&self) -> Origin {
         tracing::info!("no listed member has data; bootstrapping a new cluster");
         let myself = Member { id: self.id, ..self.settings.myself().clone() };
-        // The cluster id is new too, so that neither an old volume nor a backup directory mistakes this cluster for an earlier one.
+        // The cluster id is new too, so that neither an old volume nor a backup directory mistakes this
+        // cluster for an earlier one.
         let origin = Origin::alone(ids::cluster_id(&[self.id]), myself);
         let division = &self.settings.listed.division;
         // With several sets the flags have boundaries even for one group.
@@ -141,7 +145,8 @@ impl Candidate {
     }
 }
 
-/// Requests this member's promotion for as long as it is a learner. The leader grants it once the member has caught up.
+/// Requests this member's promotion for as long as it is a learner. The leader grants it once the member has
+/// caught up.
 pub(in crate::serve) async fn promote_self(store: Store) {
     let id = store.member_id();
     let is_learner = || store.members().iter().any(|member| member.id == id && member.is_learner);

@@ -21,8 +21,8 @@ pub(super) enum Decision<'a> {
     Reject(String),
 }
 
-/// Decides this member's next step in the vote on which etcd log to import. Call it only while its own log has not been chosen. `committed`
-/// is the last entry that it knows to be committed.
+/// Decides this member's next step in the vote on which etcd log to import. Call it only while its own log
+/// has not been chosen. `committed` is the last entry that it knows to be committed.
 pub(super) fn decide<'a>(
     own: &Ballot,
     committed: EntryId,

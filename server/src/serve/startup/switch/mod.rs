@@ -45,7 +45,8 @@ use protocol::{Ballot, Responder, Switched};
 /// The term of the entries that `etcdutl snapshot restore` writes. Every leader's term is higher.
 const RESTORED_TERM: u64 = 1;
 
-/// The switch from etcd of a member that has etcd's data, and needs its peers to get a store: the members vote on the etcd log to import.
+/// The switch from etcd of a member that has etcd's data, and needs its peers to get a store: the members
+/// vote on the etcd log to import.
 pub(in crate::serve) struct Switch {
     etcd: EtcdMember,
     /// The identity that this member takes if the vote chooses its etcd log.
@@ -63,12 +64,13 @@ struct Vote {
 }
 
 impl Switch {
-    /// Opens etcd's data directory `source`, and prepares the vote on which log to import. If no vote is needed, imports the directory at
-    /// once and returns `None`: for example if the member is alone, or all members were restored from a snapshot (they then reject a peer
-    /// with other data).
+    /// Opens etcd's data directory `source`, and prepares the vote on which log to import. If no vote is
+    /// needed, imports the directory at once and returns `None`: for example if the member is alone, or all
+    /// members were restored from a snapshot (they then reject a peer with other data).
     ///
     /// # Errors
-    /// [`ServeError::Config`] if it cannot be imported, does not fit the flags, or has changed since the member voted.
+    /// [`ServeError::Config`] if it cannot be imported, does not fit the flags, or has changed since the
+    /// member voted.
     pub(in crate::serve) fn begin(
         source: &Path,
         config: &Config,
@@ -108,11 +110,12 @@ impl Switch {
         Responder(Arc::clone(&self.ballot))
     }
 
-    /// Waits for the vote's result, then imports this member's etcd data or copies a peer's store. Returns the member's origin. Cancelling
-    /// it is as safe as a crash.
+    /// Waits for the vote's result, then imports this member's etcd data or copies a peer's store. Returns
+    /// the member's origin. Cancelling it is as safe as a crash.
     ///
     /// # Errors
-    /// [`ServeError::Config`] if the member cannot take part in the new cluster; those of the import and the copy.
+    /// [`ServeError::Config`] if the member cannot take part in the new cluster; those of the import and the
+    /// copy.
     pub(in crate::serve) async fn run(self, settings: &Settings) -> Result<Origin, ServeError> {
         let (mut peers, mut log) = (Peers::default(), WaitLog::default());
         peers.learn(&self.etcd.origin.members);
@@ -139,7 +142,8 @@ impl Switch {
         }
     }
 
-    /// Imports this member's etcd data on a thread of its own, so that probes, peers and signals are served meanwhile.
+    /// Imports this member's etcd data on a thread of its own, so that probes, peers and signals are served
+    /// meanwhile.
     async fn import(self, settings: Settings) -> Result<Origin, ServeError> {
         let Switch { etcd, identity, disk, .. } = self;
         etcd.record(&disk, Some(etcd.last))?;
@@ -152,8 +156,8 @@ impl Switch {
         importer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|()| origin)
     }
 
-    /// Copies the store from a peer. Once this has begun, the directory is like that of any member that installs a
-    /// snapshot, and a restart continues from there.
+    /// Copies the store from a peer. Once this has begun, the directory is like that of any member that
+    /// installs a snapshot, and a restart continues from there.
     async fn copy(self, cluster: &Switched, settings: &Settings) -> Result<Origin, ServeError> {
         let Switched { cluster_id, chosen, members } = cluster.clone();
         tracing::info!(term = chosen.term, index = chosen.index, "copying the store of the chosen etcd log");
@@ -167,7 +171,8 @@ impl Switch {
     }
 }
 
-/// The route that tells late members which etcd log was chosen; empty if the store on `disk` was not created by such a vote.
+/// The route that tells late members which etcd log was chosen; empty if the store on `disk` was not created
+/// by such a vote.
 pub(in crate::serve) fn router(store: &Store, disk: &dyn Disk) -> axum::Router {
     match in_place::chosen(disk) {
         Ok(chosen) => chosen.map(|chosen| protocol::router(store.clone(), chosen)).unwrap_or_default(),

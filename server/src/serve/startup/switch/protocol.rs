@@ -42,9 +42,11 @@ pub(super) struct Ballot {
     pub(super) last: EntryId,
     /// The cluster's members according to this member's etcd log.
     pub(super) members: Vec<Member>,
-    /// The set of raft voters at the etcd log's commit index, followed by the set after each later membership change.
+    /// The set of raft voters at the etcd log's commit index, followed by the set after each later membership
+    /// change.
     pub(super) voter_sets: Vec<BTreeSet<u64>>,
-    /// The ID of the member that this member voted for; its own ID if its log was chosen. The vote is durable, and never changes.
+    /// The ID of the member that this member voted for; its own ID if its log was chosen. The vote is
+    /// durable, and never changes.
     pub(super) vote: Option<u64>,
 }
 
@@ -79,7 +81,8 @@ impl Responder {
     }
 }
 
-/// Builds the peer route that reports `Status::Switched`, for a member that has completed the switch from etcd.
+/// Builds the peer route that reports `Status::Switched`, for a member that has completed the switch from
+/// etcd.
 pub(super) fn router(store: Store, chosen: EntryId) -> Router {
     let status = move || {
         let switched = Switched { cluster_id: store.cluster_id(), chosen, members: store.members() };

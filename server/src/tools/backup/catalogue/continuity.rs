@@ -19,8 +19,9 @@ use super::Catalogue;
 use crate::config::ids;
 
 impl Catalogue {
-    /// If the newest backup is of a cluster that started again without data, and no operator accepted that fresh start, returns the last
-    /// backup from before it. Releases up to 5bcff03 add such backups without asking.
+    /// If the newest backup is of a cluster that started again without data, and no operator accepted that
+    /// fresh start, returns the last backup from before it. Releases up to 5bcff03 add such backups without
+    /// asking.
     #[must_use]
     pub fn displaced(&self) -> Option<&Backup> {
         let newest = self.newest_readable()?;
@@ -32,8 +33,9 @@ impl Catalogue {
         Some(earlier.filter(|(backup, it)| !it.is_stale && !backup.stores.is_empty()).last()?.0)
     }
 
-    /// Rejects `backup` if it is a fresh start (the location has backups, but its cluster neither continues their data nor began with
-    /// imported data), unless `accepts_fresh_start`. Sets `backup.fresh_start`. Call it after `describe` and before `concealed`.
+    /// Rejects `backup` if it is a fresh start (the location has backups, but its cluster neither continues
+    /// their data nor began with imported data), unless `accepts_fresh_start`. Sets `backup.fresh_start`.
+    /// Call it after `describe` and before `concealed`.
     pub(in super::super) fn admit(&self, backup: &mut Backup, accepts_fresh_start: bool) -> Result<()> {
         backup.imported |= backup.began_with_data() == Some(true);
         let reason = self.discontinuity(&backup.clone().concealed());
@@ -47,8 +49,8 @@ impl Catalogue {
         }
     }
 
-    /// If the new backup `next` neither continues the location's data nor comes from a restore or an import, returns an explanation with
-    /// the remedy.
+    /// If the new backup `next` neither continues the location's data nor comes from a restore or an import,
+    /// returns an explanation with the remedy.
     fn discontinuity(&self, next: &Backup) -> Option<String> {
         if next.imported {
             return None;
@@ -73,7 +75,8 @@ impl Catalogue {
 }
 
 impl Backup {
-    /// Whether this backup can continue the history of `earlier`, which was taken before any member had recorded its store ID.
+    /// Whether this backup can continue the history of `earlier`, which was taken before any member had
+    /// recorded its store ID.
     fn may_follow(&self, earlier: &Backup) -> bool {
         earlier.stores.is_empty()
             && !earlier.imported
@@ -81,9 +84,9 @@ impl Backup {
             && self.revision >= earlier.revision
     }
 
-    /// Infers whether the cluster began with imported data, for releases that do not record that. The cluster ID is a hash of the founders,
-    /// and an import changes its lower half. `None` if that half is concealed, a member was added, or the cluster was founded with several
-    /// raft groups.
+    /// Infers whether the cluster began with imported data, for releases that do not record that. The cluster
+    /// ID is a hash of the founders, and an import changes its lower half. `None` if that half is concealed,
+    /// a member was added, or the cluster was founded with several raft groups.
     fn began_with_data(&self) -> Option<bool> {
         let if_empty = ids::cluster_id(&Vec::from_iter(self.stores.keys().copied()));
         let is_concealed = self.cluster_id as u32 == 0;
@@ -96,8 +99,8 @@ mod tests {
     use super::super::super::entry::empty;
     use super::*;
 
-    /// A store (`-` if none is recorded yet) and a revision, then flags: `i` imported, `o` imported by an old release, `f` forced,
-    /// `!` with the flag, `?` added without a check.
+    /// A store (`-` if none is recorded yet) and a revision, then flags: `i` imported, `o` imported by an old
+    /// release, `f` forced, `!` with the flag, `?` added without a check.
     fn add(catalogue: &mut Catalogue, text: &str, encrypts: bool) -> Result<()> {
         let number = catalogue.backups().len() as u64 + 1;
         let backup = Backup {

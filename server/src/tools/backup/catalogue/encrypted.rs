@@ -20,7 +20,8 @@ use super::super::{BackupError, Result};
 use super::Catalogue;
 
 impl Catalogue {
-    /// Checks that the location does not mix encrypted and plain backups. `encrypts` is the kind of the new backup.
+    /// Checks that the location does not mix encrypted and plain backups. `encrypts` is the kind of the new
+    /// backup.
     ///
     /// # Errors
     /// [`BackupError::Folder`] if the location has backups of the other kind, or files of one.
@@ -38,8 +39,8 @@ impl Catalogue {
         )))
     }
 
-    /// Checks that private keys were given if, and only if, `backup` is encrypted. Also rejects a location that mixes plain and encrypted
-    /// backups.
+    /// Checks that private keys were given if, and only if, `backup` is encrypted. Also rejects a location
+    /// that mixes plain and encrypted backups.
     pub(super) fn check_readable(&self, backup: &Backup) -> Result<()> {
         let is_mixed = self.backups.iter().any(|other| other.is_encrypted() != backup.is_encrypted());
         let problem = match (backup.is_encrypted(), &self.identities) {
@@ -53,8 +54,8 @@ impl Catalogue {
         Err(BackupError::Folder(format!("{} holds {problem}", self.path)))
     }
 
-    /// Opens the plaintext of a backup's file. An encrypted file is read in full first, so that corruption is found before anything is
-    /// restored.
+    /// Opens the plaintext of a backup's file. An encrypted file is read in full first, so that corruption is
+    /// found before anything is restored.
     pub(super) fn decrypted(
         &self,
         backup: &Backup,
@@ -75,7 +76,8 @@ impl Catalogue {
         )))
     }
 
-    /// The verified files that a new backup may share, by content ID. If a file has several copies, the newest is used.
+    /// The verified files that a new backup may share, by content ID. If a file has several copies, the
+    /// newest is used.
     pub(in super::super) fn shareable(&self) -> Result<BTreeMap<String, Stored>> {
         let names = self.names()?;
         let left = names.iter().filter(|name| name.ends_with(RECEIPT)).filter_map(|name| parse_receipt(name));
@@ -97,7 +99,8 @@ impl Catalogue {
         Ok(shareable)
     }
 
-    /// Writes a receipt for a new encrypted file, so that the next backup can share it, even if this one is interrupted.
+    /// Writes a receipt for a new encrypted file, so that the next backup can share it, even if this one is
+    /// interrupted.
     pub(in super::super) fn add_receipt(&self, file: &Stored) -> Result<()> {
         if content_id(&file.stored).is_some() {
             self.end(self.create(&receipt(&file.stored, file.bytes, file.crc))?, "")?;

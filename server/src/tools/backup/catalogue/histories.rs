@@ -60,7 +60,8 @@ impl Catalogue {
     /// The backup with the newest data: the last one that is not [stale](Standing::is_stale).
     ///
     /// # Errors
-    /// [`BackupError::NotThere`] if there is none; [`BackupError::Damaged`] or [`BackupError::Folder`] if one that cannot be read may be newer.
+    /// [`BackupError::NotThere`] if there is none; [`BackupError::Damaged`] or [`BackupError::Folder`] if one
+    /// that cannot be read may be newer.
     pub fn newest(&self) -> Result<&Backup> {
         let newest = self.newest_readable();
         let name = newest.map(Backup::name).unwrap_or_default();
@@ -94,7 +95,8 @@ impl Catalogue {
 }
 
 impl Backup {
-    /// If `--force-new-cluster` forked this backup's history from that of `older`, returns the last revision that both certainly share.
+    /// If `--force-new-cluster` forked this backup's history from that of `older`, returns the last revision
+    /// that both certainly share.
     pub(in super::super) fn forked_from(&self, older: &Backup) -> Option<i64> {
         let is_related =
             self.is_of_cluster(older) && older.forks.keys().all(|id| self.forks.contains_key(id));
@@ -105,9 +107,10 @@ impl Backup {
             .min()
     }
 
-    /// Whether both backups are of the same cluster, with no restore between them. The cluster ID is not enough: two restores of one point
-    /// have the same ID, and an encrypted backup records only half of it. So store IDs are compared too: a cluster remembers those of all
-    /// its members, and a restored cluster has none of them.
+    /// Whether both backups are of the same cluster, with no restore between them. The cluster ID is not
+    /// enough: two restores of one point have the same ID, and an encrypted backup records only half of it.
+    /// So store IDs are compared too: a cluster remembers those of all its members, and a restored cluster
+    /// has none of them.
     fn is_of_cluster(&self, other: &Backup) -> bool {
         let is_unknown = !self.fresh_start && (self.stores.is_empty() || other.stores.is_empty());
         self.cluster_id == other.cluster_id && (self.has_store_of(other) || is_unknown)
@@ -115,7 +118,8 @@ impl Backup {
 
     /// Whether this backup is of the same history as the earlier backup `tip`.
     fn is_in_history_of(&self, tip: &Backup) -> bool {
-        // Members up to release 26ac069 record no fork. A lagging member has no later change than `tip`, but a forced one has.
+        // Members up to release 26ac069 record no fork. A lagging member has no later change than `tip`, but
+        // a forced one has.
         let is_of_old_release = self.confirmed.is_none() && self.offline.is_none();
         let was_forced = is_of_old_release
             && tip.stores.len() > 1
@@ -126,7 +130,8 @@ impl Backup {
         self.is_of_cluster(tip) && self.forks.keys().eq(tip.forks.keys()) && !was_forced && !was_restored
     }
 
-    /// Whether this backup lacks changes of `tip`, in the same history. Changes of users and leases take no revision.
+    /// Whether this backup lacks changes of `tip`, in the same history. Changes of users and leases take no
+    /// revision.
     fn is_behind(&self, tip: &Backup) -> bool {
         self.revision < tip.revision
             || self.revision == tip.revision
@@ -134,7 +139,8 @@ impl Backup {
                 && self.changed_ms < tip.changed_ms
     }
 
-    /// Whether this backup's history is older than the history of `tip`. Used for the first backup of a history.
+    /// Whether this backup's history is older than the history of `tip`. Used for the first backup of a
+    /// history.
     fn predates(&self, tip: &Backup) -> bool {
         tip.forked_from(self).is_some()
             || self.lacked_quorum() && self.forked_from(tip).is_none() && self.changed_ms < tip.changed_ms
@@ -146,7 +152,8 @@ mod tests {
     use super::super::super::entry::empty;
     use super::*;
 
-    /// A revision, then flags: `r` restored, `f` forced, `q` no quorum, `o` by an old release, `l` its last change is an early one.
+    /// A revision, then flags: `r` restored, `f` forced, `q` no quorum, `o` by an old release, `l` its last
+    /// change is an early one.
     fn backup((number, text): (u64, &str)) -> Backup {
         let store = u64::from(text.contains('r'));
         Backup {

@@ -1,7 +1,7 @@
 //! Reads and verifies the files of a location's backups.
 //!
-//! INVARIANT: only a file that is missing or has wrong bytes is called corrupt, since operators delete those. Any other failed read is
-//! [`BackupError::Folder`].
+//! INVARIANT: only a file that is missing or has wrong bytes is called corrupt, since operators delete those.
+//! Any other failed read is [`BackupError::Folder`].
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +21,12 @@ use super::Catalogue;
 /// The size of one read.
 const READ_BYTES: u64 = 1024 * 1024;
 
-/// The results collected while verifying backups, so that a file that several backups share is read only once.
+/// The results collected while verifying backups, so that a file that several backups share is read only
+/// once.
 #[derive(Default)]
 struct Findings<'a> {
-    /// Whether each file matched the checksum in its catalogue entry. Keyed by stored name and expected checksum.
+    /// Whether each file matched the checksum in its catalogue entry. Keyed by stored name and expected
+    /// checksum.
     matches: BTreeMap<(&'a str, u32), bool>,
     /// Stored names of the files that pass the store's own checksums.
     intact: BTreeSet<&'a str>,
@@ -33,7 +35,8 @@ struct Findings<'a> {
 }
 
 impl Catalogue {
-    /// Reads every file of a backup, and verifies that it can be restored. `told` gets the length of each read.
+    /// Reads every file of a backup, and verifies that it can be restored. `told` gets the length of each
+    /// read.
     ///
     /// # Errors
     /// [`BackupError::Damaged`] with the first corrupt file; [`BackupError::Folder`] if one cannot be read.
@@ -45,8 +48,9 @@ impl Catalogue {
         verified.map(drop).map_err(|error| self.unusable(backup, error))
     }
 
-    /// Verifies every backup like [`Catalogue::check`], and returns the name of each corrupt file with the reason. Without identities, only
-    /// the ciphertext of encrypted backups is verified. `progress` gets the bytes read so far, and the total.
+    /// Verifies every backup like [`Catalogue::check`], and returns the name of each corrupt file with the
+    /// reason. Without identities, only the ciphertext of encrypted backups is verified. `progress` gets the
+    /// bytes read so far, and the total.
     ///
     /// # Errors
     /// [`BackupError::Folder`] if a file cannot be read.
@@ -109,8 +113,8 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Records a corruption error from `result` in `findings`. Ignores the error for a backup that was pruned meanwhile, and returns any
-    /// other error.
+    /// Records a corruption error from `result` in `findings`. Ignores the error for a backup that was pruned
+    /// meanwhile, and returns any other error.
     fn record(&self, result: Result<()>, findings: &mut Findings<'_>) -> Result<()> {
         match result {
             Err(BackupError::Damaged { file, reason }) => {
@@ -124,13 +128,14 @@ impl Catalogue {
         }
     }
 
-    /// Whether verification reads the files of `backup` a second time, to check the store's own checksums. False for a backup in S3 that
-    /// was verified when it was taken.
+    /// Whether verification reads the files of `backup` a second time, to check the store's own checksums.
+    /// False for a backup in S3 that was verified when it was taken.
     fn reads_twice(&self, backup: &Backup) -> bool {
         self.storage.is_local() || !backup.verified
     }
 
-    /// Opens the files of `backup` whose names pass the filter `wanted`. Suitable only for few or sequential reads.
+    /// Opens the files of `backup` whose names pass the filter `wanted`. Suitable only for few or sequential
+    /// reads.
     pub(in super::super) fn checkpoints(
         &self,
         backup: &Backup,

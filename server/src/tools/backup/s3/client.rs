@@ -1,6 +1,7 @@
 //! Blocking requests to an object store.
 //!
-//! The catalogue and the engine are synchronous and may be called from a runtime's thread, so requests run on a thread of their own.
+//! The catalogue and the engine are synchronous and may be called from a runtime's thread, so requests run on
+//! a thread of their own.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use tokio::sync::oneshot;
 
 use crate::tools::backup::storage::UNAVAILABLE;
 
-/// A blocking client for the S3 objects directly below one prefix. Its background thread ends when the last clone is dropped.
+/// A blocking client for the S3 objects directly below one prefix. Its background thread ends when the last
+/// clone is dropped.
 #[derive(Debug, Clone)]
 pub(super) struct Client {
     store: Arc<dyn ObjectStore>,
@@ -83,7 +85,8 @@ impl Client {
     }
 }
 
-/// The error on one line, with its root cause ("connection refused"), which the library's own text leaves out.
+/// The error on one line, with its root cause ("connection refused"), which the library's own text leaves
+/// out.
 fn describe(error: &object_store::Error) -> String {
     let first: &dyn std::error::Error = error;
     let root = std::iter::successors(Some(first), |error| error.source()).last().unwrap_or(first).to_string();

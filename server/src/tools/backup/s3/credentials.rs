@@ -14,11 +14,13 @@ use http::HeaderValue;
 use super::variables::{Variables, is_true, url};
 
 const TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
-/// Hosts that may serve container credentials without TLS, besides loopback addresses: the agents of ECS and EKS.
+/// Hosts that may serve container credentials without TLS, besides loopback addresses: the agents of ECS and
+/// EKS.
 const CONTAINER_HOSTS: [&str; 4] = ["localhost", "169.254.170.2", "169.254.170.23", "fd00:ec2::23"];
 
-/// Selects the source of AWS credentials (access key, web identity, container or instance, in that order), and adjusts `variables` so that
-/// `object_store` uses it. Returns the token that the transport must send to a container endpoint, if any.
+/// Selects the source of AWS credentials (access key, web identity, container or instance, in that order),
+/// and adjusts `variables` so that `object_store` uses it. Returns the token that the transport must send to
+/// a container endpoint, if any.
 pub(super) fn select(variables: &mut Variables) -> io::Result<Option<HeaderValue>> {
     let has = |name: &str| variables.contains_key(name);
     if has("AWS_ACCESS_KEY_ID") || has("AWS_SECRET_ACCESS_KEY") {
@@ -47,7 +49,8 @@ fn container(variables: &mut Variables, endpoint: &reqwest::Url) -> io::Result<O
             "AWS_CONTAINER_CREDENTIALS_FULL_URI must use https://, a loopback address, or the agent of ECS or EKS",
         ));
     }
-    // The library insists on a file. This one makes it send an empty header, which the transport fills or removes.
+    // The library insists on a file. This one makes it send an empty header, which the transport fills or
+    // removes.
     variables.insert(TOKEN_FILE.to_owned(), "/dev/null".to_owned());
     let Some(token) = variables.get("AWS_CONTAINER_AUTHORIZATION_TOKEN") else { return Ok(None) };
     let mut token = HeaderValue::from_str(token)

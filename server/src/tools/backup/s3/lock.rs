@@ -24,7 +24,8 @@ use crate::util::clock;
 const PREFIX: &str = "LOCK-";
 const CONTENT: &str = "keelson backup is writing here\n";
 pub(super) const REFRESH: Duration = Duration::from_secs(20);
-/// The lock expires for its holder this long after the start of its last refresh. The holder then makes no more changes.
+/// The lock expires for its holder this long after the start of its last refresh. The holder then makes no
+/// more changes.
 pub(super) const EXPIRED: Duration = Duration::from_secs(120);
 const STALE: Duration = Duration::from_secs(240);
 
@@ -33,7 +34,8 @@ const STALE: Duration = Duration::from_secs(240);
 pub(super) struct Lock {
     client: Client,
     name: String,
-    /// The wall time at which the lock's last successful put began. Unlike the monotonic clock, it advances while the machine is suspended.
+    /// The wall time at which the lock's last successful put began. Unlike the monotonic clock, it advances
+    /// while the machine is suspended.
     refreshed: Arc<Mutex<Duration>>,
     /// The task that refreshes the lock. It ends when the sender is dropped.
     refresher: Option<(oneshot::Sender<()>, JoinHandle<()>)>,

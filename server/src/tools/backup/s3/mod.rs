@@ -62,7 +62,8 @@ impl Bucket {
         })
     }
 
-    /// Connects, and retries without checksums if the server rejects the checksum of the first upload, which is the lock.
+    /// Connects, and retries without checksums if the server rejects the checksum of the first upload, which
+    /// is the lock.
     fn negotiate(
         mut variables: Variables,
         connect: impl Fn(&Variables) -> io::Result<Bucket>,

@@ -16,7 +16,8 @@ use super::client::Client;
 use crate::tools::backup::spool::Spool;
 use crate::tools::backup::storage::{UNAVAILABLE, Upload};
 
-/// Maximum bytes transferred by one upload or download request. S3 allows 10,000 parts, which limits a file to 78 GiB.
+/// Maximum bytes transferred by one upload or download request. S3 allows 10,000 parts, which limits a file
+/// to 78 GiB.
 pub(super) const PART_BYTES: usize = 8 << 20;
 /// Maximum number of parts of one upload in flight.
 const PARALLEL_PARTS: usize = 4;
@@ -148,7 +149,8 @@ impl Upload for Writer {
 }
 
 impl Drop for Writer {
-    /// Aborts an unfinished upload. The storage keeps the parts of an upload, and bills for them, until it is aborted.
+    /// Aborts an unfinished upload. The storage keeps the parts of an upload, and bills for them, until it is
+    /// aborted.
     fn drop(&mut self) {
         if let Some(mut writer) = self.writer.take() {
             _ = self.client.run(async move { writer.abort().await });

@@ -1,4 +1,5 @@
-//! Keeps credentials out of errors. Servers repeat parts of a rejected request in the response, which `object_store` puts into its error.
+//! Keeps credentials out of errors. Servers repeat parts of a rejected request in the response, which
+//! `object_store` puts into its error.
 
 use object_store::client::HttpRequest;
 use reqwest::Url;
@@ -6,7 +7,8 @@ use reqwest::Url;
 use super::variables::Variables;
 use crate::util::redact::MASK;
 
-/// A word is masked if it shares this many consecutive bytes with a secret. That also catches escaped and truncated copies.
+/// A word is masked if it shares this many consecutive bytes with a secret. That also catches escaped and
+/// truncated copies.
 const SHARED_BYTES: usize = 8;
 /// Minimum length of a secret that is masked. A shorter one would match ordinary words.
 const SECRET_BYTES_MIN: usize = 4;
@@ -26,7 +28,8 @@ impl std::fmt::Debug for Secrets {
 }
 
 impl Secrets {
-    /// Collects the configured secrets, and removes the passwords from endpoints: requests are signed, and never use them.
+    /// Collects the configured secrets, and removes the passwords from endpoints: requests are signed, and
+    /// never use them.
     pub(super) fn extract(variables: &mut Variables) -> Secrets {
         let mut secrets = Vec::new();
         for (name, value) in variables.iter_mut().filter(|(name, _)| name.starts_with("AWS_")) {
@@ -54,8 +57,8 @@ impl Secrets {
         Secrets(self.0.iter().cloned().chain(sent.map(str::to_owned)).collect())
     }
 
-    /// The part of an error response that is safe to show, with secrets masked. From S3's XML only the code and the message are kept, since
-    /// other elements may contain the request in hexadecimal.
+    /// The part of an error response that is safe to show, with secrets masked. From S3's XML only the code
+    /// and the message are kept, since other elements may contain the request in hexadecimal.
     pub(super) fn summary(&self, body: &str) -> String {
         let element = |name: &str| body.split_once(&format!("<{name}>"))?.1.split('<').next();
         let text = match (element("Code"), element("Message")) {

@@ -15,7 +15,8 @@ use super::variables::{Variables, is_true, url, with_profile};
 /// The environment variable and value that turn off S3 request checksums.
 pub(super) const NO_CHECKSUMS: (&str, &str) = ("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required");
 
-/// The timeout for one attempt of the largest request, unless `AWS_TIMEOUT` is set. Smaller requests get a fraction of it: see `transport`.
+/// The timeout for one attempt of the largest request, unless `AWS_TIMEOUT` is set. Smaller requests get a
+/// fraction of it: see `transport`.
 const TIMEOUT: Duration = Duration::from_secs(300);
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const RETRIES: usize = 6;
@@ -31,7 +32,8 @@ const PARTITIONS: [(&str, &str); 6] = [
     ("eu-isoe-", "cloud.adc-e.uk"),
 ];
 
-/// The configuration of a client for `bucket`. All its requests, those for credentials too, go through `connector`.
+/// The configuration of a client for `bucket`. All its requests, those for credentials too, go through
+/// `connector`.
 pub(super) fn configure(
     bucket: &str,
     variables: &Variables,

@@ -16,13 +16,15 @@ use object_store::client::{
 use super::object::PART_BYTES;
 use super::secrets::Secrets;
 
-/// Wraps an HTTP connector, and each client that it creates, to apply timeouts, send the container token and mask secrets in errors.
+/// Wraps an HTTP connector, and each client that it creates, to apply timeouts, send the container token and
+/// mask secrets in errors.
 #[derive(Debug)]
 pub(super) struct Transport<T> {
     pub(super) inner: T,
     /// Timeout of one attempt to transfer a whole part.
     pub(super) timeout: Duration,
-    /// The token for the container credentials endpoint. It replaces an empty `Authorization` header: see `credentials`.
+    /// The token for the container credentials endpoint. It replaces an empty `Authorization` header: see
+    /// `credentials`.
     pub(super) container_token: Option<HeaderValue>,
     /// The credentials to mask in error responses.
     pub(super) secrets: Secrets,
@@ -50,7 +52,8 @@ impl HttpService for Transport<HttpClient> {
         }
         let timeout = self.timeout_of(&request);
         tokio::time::timeout(timeout, self.attempt(request)).await.unwrap_or_else(|_| {
-            // Every request of a backup is idempotent, but the library would not retry a delete after `Timeout`.
+            // Every request of a backup is idempotent, but the library would not retry a delete after
+            // `Timeout`.
             Err(HttpError::new(
                 HttpErrorKind::Request,
                 std::io::Error::other(format!("no response within {timeout:.0?}")),

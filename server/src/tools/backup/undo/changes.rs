@@ -53,13 +53,14 @@ impl Step {
         is_object && self.change.after().is_some_and(|pair| pair.lease == 0)
     }
 
-    /// Whether the write may bring back a UID, or a reference to one, that the garbage collector knows as deleted.
+    /// Whether the write may bring back a UID, or a reference to one, that the garbage collector knows as
+    /// deleted.
     pub(super) fn revives_uid(&self) -> bool {
         self.is_lasting_object() && (!self.is_live() || self.new_owners().next().is_some())
     }
 
-    /// Whether the object that existed at the restore point is known to remain deleted, replaced or terminating, because this step does not
-    /// write it.
+    /// Whether the object that existed at the restore point is known to remain deleted, replaced or
+    /// terminating, because this step does not write it.
     pub(super) fn stays_deleted(&self) -> bool {
         let versions = self.live.as_ref().zip(self.object.as_ref());
         self.action != Action::Write

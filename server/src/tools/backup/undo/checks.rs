@@ -186,7 +186,8 @@ impl Losses<'_> {
         Ok(())
     }
 
-    /// A warning about the volume of a deleted PersistentVolumeClaim; `None` if the volume can be bound again.
+    /// A warning about the volume of a deleted PersistentVolumeClaim; `None` if the volume can be bound
+    /// again.
     async fn volume(&self, claim: &Bytes) -> Result<Option<String>> {
         let name = spec::<ClaimSpec>(claim).map(|spec| spec.volume_name).filter(|name| !name.is_empty());
         let Some((name, claim)) = name.zip(Object::parse(claim)) else { return Ok(None) };

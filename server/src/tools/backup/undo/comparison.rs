@@ -1,7 +1,8 @@
 //! Compares the selected keys at the restore point with the cluster, and decides which to write.
 //!
-//! A Kubernetes object is skipped if Kubernetes would never make the change, or if the garbage collector would delete
-//! the result. Unchanged objects are buffered too, so that the comparison can be repeated without the history.
+//! A Kubernetes object is skipped if Kubernetes would never make the change, or if the garbage collector
+//! would delete the result. Unchanged objects are buffered too, so that the comparison can be repeated
+//! without the history.
 
 use std::collections::HashSet;
 
@@ -106,8 +107,8 @@ impl Comparison {
         self.values.store(change, action, is_kubernetes).map(Some)
     }
 
-    /// Whether the value is a Kubernetes object. JSON and CBOR count only under kube-apiserver's prefix, since other
-    /// applications store them too.
+    /// Whether the value is a Kubernetes object. JSON and CBOR count only under kube-apiserver's prefix,
+    /// since other applications store them too.
     fn is_object(&self, pair: &KeyValue) -> bool {
         has_magic(&pair.value)
             || self.layout.resource(&pair.key).is_some()
@@ -123,8 +124,8 @@ impl Comparison {
     }
 }
 
-/// Skips deleted Pods and Jobs whose owner still exists. Restoring them would repeat their work, and an owner with too many Pods may delete
-/// the ones that are really running.
+/// Skips deleted Pods and Jobs whose owner still exists. Restoring them would repeat their work, and an owner
+/// with too many Pods may delete the ones that are really running.
 fn skip_superseded(steps: &mut [Step], layout: &Layout) {
     let live: HashSet<_> = steps
         .iter()

@@ -1,14 +1,14 @@
 //! Restarts kube-controller-manager around a restore, by holding its leader lease.
 //!
-//! Its garbage collector caches the UIDs of deleted owners and never looks them up again, so it deletes a restored
-//! dependent whenever it examines one. Only a new process has an empty cache. A leader that cannot renew its lease
-//! exits, and a standby starts no controller until it leads.
+//! Its garbage collector caches the UIDs of deleted owners and never looks them up again, so it deletes a
+//! restored dependent whenever it examines one. Only a new process has an empty cache. A leader that cannot
+//! renew its lease exits, and a standby starts no controller until it leads.
 //!
 //! INVARIANTS
-//! * Nothing is restored until the lease has been held for twice its duration. A leader starts a renewal within its
-//!   retry period and gives up after its renew deadline, and both are shorter than the duration.
-//! * If the restore is killed, the lease expires after twice its duration, and no sooner than [`HOLD_SECONDS_MIN`]. Then the
-//!   controllers resume, or another restore takes it.
+//! * Nothing is restored until the lease has been held for twice its duration. A leader starts a renewal
+//!   within its retry period and gives up after its renew deadline, and both are shorter than the duration.
+//! * If the restore is killed, the lease expires after twice its duration, and no sooner than
+//!   [`HOLD_SECONDS_MIN`]. Then the controllers resume, or another restore takes it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -46,13 +46,14 @@ impl<'a> Election<'a> {
         Election { cluster, key: lease_key(layout), identity, duration_seconds: Cell::new(0) }
     }
 
-    /// How long restarting kube-controller-manager would delay the first write, or why it cannot be restarted.
+    /// How long restarting kube-controller-manager would delay the first write, or why it cannot be
+    /// restarted.
     pub(super) async fn inspect(&self) -> Result<std::result::Result<Duration, String>> {
         Ok(self.try_read().await?.map(|(_, lease)| exit_time(&lease)))
     }
 
-    /// Takes the leader lease from its holder, and returns its previous state. If another restore holds it, takes it only once it has
-    /// expired or been released, and fails if that restore renews it.
+    /// Takes the leader lease from its holder, and returns its previous state. If another restore holds it,
+    /// takes it only once it has expired or been released, and fails if that restore renews it.
     pub(super) async fn take(&self) -> Result<Lease> {
         let mut previous = None;
         loop {
@@ -76,8 +77,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Runs `work` once the `previous` holder of the leader lease has had time to exit. Renews the lease meanwhile, and releases it even
-    /// after an error.
+    /// Runs `work` once the `previous` holder of the leader lease has had time to exit. Renews the lease
+    /// meanwhile, and releases it even after an error.
     pub(super) async fn hold<T>(&self, previous: &Lease, work: impl Future<Output = Result<T>>) -> Result<T> {
         let renew = async {
             loop {
@@ -109,7 +110,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Waits for the next leader. Returns a description of the problem if none appears in time, or if it is still the previous process.
+    /// Waits for the next leader. Returns a description of the problem if none appears in time, or if it is
+    /// still the previous process.
     pub(super) async fn await_successor(
         &self,
         previous: &Lease,
@@ -137,8 +139,9 @@ impl<'a> Election<'a> {
         })
     }
 
-    /// Waits one lease duration to see whether another restore's leader lease expires, as an election candidate does, since clocks may
-    /// differ. Returns `false` if the lease is released or taken over first, and an error if it is renewed.
+    /// Waits one lease duration to see whether another restore's leader lease expires, as an election
+    /// candidate does, since clocks may differ. Returns `false` if the lease is released or taken over first,
+    /// and an error if it is renewed.
     async fn expires(&self, pair: &KeyValue, lease: &Lease) -> Result<bool> {
         let deadline = Instant::now() + Duration::from_secs(lease.duration_seconds.unsigned_abs().into());
         while Instant::now() < deadline {

@@ -1,8 +1,8 @@
-//! Checks that kube-apiserver can still decrypt the values of a restore. One object that it cannot read fails every
-//! list of its resource, and cannot be deleted through the API.
+//! Checks that kube-apiserver can still decrypt the values of a restore. One object that it cannot read fails
+//! every list of its resource, and cannot be deleted through the API.
 //!
-//! The encryption configuration is not in the store, so the evidence is a live object with the same key. Keys are
-//! configured by resource. Plain text counts as a key too: it needs the `identity` provider.
+//! The encryption configuration is not in the store, so the evidence is a live object with the same key. Keys
+//! are configured by resource. Plain text counts as a key too: it needs the `identity` provider.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ use crate::tools::backup::Result;
 use crate::tools::kube::{Layout, encryption_key};
 use crate::tools::scan::{Scan, prefix_range};
 
-/// Returns warnings and objections about the encryption keys of the restored values. `is_recent`: the values come from
-/// the cluster's own history, whereas a backup may predate any number of key rotations.
+/// Returns warnings and objections about the encryption keys of the restored values. `is_recent`: the values
+/// come from the cluster's own history, whereas a backup may predate any number of key rotations.
 pub(super) async fn check_keys(
     comparison: &mut Comparison,
     layout: &Layout,

@@ -19,7 +19,8 @@ use crate::protocol::pb::keelsonpb::{KeyHistoryRequest, KeyHistoryResponse};
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::scan::{on_wire, prefix_range};
 
-/// The interval of watch progress requests. They are repeated because etcd ignores them while a watch catches up.
+/// The interval of watch progress requests. They are repeated because etcd ignores them while a watch catches
+/// up.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// Reads the cluster's current revision, with a request that needs no permission outside `range`.
@@ -29,7 +30,8 @@ pub(super) async fn newest(cluster: &Retrying, range: &KeyRange) -> Result<i64> 
     Ok(response.into_inner().header.map_or(0, |header| header.revision))
 }
 
-/// Finds the last deletion in `range` at or after revision `from`. Returns its revision, and one of the deleted keys.
+/// Finds the last deletion in `range` at or after revision `from`. Returns its revision, and one of the
+/// deleted keys.
 pub(super) async fn last_deletion(
     cluster: &Retrying,
     range: &KeyRange,
@@ -40,7 +42,8 @@ pub(super) async fn last_deletion(
     Ok(cluster.call(async |client| last_event(&client, range, revisions, Some(filter)).await).await?)
 }
 
-/// The revision that was the newest at a time. Bisects, and so assumes that the leader's clock was not set back.
+/// The revision that was the newest at a time. Bisects, and so assumes that the leader's clock was not set
+/// back.
 pub(super) async fn revision_at(cluster: &Retrying, time_ms: u64) -> Result<i64> {
     let bounds = key_history(cluster, "\0".into(), 0).await?;
     let (mut low, mut high) = (bounds.compact_revision.max(1), bounds.header.map_or(0, |it| it.revision));

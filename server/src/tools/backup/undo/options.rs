@@ -18,7 +18,8 @@ pub struct Options {
     pub verify_after: Duration,
 }
 
-/// How a restore deals with kube-controller-manager, whose garbage collector remembers deleted owners until it exits.
+/// How a restore deals with kube-controller-manager, whose garbage collector remembers deleted owners until
+/// it exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Controllers {
@@ -27,6 +28,7 @@ pub enum Controllers {
     Running,
     /// The caller has stopped every instance.
     Stopped,
-    /// Hold its leader lease during the restore, which makes it exit. Then wait this long for a new process to lead.
+    /// Hold its leader lease during the restore, which makes it exit. Then wait this long for a new process
+    /// to lead.
     Restart(Duration),
 }

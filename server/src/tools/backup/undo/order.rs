@@ -7,10 +7,10 @@
 //!   Namespace is missing, kube-apiserver rejects creations in it, so no controller can recreate an object
 //!   under the same name with a new UID.
 //!
-//! Controllers that keep running watch each resource separately, and may see writes out of order. So the restore
-//! [waits](Step::waits) for them in two places: before a Namespace, and before an object whose owner has an
-//! owner itself, such as a Pod of a Deployment's ReplicaSet. That only makes harm less likely: the garbage
-//! collector is safe only after a restart, for which see `controllers`.
+//! Controllers that keep running watch each resource separately, and may see writes out of order. So the
+//! restore [waits](Step::waits) for them in two places: before a Namespace, and before an object whose owner
+//! has an owner itself, such as a Pod of a Deployment's ReplicaSet. That only makes harm less likely: the
+//! garbage collector is safe only after a restart, for which see `controllers`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,7 +20,8 @@ use crate::tools::kube::Layout;
 /// The stages of a restore, in write order. They cover the dependencies that are not owner references.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// CRDs and ServiceAccounts. Custom resources need their definition, and a token Secret is deleted without its ServiceAccount.
+    /// CRDs and ServiceAccounts. Custom resources need their definition, and a token Secret is deleted
+    /// without its ServiceAccount.
     Prerequisites,
     Objects,
     /// Objects that cannot be decoded. Their owners are unknown, but most likely among the readable objects.
@@ -51,8 +52,8 @@ pub(super) fn arrange(steps: Vec<Step>, layout: &Layout) -> Vec<Step> {
     ranked.into_iter().map(|(_, step)| step).collect()
 }
 
-/// The rank of each step: its stage, and its depth within the stage. Every step ranks after its owners. An ownership cycle is broken at one
-/// reference.
+/// The rank of each step: its stage, and its depth within the stage. Every step ranks after its owners. An
+/// ownership cycle is broken at one reference.
 fn ranks(steps: &[Step], layout: &Layout) -> Vec<(Stage, usize)> {
     let by_uid: HashMap<&str, usize> =
         steps.iter().enumerate().filter_map(|(at, step)| Some((&*step.object.as_ref()?.uid, at))).collect();

@@ -1,5 +1,6 @@
 //! Finds the cluster-scoped objects that were deleted along with a namespace's content, such as its
-//! ClusterRoleBindings, webhook configurations and snapshot contents. A restore of the namespace only names them.
+//! ClusterRoleBindings, webhook configurations and snapshot contents. A restore of the namespace only names
+//! them.
 
 use std::collections::HashSet;
 
@@ -10,11 +11,12 @@ use crate::tools::diff::{Change, compare};
 use crate::tools::kube::Object;
 use crate::tools::scan::{Snapshot as _, key_range, prefix_range, successor};
 
-/// Resources that are not reported here: kube-apiserver recreates a Service's IPAddress, and a volume is reported with its claim.
+/// Resources that are not reported here: kube-apiserver recreates a Service's IPAddress, and a volume is
+/// reported with its claim.
 const REPORTED_ELSEWHERE: [&str; 3] = ["ipaddresses", "persistentvolumes", "namespaces"];
 
-/// Returns a warning for each deleted cluster-scoped object that is not selected but refers to the selection: it had an owner among `uids`,
-/// or a field whose value is a selected namespace.
+/// Returns a warning for each deleted cluster-scoped object that is not selected but refers to the selection:
+/// it had an owner among `uids`, or a field whose value is a selected namespace.
 pub(super) async fn deleted_outside(
     selection: &Selection,
     [then, now]: [&View<'_>; 2],

@@ -21,7 +21,8 @@ use crate::tools::backup::{BackupError, Result};
 use crate::tools::diff::Change;
 use crate::tools::scan::{Snapshot as _, key_range};
 
-/// The time that controllers get to see earlier writes; the store cannot observe their caches. `order` says where it is needed.
+/// The time that controllers get to see earlier writes; the store cannot observe their caches. `order` says
+/// where it is needed.
 const WATCH_DELAY: Duration = Duration::from_secs(1);
 /// How long an interrupted restore tries to release the leader lease, which otherwise expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,12 +64,13 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Compares the selection at `point` with the cluster of `client`. With `deletes_new`, keys created since are to be deleted.
-    /// The other [`Options`] have their defaults, so kube-controller-manager keeps running.
+    /// Compares the selection at `point` with the cluster of `client`. With `deletes_new`, keys created since
+    /// are to be deleted. The other [`Options`] have their defaults, so kube-controller-manager keeps
+    /// running.
     ///
     /// # Errors
-    /// [`BackupError::NotThere`] if the source lacks the point, a part of the selection matches nothing, or a namespace is terminating or
-    /// has a new UID; others if a read fails.
+    /// [`BackupError::NotThere`] if the source lacks the point, a part of the selection matches nothing, or a
+    /// namespace is terminating or has a new UID; others if a read fails.
     pub async fn read(
         client: &Client,
         source: &Source<'_>,
@@ -135,7 +137,8 @@ impl Plan {
         self.revision
     }
 
-    /// One warning for each thing that the restore cannot bring back, and for its effect on kube-controller-manager.
+    /// One warning for each thing that the restore cannot bring back, and for its effect on
+    /// kube-controller-manager.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -147,7 +150,8 @@ impl Plan {
         &self.objections
     }
 
-    /// The number of objects to write whose owners cannot be read, because they are encrypted at rest or in CBOR.
+    /// The number of objects to write whose owners cannot be read, because they are encrypted at rest or in
+    /// CBOR.
     #[must_use]
     pub fn opaque_objects(&self) -> usize {
         self.comparison.writes.iter().filter(|step| step.is_opaque).count()
@@ -173,17 +177,19 @@ impl Plan {
         Ok(writer.outcome)
     }
 
-    /// Writes the changes, owners first, and calls `each` after a key is written. Skips keys that have changed since they were read.
-    /// Then verifies the Kubernetes objects: see [`Outcome::gone`] and [`Outcome::restart_failure`].
+    /// Writes the changes, owners first, and calls `each` after a key is written. Skips keys that have
+    /// changed since they were read. Then verifies the Kubernetes objects: see [`Outcome::gone`] and
+    /// [`Outcome::restart_failure`].
     ///
     /// # Errors
-    /// [`BackupError`] if there are [objections](Plan::objections), or the cluster rejects a write or is unavailable for a minute. The
-    /// reported changes stay.
+    /// [`BackupError`] if there are [objections](Plan::objections), or the cluster rejects a write or is
+    /// unavailable for a minute. The reported changes stay.
     pub async fn apply(self, expired_keys: ExpiredKeys, each: &mut dyn FnMut(&Change)) -> Result<Outcome> {
         self.apply_until(expired_keys, each, std::future::pending()).await.map_err(|failed| failed.error)
     }
 
-    /// Applies the plan like [`Plan::apply`], but once `interrupted` completes, stops and releases kube-controller-manager's leader lease.
+    /// Applies the plan like [`Plan::apply`], but once `interrupted` completes, stops and releases
+    /// kube-controller-manager's leader lease.
     ///
     /// # Errors
     /// As [`Plan::apply`], and if it is interrupted.
@@ -246,7 +252,8 @@ impl Plan {
         self.comparison.writes.iter().any(|step| step.revives_uid())
     }
 
-    /// Adds a warning about what will happen to kube-controller-manager, or an objection if it cannot be restarted.
+    /// Adds a warning about what will happen to kube-controller-manager, or an objection if it cannot be
+    /// restarted.
     async fn check_controllers(&mut self) -> Result<()> {
         const RISK: &str = "its garbage collector remembers deleted owners, and may delete restored objects at any later time";
         match self.options.controllers {
@@ -303,7 +310,8 @@ impl Plan {
     }
 }
 
-/// Performs the planned writes. Also returns a revision at which the writes were complete, or 0 if there is no Kubernetes object to verify.
+/// Performs the planned writes. Also returns a revision at which the writes were complete, or 0 if there is
+/// no Kubernetes object to verify.
 async fn write(
     cluster: &Retrying,
     comparison: &mut Comparison,

@@ -66,7 +66,8 @@ impl Selection {
         namespaces.chain(self.explicit.iter().cloned()).collect()
     }
 
-    /// Returns sorted, disjoint ranges that cover the selected keys in both `views`. Expanding namespaces costs one read per resource type.
+    /// Returns sorted, disjoint ranges that cover the selected keys in both `views`. Expanding namespaces
+    /// costs one read per resource type.
     pub(super) async fn ranges(&self, views: [&View<'_>; 2]) -> Result<Vec<KeyRange>> {
         let mut ranges = self.subjects();
         for view in views.into_iter().filter(|_| !self.namespaces.is_empty()) {

@@ -22,8 +22,9 @@ use crate::tools::scan::{Snapshot as _, is_one_key, key_range};
 pub enum Point {
     /// A revision, a time, or the newest data.
     At(At),
-    /// Just before the last deletion of the given key. With `None`, the last deletion of each part of the selection is found, and the
-    /// earliest of them applies. For a Kubernetes object, the point is before it began to terminate.
+    /// Just before the last deletion of the given key. With `None`, the last deletion of each part of the
+    /// selection is found, and the earliest of them applies. For a Kubernetes object, the point is before it
+    /// began to terminate.
     BeforeDelete(Option<Bytes>),
 }
 
@@ -50,7 +51,8 @@ impl<'a> Source<'a> {
         Source(Kind::Backups(catalogue))
     }
 
-    /// Reports the selected keys that differ between two points, in key order. Also returns warnings about the points.
+    /// Reports the selected keys that differ between two points, in key order. Also returns warnings about
+    /// the points.
     ///
     /// # Errors
     /// [`BackupError::NotThere`] if the source lacks a point; others if it cannot be read.
@@ -74,7 +76,8 @@ impl<'a> Source<'a> {
         Ok((compare(&before, &after, &ranges, each).await?, warnings))
     }
 
-    /// Opens a view of the keys at `point`. `now` is the cluster that they will be restored into, or the view that they are compared with.
+    /// Opens a view of the keys at `point`. `now` is the cluster that they will be restored into, or the view
+    /// that they are compared with.
     pub(super) async fn open(
         &self,
         selection: &Selection,
@@ -215,7 +218,8 @@ impl Search<'_> {
         Err(self.not_found("the backups. See `keelson backup --list`"))
     }
 
-    /// A warning if the cluster's history has a deletion after revision `newest`, which the backups cannot show.
+    /// A warning if the cluster's history has a deletion after revision `newest`, which the backups cannot
+    /// show.
     async fn later_deletion(&self, cluster: &Retrying, newest: i64) -> Option<String> {
         let name = self.subject.start.escape_ascii();
         match history::last_deletion(cluster, self.subject, newest + 1).await {

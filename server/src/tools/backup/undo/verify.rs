@@ -11,11 +11,11 @@ use super::write::Outcome;
 use crate::tools::backup::Result;
 use crate::tools::kube::Object;
 
-/// Returns the keys of restored objects that are now missing, terminating, or were created again after `revision`, at which the restore's
-/// writes were complete.
+/// Returns the keys of restored objects that are now missing, terminating, or were created again after
+/// `revision`, at which the restore's writes were complete.
 ///
-/// Covers the written objects, and the dependents of recreated ones that had not been deleted yet. Objects with an etcd
-/// lease, such as Events, expire by design.
+/// Covers the written objects, and the dependents of recreated ones that had not been deleted yet. Objects
+/// with an etcd lease, such as Events, expire by design.
 pub(super) async fn gone_again(
     comparison: &Comparison,
     outcome: &Outcome,

@@ -30,7 +30,8 @@ impl<'a> View<'a> {
         *revision
     }
 
-    /// A view of the same backup at `revision`; `None` if the backup lacks it, or this is a view of a cluster.
+    /// A view of the same backup at `revision`; `None` if the backup lacks it, or this is a view of a
+    /// cluster.
     pub(super) fn rewound(&self, revision: i64) -> Option<View<'a>> {
         let View::Backup(archive, _) = self else { return None };
         (archive.oldest()..=archive.revision())
@@ -38,7 +39,8 @@ impl<'a> View<'a> {
             .then(|| View::Backup(Rc::clone(archive), revision))
     }
 
-    /// Makes a view of a cluster read keys without values, to save network traffic. A view of a backup is unchanged.
+    /// Makes a view of a cluster read keys without values, to save network traffic. A view of a backup is
+    /// unchanged.
     pub(super) fn keys_only(self) -> View<'a> {
         match self {
             View::Live(live) => View::Live(Live { keys_only: true, ..live }),

@@ -17,8 +17,8 @@ use crate::protocol::pb::etcdserverpb::response_op::Response;
 use crate::tools::backup::Result;
 use crate::tools::diff::{Change, Counts};
 
-/// Maximum number of keys in a transaction. `TXN_BYTES` also limits a transaction with several keys. By default, a server accepts 128
-/// operations and 1.5 MiB.
+/// Maximum number of keys in a transaction. `TXN_BYTES` also limits a transaction with several keys. By
+/// default, a server accepts 128 operations and 1.5 MiB.
 const TXN_KEYS: usize = 100;
 const TXN_BYTES: usize = 1 << 20;
 
@@ -79,8 +79,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Returns whether to apply `change`. If the key's lease no longer exists, records the key as expired and removes the lease from
-    /// `change`; `expired_keys` then decides.
+    /// Returns whether to apply `change`. If the key's lease no longer exists, records the key as expired and
+    /// removes the lease from `change`; `expired_keys` then decides.
     pub(super) async fn admit(&mut self, change: &mut Change) -> Result<bool> {
         let (Change::Created(old) | Change::Changed(_, old)) = change else { return Ok(true) };
         if old.lease == 0 || self.has_lease(old.lease).await? {
@@ -107,7 +107,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes the batched changes in order. A transaction that fails because of one key, or because it is too large, is split and retried.
+    /// Writes the batched changes in order. A transaction that fails because of one key, or because it is too
+    /// large, is split and retried.
     pub(super) async fn flush(&mut self) -> Result<()> {
         let mut pending = vec![std::mem::take(&mut self.batch)];
         // Whether a transaction may have been applied without a response.
@@ -154,8 +155,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Builds a transaction that applies `changes` if their keys are unchanged since they were read. If it has only one
-/// key, its failure branch reads that key.
+/// Builds a transaction that applies `changes` if their keys are unchanged since they were read. If it has
+/// only one key, its failure branch reads that key.
 pub(super) fn transaction(changes: &[Change]) -> pb::TxnRequest {
     let mut txn = pb::TxnRequest::default();
     for change in changes {

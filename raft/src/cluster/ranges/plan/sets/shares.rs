@@ -16,11 +16,13 @@ const FILL_MIN: f64 = 0.5;
 /// How far a set's limit may exceed the common fill level, as a fraction of its capacity.
 const FILL_MARGIN: f64 = 0.1;
 
-/// The balancing thresholds of one replica set, for either bytes or write rate. Invariant: even <= aim <= limit.
+/// The balancing thresholds of one replica set, for either bytes or write rate. Invariant: even <= aim <=
+/// limit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Share {
     pub(super) even: u64,
-    /// The balancing target: ranges move out until the set's total is down to this, and move in only up to it.
+    /// The balancing target: ranges move out until the set's total is down to this, and move in only up to
+    /// it.
     pub(super) aim: u64,
     /// The total above which ranges start to move out of the set.
     pub(super) limit: u64,

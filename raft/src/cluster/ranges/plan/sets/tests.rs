@@ -9,7 +9,8 @@ use crate::cluster::ranges::summary::GroupSummary;
 
 const LONG: Duration = Duration::from_secs(1_000_000);
 
-/// A range of keys from `start` to `end` with a set, and the bytes and writes of each key. Set N has group N + 1.
+/// A range of keys from `start` to `end` with a set, and the bytes and writes of each key. Set N has group
+/// N + 1.
 type Model = Vec<(u8, u8, SetId, u64, u64)>;
 
 fn plan_for(model: &Model, capacities: &[u64], draining: Option<SetId>, age: Duration) -> Plan {
@@ -112,7 +113,8 @@ fn ranges_leave_a_small_set_that_holds_no_more_than_a_large_one() {
     assert!(u64::from(keys[0]) * 270 <= 32_000 * 60 / 100, "{keys:?}");
 }
 
-/// Four ranges grow at their own rates until 60 % of the capacity is used, not counting a set that is then drained.
+/// Four ranges grow at their own rates until 60 % of the capacity is used, not counting a set that is then
+/// drained.
 #[test]
 fn no_set_fills_and_no_drain_stops_while_there_is_room() {
     for seed in 0..100 {
