@@ -5,8 +5,9 @@
 //! their frames. A frame is only an offer: the evaluator checks that it would have made the same one.
 //!
 //! INVARIANTS
-//! * The writes of one shard reach the evaluator in their order of arrival. No guarantee depends on that, but
-//!   the speed of a client that pipelines dependent transactions does, such as the mirror.
+//! * Unless memory is short, the writes of one shard reach the evaluator in their order of arrival. No
+//!   guarantee depends on that, but the speed of a client that pipelines dependent transactions does, such as
+//!   the mirror.
 //! * Waiting writes count against the memory budget, and against [`WAITING_BYTES_MAX`]. A write that does not
 //!   fit is not rejected: it skips the stage, and the evaluator compresses it.
 //! * Other commands skip the stage, so a lease renewal is in the evaluator's queue as soon as it arrives.

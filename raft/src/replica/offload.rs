@@ -7,8 +7,8 @@
 //!
 //! INVARIANTS
 //! * Each item is processed once, and the results keep the order of the items.
-//! * A stalled shard delays a burst of another shard by [`TAKE_BACK_AFTER`] at most. It gets no further
-//!   chunks until it runs again.
+//! * A burst waits [`TAKE_BACK_AFTER`] at most for another shard to start its chunks. That shard then gets no
+//!   further chunks until it runs again. Chunks that have started are awaited.
 
 use std::sync::Arc;
 use std::time::Duration;
