@@ -6,7 +6,7 @@
 //! Reading order: [`cli`], [`client`] (gRPC on h2), [`values`] (Kubernetes objects), [`load`] (throughput and latency),
 //! [`watch`] (fan-out), [`beside`] (puts beside background work), [`kube`] (a cluster), [`rounds`] (kill -9 and the checker),
 //! [`life`] (procedures and faults in sequence), [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members),
-//! [`commands`] (each subcommand put together).
+//! [`stalls`] (operations on a million keys), [`commands`] (each subcommand put together).
 
 mod beside;
 mod cli;
@@ -19,6 +19,7 @@ mod life;
 mod load;
 mod rounds;
 mod scale_out;
+mod stalls;
 mod values;
 mod watch;
 

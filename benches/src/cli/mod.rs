@@ -11,6 +11,7 @@ mod loads;
 mod nodes;
 mod scale_out;
 mod servers;
+mod stalls;
 mod transfers;
 mod unread;
 mod watch;
@@ -31,6 +32,7 @@ pub(crate) use loads::{
 pub(crate) use nodes::NodesArgs;
 pub(crate) use scale_out::{ScaleOutArgs, ScaleOutCase};
 pub(crate) use servers::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
+pub(crate) use stalls::{Operation, StallsArgs, Topology};
 pub(crate) use transfers::TransfersArgs;
 pub(crate) use unread::UnreadArgs;
 pub(crate) use watch::WatchArgs;
@@ -120,6 +122,8 @@ pub(crate) enum Command {
     Nodes(NodesArgs),
     /// Measure transactional transfers per second on etcd, and on Keelson with one and three raft groups; prints a table.
     Transfers(TransfersArgs),
+    /// Measure how long operations on a million keys delay other puts, with one raft group, three, and two replica sets; prints a table.
+    Stalls(StallsArgs),
     /// Measure bytes written, sent and stored, CPU and latency: of etcd, and of Keelson with value compression on and off.
     Compression(CompressionArgs),
     /// Print how well the realistic values compress by resource, and those of a real control plane.
@@ -211,6 +215,7 @@ mod tests {
             ("cores --groups 4", "more groups than prefixes"),
             ("cores --keelson =x", "no name"),
             ("cores --keys 863", "a caller without a key"),
+            ("stalls --keys 2", "a group without a key"),
             ("watch --watchers 0", "nobody watches"),
             ("watch --value-size 15", "no room for the stamp"),
             ("watch --progress 0", "never asks"),

@@ -23,6 +23,10 @@ pub(crate) mod path {
     pub(crate) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
     pub(crate) const CHECKPOINT: &str = "/keelsonpb.Backups/Checkpoint";
     pub(crate) const GROUP_LIST: &str = "/keelsonpb.Groups/GroupList";
+    pub(crate) const RANGE_LIST: &str = "/keelsonpb.Groups/RangeList";
+    pub(crate) const RANGE_MOVE: &str = "/keelsonpb.Groups/RangeMove";
+    pub(crate) const RANGE_POLICY_SET: &str = "/keelsonpb.Groups/RangePolicySet";
+    pub(crate) const SET_LIST: &str = "/keelsonpb.Sets/SetList";
     pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 }
@@ -31,6 +35,10 @@ pub(crate) mod path {
 pub(crate) const ALARM_DEACTIVATE: i32 = 2;
 /// `CompareTarget::MOD` of etcd.
 pub(crate) const COMPARE_TARGET_MOD: i32 = 2;
+/// Keelson's compare target for the last change in a range.
+pub(crate) const COMPARE_TARGET_LAST_CHANGE: i32 = 1000;
+/// `CompareResult::LESS` of etcd.
+pub(crate) const COMPARE_LESS: i32 = 2;
 /// `EventType::DELETE` of etcd.
 pub(crate) const EVENT_DELETE: i32 = 1;
 
@@ -178,6 +186,8 @@ pub(crate) struct Compare {
     pub(crate) key: Bytes,
     #[prost(int64, optional, tag = "6")]
     pub(crate) mod_revision: Option<i64>,
+    #[prost(bytes = "bytes", tag = "64")]
+    pub(crate) range_end: Bytes,
 }
 
 /// One operation of a transaction; exactly one field is set.
@@ -265,6 +275,12 @@ pub(crate) struct LeaseRevokeRequest {
 }
 
 #[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeaseKeepAliveResponse {
+    #[prost(int64, tag = "3")]
+    pub(crate) ttl_seconds: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct StatusRequest {}
 
 #[derive(Clone, PartialEq, Message)]
@@ -296,6 +312,41 @@ pub(crate) struct GroupStatus {
 pub(crate) struct GroupListResponse {
     #[prost(message, repeated, tag = "2")]
     pub(crate) groups: Vec<GroupStatus>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct OwnedRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    #[prost(uint32, tag = "3")]
+    pub(crate) group: u32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RangeListResponse {
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) ranges: Vec<OwnedRange>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RangeMoveRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    #[prost(uint32, tag = "2")]
+    pub(crate) group: u32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RangePolicySetRequest {
+    #[prost(string, tag = "1")]
+    pub(crate) policy: String,
+}
+
+/// The moves stay encoded.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SetListResponse {
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub(crate) moves: Vec<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -407,6 +458,7 @@ pub(crate) fn guarded(key: Bytes, expected: i64, then: RequestOp) -> TxnRequest 
             target: COMPARE_TARGET_MOD,
             key: key.clone(),
             mod_revision: Some(expected),
+            range_end: Bytes::new(),
         }],
         success: vec![then],
         failure: vec![RequestOp::get(key)],

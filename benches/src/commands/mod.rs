@@ -14,6 +14,7 @@ mod loads;
 mod nodes;
 mod scale_out;
 mod servers;
+mod stalls;
 mod transfers;
 mod unread;
 mod watch;
@@ -53,6 +54,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Compare(args) => compare::compare(&args).await,
         Command::Nodes(args) => nodes::nodes(&args).await,
         Command::Transfers(args) => transfers::transfers(&args).await,
+        Command::Stalls(args) => stalls::stalls(&args).await,
         Command::Compression(args) => compression::compression(&args).await,
         Command::Ratios(args) => compression::ratios(&args),
         Command::ScaleOut(args) => scale_out::scale_out(&args).await,

@@ -88,7 +88,8 @@ impl Server {
         Some(format!("{status}: {}", self.log_end()))
     }
 
-    fn log_end(&self) -> String {
+    /// The last lines of its log, on one line.
+    pub(crate) fn log_end(&self) -> String {
         let log = std::fs::read(&self.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         let lines: Vec<&str> = log.lines().rev().take(LOG_LINES).collect();

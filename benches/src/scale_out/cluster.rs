@@ -24,8 +24,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const HOME_THREAD: &str = "keelson-shard-0";
 
 /// A running cluster. Dropping it kills the members and removes their data.
-pub(super) struct Cluster {
-    pub(super) keys: Keys,
+pub(crate) struct Cluster {
+    pub(crate) keys: Keys,
     /// Each member's client port and process.
     members: Vec<(u16, Server)>,
     directory: PathBuf,
@@ -33,25 +33,29 @@ pub(super) struct Cluster {
 }
 
 /// How to start a [`Cluster`].
-pub(super) struct Launch<'a> {
+pub(crate) struct Launch<'a> {
     /// The parent of the members' temporary directory.
-    pub(super) parent: &'a Path,
+    pub(crate) parent: &'a Path,
+    /// The first of two ports per member.
+    pub(crate) port: u16,
     /// Each member's command, up to its flags.
-    pub(super) commands: Vec<Vec<String>>,
+    pub(crate) commands: Vec<Vec<String>>,
     /// The port of each member's proxy; empty if peers connect directly.
-    pub(super) proxy_ports: Vec<u16>,
-    pub(super) flags: Vec<String>,
-    pub(super) quota_mib: u64,
-    pub(super) is_secure: bool,
+    pub(crate) proxy_ports: Vec<u16>,
+    pub(crate) flags: Vec<String>,
+    /// The values of `--keelson-flag`, which come last.
+    pub(crate) user_flags: &'a [String],
+    pub(crate) quota_mib: u64,
+    pub(crate) is_secure: bool,
 }
 
 /// The client port of a member. The next one is its peer port.
-pub(super) fn client_port(args: &ScaleOutArgs, member: usize) -> u16 {
-    args.port + 2 * member as u16
+pub(super) fn client_port(first_port: u16, member: usize) -> u16 {
+    first_port + 2 * member as u16
 }
 
 /// The boundaries that divide `keys` into equal parts.
-pub(super) fn boundaries(keys: &Keys, parts: usize) -> Vec<String> {
+pub(crate) fn boundaries(keys: &Keys, parts: usize) -> Vec<String> {
     let first_key = |part| keys.key(keys.count * part / parts as u64).escape_ascii().to_string();
     (1..parts as u64).map(first_key).collect()
 }
@@ -80,28 +84,26 @@ impl Cluster {
         let commands = vec![vec![keelson.display().to_string()]; shape.members];
         let launch = Launch {
             parent: &args.directory,
+            port: args.port,
             commands,
             proxy_ports: Vec::new(),
             flags,
+            user_flags: &args.keelson_flag,
             quota_mib,
             is_secure: false,
         };
-        Cluster::launch(args, keys, launch).await
+        Cluster::launch(keys, launch).await
     }
 
     /// Starts an empty cluster, and waits until every member serves.
-    pub(super) async fn launch(
-        args: &ScaleOutArgs,
-        keys: Keys,
-        launch: Launch<'_>,
-    ) -> Result<Cluster, Failure> {
-        let Launch { parent, commands, proxy_ports, flags, quota_mib, is_secure } = launch;
+    pub(crate) async fn launch(keys: Keys, launch: Launch<'_>) -> Result<Cluster, Failure> {
+        let Launch { parent, port, commands, proxy_ports, flags, user_flags, quota_mib, is_secure } = launch;
         let directory = parent.join(format!("run-{}", std::process::id()));
         fs::create_dir_all(parent)
             .and_then(|()| fs::create_dir(&directory))
             .map_err(|error| Failure::Usage(format!("cannot create `{}`: {error}", directory.display())))?;
         let mut cluster = Cluster { keys, members: Vec::new(), directory, is_secure };
-        let ports: Vec<u16> = (0..commands.len()).map(|member| client_port(args, member)).collect();
+        let ports: Vec<u16> = (0..commands.len()).map(|member| client_port(port, member)).collect();
         let url = |port: u16| loopback(&[port], is_secure);
         let advertised = |member: usize| url(proxy_ports.get(member).copied().unwrap_or(ports[member] + 1));
         let peers: Vec<_> = ports
@@ -135,7 +137,7 @@ impl Cluster {
                 .iter()
                 .chain(&own)
                 .chain(&common)
-                .chain(&args.keelson_flag)
+                .chain(user_flags)
                 .map(|word| quoted(word))
                 .collect();
             cluster.members.push((port, Server::start(&words.join(" "), &data.with_extension("log"))?));
@@ -156,12 +158,19 @@ impl Cluster {
     }
 
     /// One connection to each member.
-    pub(super) async fn connect(&self) -> Result<Vec<Connection>, Failure> {
+    pub(crate) async fn connect(&self) -> Result<Vec<Connection>, Failure> {
         let mut connections = Vec::new();
         for member in 0..self.members.len() {
             connections.push(Connection::open(&self.endpoint(member)).await?);
         }
         Ok(connections)
+    }
+
+    /// Prints each member's last warnings and errors to stderr.
+    pub(crate) fn print_log_ends(&self) {
+        for (number, (_, server)) in (1..).zip(&self.members) {
+            eprintln!("log of member {number}: {}", server.log_end());
+        }
     }
 
     pub(super) fn processes(&self) -> Processes {

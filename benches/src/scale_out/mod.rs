@@ -9,7 +9,7 @@
 //! [`page`], [`plot`], [`slow`].
 
 mod capacity;
-mod cluster;
+pub(crate) mod cluster;
 mod cost;
 pub(crate) mod page;
 pub(crate) mod plot;

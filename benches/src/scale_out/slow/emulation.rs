@@ -99,14 +99,16 @@ impl Host {
         let proxy_factor = Arc::new(AtomicU32::new(1));
         let launch = Launch {
             parent: &args.memory_directory,
+            port: args.port,
             commands: cgroups.iter().map(|cgroup| [&cgroup.wrapper()[..], &command].concat()).collect(),
             proxy_ports: start_proxies(args, members, &proxy_factor, proxies).await?,
             flags,
+            user_flags: &args.keelson_flag,
             quota_mib: QUOTA_MIB,
             is_secure: !args.no_tls,
         };
         Ok(Emulation {
-            cluster: Cluster::launch(args, keys, launch).await?,
+            cluster: Cluster::launch(keys, launch).await?,
             subject: subject.clone(),
             factor,
             cgroups,
@@ -171,14 +173,17 @@ async fn start_proxies(
     proxies: &mut JoinSet<()>,
 ) -> Result<Vec<u16>, Failure> {
     let round_trip = Duration::from_micros(args.peer_round_trip_us.into());
-    let ports =
-        Vec::from_iter((client_port(args, members)..).take(if round_trip.is_zero() { 0 } else { members }));
+    let ports = Vec::from_iter((client_port(args.port, members)..).take(if round_trip.is_zero() {
+        0
+    } else {
+        members
+    }));
     for (member, &port) in ports.iter().enumerate() {
         let taken = |error| Failure::Usage(format!("port {port}: {error}; choose others with --port"));
         let (listener, factor) =
             (TcpListener::bind(("127.0.0.1", port)).await.map_err(taken)?, Arc::clone(factor));
         let round_trip = move || round_trip * factor.load(Ordering::Relaxed);
-        proxies.spawn(proxy::serve(listener, client_port(args, member) + 1, round_trip));
+        proxies.spawn(proxy::serve(listener, client_port(args.port, member) + 1, round_trip));
     }
     Ok(ports)
 }
