@@ -6,7 +6,8 @@
 //!
 //! PROMISES
 //! * No key changes between a transaction's read and its decision.
-//! * No transaction overtakes an earlier write of a key that it reads, unless a revocation is involved.
+//! * No transaction overtakes an earlier write of a key that it reads, unless a revocation is involved,
+//!   or both are writes that may overlap (see `overlap`).
 //! * Every request finishes.
 
 use crate::set::Set;
@@ -42,6 +43,8 @@ struct Transaction {
     keys: Set,
     written: Set,
     is_revocation: bool,
+    /// The transaction does not wait for others of this kind, and reads at the moment of its decision.
+    overlaps: bool,
     /// The keys that a revocation locks in its second phase, until that is queued.
     second_phase: Option<Set>,
     /// The transaction number of the current phase, once it has started.
@@ -119,6 +122,7 @@ impl World {
             keys: keys | written,
             written,
             is_revocation: second_phase.is_some(),
+            overlaps: second_phase.is_none() && rng.bool(),
             second_phase,
             number: None,
             unsent: Set::EMPTY,
@@ -154,7 +158,10 @@ impl World {
         let blocks = |(place, other): (usize, &Transaction)| {
             let claims = other.number.is_some() || place < at && self.omit != Some(Omit::WaitingClaims);
             let conflicts = txn.written.meets(other.keys) || txn.keys.meets(other.written);
-            claims && conflicts && self.omit != Some(Omit::ExclusiveWrites)
+            claims
+                && conflicts
+                && !(txn.overlaps && other.overlaps)
+                && self.omit != Some(Omit::ExclusiveWrites)
         };
         if self.txns.iter().enumerate().any(blocks) {
             return;
@@ -175,15 +182,18 @@ impl World {
             self.txns.insert(0, Transaction { keys, written: keys, number: None, ..txn });
             return Ok(());
         }
-        let Some(read) = txn.read else {
+        let Some(read) = txn.read.or(txn.overlaps.then_some(self.versions)) else {
             self.txns.insert(at, Transaction { read: Some(self.versions), ..txn });
             return Ok(());
         };
         if txn.keys.iter().any(|key| read[key] != self.versions[key]) {
             return Err(Violation::StaleRead);
         }
-        let across =
-            self.txns.iter().filter(|other| !other.is_revocation).map(|other| (other.arrival, other.written));
+        let across = self
+            .txns
+            .iter()
+            .filter(|other| !(other.is_revocation || txn.overlaps && other.overlaps))
+            .map(|other| (other.arrival, other.written));
         let within =
             self.groups.iter().flat_map(|group| &group.blocked).filter(|write| !write.has_met_revocation);
         let mut writes = across.chain(within.map(|write| (write.arrival, write.keys)));

@@ -22,7 +22,7 @@
 //! `forks`, of the peers that a member admits after `--force-new-cluster`;
 //! `placement`, of leaders in a partial partition; `versions`, of raising the cluster version;
 //! `dictionaries`, of retiring a compression dictionary; and `read_index`, of linearizable reads. `repair`,
-//! of rebuilding a corrupt store, and `claims`, of transactions that share keys, are seeded.
+//! of rebuilding a corrupt store, and `claims` and `overlap`, of transactions that share keys, are seeded.
 
 mod across;
 mod checker;
@@ -41,6 +41,8 @@ mod home;
 mod log;
 mod member;
 mod mix;
+#[cfg(test)]
+mod overlap;
 #[cfg(test)]
 mod placement;
 mod plain;
