@@ -15,6 +15,8 @@ pub(crate) fn codecs() -> Vec<Codec> {
         Codec::new::<(Hello, Vec<String>)>("HELLO", |(hello, urls)| hello.encode(&urls), codec::decode),
         Codec::postcard::<GroupId>("HELLO.group"),
         Codec::postcard::<Result<u64, Refused>>("HELLO.response"),
+        Codec::postcard::<Vec<u64>>("CANCEL"),
+        Codec::postcard::<()>("CANCEL.response"),
         Codec::postcard::<Refused>("Refused"),
     ]
 }

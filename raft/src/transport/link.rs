@@ -12,6 +12,9 @@
 //! control connection, which carries the small, urgent messages, sends a keepalive PROBE while it is idle.
 //! When it closes, the other connections to that peer close too. A connection that is older than the control
 //! connection may lead to an earlier process of the peer, so it also sends one probe.
+//!
+//! CANCELLATION. A request whose caller no longer waits is not sent. If it is a forwarded write that has been
+//! sent, the leader is notified, and drops it unless it is already proposed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,10 +35,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use super::failures::Failures;
 use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
 use super::hello::Us;
-use super::port::{ALIVE, CONNECT_TIMEOUT, HELLO};
+use super::port::{ALIVE, CANCEL, CONNECT_TIMEOUT, HELLO};
 use super::traffic::Counts;
 use super::{Lane, kinds};
-use crate::types::{Connection, Dialer, HOME};
+use crate::types::{Connection, Dialer, FormatVersion, HOME, WRITES, codec};
 
 /// Maximum bytes of requests that wait to be written.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -379,6 +382,12 @@ impl Keeper {
         }
     }
 
+    /// Whether the peer is notified of cancelled requests. This applies only to forwarded writes: a lease
+    /// renewal, for example, must take effect even if its client gives up.
+    fn passes_on_cancellations(&self) -> bool {
+        self.lane == Lane::Requests && self.group >= WRITES && self.us.versions.allows(FormatVersion::V8)
+    }
+
     /// The probe schedule for a new connection.
     fn probes(&self) -> Probes {
         match &self.control {
@@ -401,7 +410,7 @@ impl Keeper {
         counts: &Counts,
     ) -> io::Result<()> {
         let (reader, mut writer) = tokio::io::split(connection);
-        let began_to_wait = Notify::new();
+        let (began_to_wait, check_cancelled) = (Notify::new(), Notify::new());
         let control = self.control.clone();
         let control_ended = async {
             match control {
@@ -416,6 +425,11 @@ impl Keeper {
                 // A call is sent only if its receiver still exists.
                 let _probe = tokio::select! {
                     biased;
+                    () = check_cancelled.notified() => {
+                        let Some(call) = cancellation(outstanding) else { continue };
+                        calls.push(call);
+                        None
+                    }
                     () = waiting.take(&mut calls) => {
                         if calls.is_empty() {
                             return Ok(());
@@ -495,6 +509,9 @@ impl Keeper {
                         silent = 0;
                     }
                     _ = ticker.tick(), if is_waiting => {
+                        if self.passes_on_cancellations() {
+                            check_cancelled.notify_one();
+                        }
                         silent += 1;
                         if silent >= silent_max {
                             return Err(io::ErrorKind::TimedOut.into());
@@ -513,6 +530,12 @@ impl Keeper {
             ended = reading => ended,
         }
     }
+}
+
+/// The request that cancels the pending requests whose callers no longer wait, if there are any.
+fn cancellation(pending: &PendingRequests) -> Option<Call> {
+    let ids = Vec::from_iter(pending.lock().iter().filter(|(_, (_, to))| to.is_closed()).map(|(id, _)| *id));
+    (!ids.is_empty()).then(|| Call::one_way(CANCEL, vec![codec::encode(&ids)]))
 }
 
 /// Writes and flushes all buffered frames. Returns the number of bytes.

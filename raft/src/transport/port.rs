@@ -1,12 +1,14 @@
 //! Implements the server side of a peer connection: it reads requests, and sends each response as soon as it
 //! is ready.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
+use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::io::AsyncReadExt as _;
@@ -16,7 +18,7 @@ use tokio::time::MissedTickBehavior;
 use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
 use super::hello::{Refused, Us, Verdict, group_of};
 use super::link::write;
-use crate::types::Connection;
+use crate::types::{Connection, codec};
 
 /// Timeout for the connection and its handshake, in addition to the inactivity timeout. A resolver retries a
 /// lost query after 5 s.
@@ -25,6 +27,9 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const HELLO: u8 = 0;
 /// Kind of a keepalive frame, sent while requests are arriving or in progress. It has no ID.
 pub(super) const ALIVE: u8 = u8::MAX;
+/// Kind of a one-way frame with the IDs of requests whose callers no longer wait. Each one that is still in
+/// progress is dropped, and gets an empty response. Since format version 8.
+pub(super) const CANCEL: u8 = 254;
 /// Maximum number of requests in progress on a connection.
 pub(super) const UNDER_WAY_MAX: usize = 8192;
 /// No further request is read while those in progress have this many bytes.
@@ -106,6 +111,7 @@ impl Admitted {
         let working = async {
             let mut incoming = Incoming::new(reader);
             let (mut under_way, mut under_way_bytes) = (FuturesUnordered::new(), 0);
+            let mut aborts = BTreeMap::<u64, AbortHandle>::new();
             // Runs while there are requests; an idle connection costs nothing.
             let mut ticker = tokio::time::interval(silence / 4);
             ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -116,6 +122,7 @@ impl Admitted {
                     biased;
                     Some((id, len, body)) = under_way.next() => {
                         under_way_bytes -= len;
+                        aborts.remove(&id);
                         if id != ONE_WAY && answers.send((id, 0, body)).await.is_err() {
                             return Ok(());
                         }
@@ -130,10 +137,18 @@ impl Admitted {
                         let Some(frame) = frame else { continue };
                         counts.received.fetch_add(frame.bytes(), Ordering::Relaxed);
                         let Frame { id, kind, body } = frame;
+                        if kind == CANCEL {
+                            let ids: Vec<u64> = codec::decode(&body).ok_or_else(|| invalid("malformed cancellation"))?;
+                            ids.iter().filter_map(|id| aborts.get(id)).for_each(AbortHandle::abort);
+                            continue;
+                        }
+                        let (abort, registration) = AbortHandle::new_pair();
+                        aborts.insert(id, abort);
                         let len = body.len();
                         under_way_bytes += len;
                         // An async block would hold the large future twice.
-                        under_way.push(answer(from, kind, body).map(move |response| (id, len, response)));
+                        let response = Abortable::new(answer(from, kind, body), registration);
+                        under_way.push(response.map(move |response| (id, len, response.unwrap_or_default())));
                     }
                     _ = ticker.tick(), if is_busy => {
                         // If responses are queued, they serve as the keepalive.

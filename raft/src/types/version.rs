@@ -42,10 +42,12 @@ impl FormatVersion {
     /// `KEEPING`. Cross-group transactions share the keys that they only read, and may compare a range's last
     /// change.
     pub const V7: FormatVersion = FormatVersion(7);
+    /// Adds the peer message that cancels forwarded writes. A lock on a lease can cover all of the lease's keys.
+    pub const V8: FormatVersion = FormatVersion(8);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
     /// The highest version that this binary supports.
-    pub const NEWEST: FormatVersion = FormatVersion::V7;
+    pub const NEWEST: FormatVersion = FormatVersion::V8;
 
     /// The version with this number, if this binary supports it.
     #[must_use]
