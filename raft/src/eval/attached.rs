@@ -1,10 +1,10 @@
 //! Lists the keys that are attached to a lease.
 
 use bytes::Bytes;
-use engine::{Direction, Engine, Space};
+use engine::{Direction, Engine, KeyRange, Space};
 
 use super::view::after;
-use crate::state::attachments;
+use crate::state::{attachment_key, attachments};
 use crate::types::Result;
 
 /// Keys read from the index at a time.
@@ -25,4 +25,17 @@ pub(crate) fn attached_keys(engine: &Engine, lease: i64) -> Result<Vec<Bytes>> {
             return Ok(keys);
         }
     }
+}
+
+/// The first of `keys` that is attached to a lease at `revision`.
+pub(crate) fn first_attached(
+    engine: &Engine,
+    lease: i64,
+    keys: &KeyRange,
+    revision: i64,
+) -> Result<Option<Bytes>> {
+    let end = keys.end.as_ref().map(|end| attachment_key(lease, end)).or_else(|| attachments(lease).end);
+    let (range, mut found) = (KeyRange { start: attachment_key(lease, &keys.start), end }, Vec::new());
+    engine.scan(Space::Lease, &range, revision, Direction::Forward, 1, &mut found)?;
+    Ok(found.pop().map(|attached| attached.key.slice(8..)))
 }

@@ -87,6 +87,11 @@ impl Fetched {
         self.keys.entry(when).or_default().insert(key, row);
     }
 
+    /// Replaces a key's newest row with one that was written after the fetch.
+    pub(crate) fn patch(&mut self, key: Bytes, row: Option<Row>) {
+        self.keys.entry(None).or_default().insert(key, row);
+    }
+
     pub(crate) fn add_count(&mut self, when: When, keys: &KeyRange, count: i64) {
         self.counts.insert((when, bounds(keys)), count);
     }

@@ -22,7 +22,7 @@ mod view;
 mod write;
 
 pub(crate) use allowance::Allowance;
-pub(crate) use attached::attached_keys;
+pub(crate) use attached::{attached_keys, first_attached};
 pub(crate) use check::{check_delete_range, check_put, check_range, check_range_stream, check_txn};
 pub(crate) use fetched::{Fetched, Need, Needs};
 pub(crate) use overlay::{Layered, Overlay};
@@ -30,4 +30,6 @@ pub(crate) use permit::Permit;
 pub(crate) use range::{RowFilter, comes_in_pieces, key_range, range, read_revision, rows_to_read};
 pub(crate) use touched::Touched;
 pub(crate) use view::{EngineView, Row, RowValue, View, after};
-pub(crate) use write::{Context, Outcome, deletes_many, evaluate, evaluate_read_only, lone_deletion};
+pub(crate) use write::{
+    Context, Outcome, deletes_many, evaluate, evaluate_read_only, is_refuted, lone_deletion,
+};

@@ -4,17 +4,13 @@
 //! otherwise the result could reveal information about keys that the caller may not read. Attaching a key to
 //! a lease requires write permission for all keys of that lease, since revoking it deletes them all.
 
-use bytes::Bytes;
-use engine::{Direction, Engine, Space};
+use engine::{Engine, KeyRange};
 
-use super::view::after;
-use crate::state::{Auth, attachments};
+use super::attached::first_attached;
+use crate::state::Auth;
 use crate::types::auth::{Access, Caller};
 use crate::types::request::{DeleteRange, Put, Txn, TxnOp};
 use crate::types::{Result, Write};
-
-/// Number of attached keys in one scan.
-const CHUNK: usize = 1024;
 
 /// A caller, with the state needed to check its permissions.
 #[derive(Clone, Copy)]
@@ -83,29 +79,12 @@ impl Permit<'_> {
         if self.auth.check_root(self.caller).is_ok() {
             return Ok(());
         }
-        let mut range = attachments(lease);
-        let (revision, mut chunk) = (self.engine.revision(), Vec::new());
-        let mut scan = |range: &_, direction, most| {
-            self.engine.scan(Space::Lease, range, revision, direction, most, &mut chunk)?;
-            Ok::<Vec<Bytes>, crate::types::Error>(chunk.drain(..).map(|attached| attached.key).collect())
-        };
-        let Some(first) = scan(&range, Direction::Forward, 1)?.pop() else { return Ok(()) };
-        // Most users have one interval that covers all keys, so checking the span from the first to the last
-        // key is enough.
-        if let Some(last) = scan(&range, Direction::Backward, 1)?.pop()
-            && self.keys(access, &first[8..], &after(&last[8..])).is_ok()
-        {
-            return Ok(());
+        let (revision, mut rest) = (self.engine.revision(), KeyRange::all());
+        // One key stands for all others in the same permitted range, so the number of keys does not matter.
+        while let Some(key) = first_attached(self.engine, lease, &rest, revision)? {
+            let Some(end) = self.auth.permitted_until(self.caller, access, &key)? else { break };
+            rest.start = end;
         }
-        loop {
-            let attached = scan(&range, Direction::Forward, CHUNK)?;
-            for key in &attached {
-                self.keys(access, &key[8..], b"")?;
-            }
-            match attached.last() {
-                Some(last) if attached.len() == CHUNK => range.start = after(last),
-                _ => return Ok(()),
-            }
-        }
+        Ok(())
     }
 }

@@ -125,6 +125,15 @@ pub(crate) fn deletes_many(view: &impl View, write: &Write, keys: usize) -> bool
     count.is_ok_and(|count| count.cast_unsigned() > keys as u64)
 }
 
+/// Whether `txn` writes nothing on `view`, because its comparison of a single key fails. Only the keys for
+/// which `is_known` is true are compared.
+pub(crate) fn is_refuted(view: &impl View, txn: &Txn, is_known: impl Fn(&[u8]) -> bool) -> bool {
+    let is_cheap = |compare: &&Compare| compare.range_end.is_empty() && compare.since().is_none();
+    let fails = |compare: &Compare| is_known(&compare.key) && holds(view, compare) == Ok(false);
+    txn.failure.iter().all(|op| matches!(op, TxnOp::Range(_)))
+        && txn.compare.iter().filter(is_cheap).any(fails)
+}
+
 /// A view for one transaction. It remembers the key last looked up, since most transactions compare one key and then write it; and it
 /// ends one that looks at too much.
 struct OfTxn<'a, V> {

@@ -13,8 +13,7 @@ use futures_util::future::try_join_all;
 
 use super::Remote;
 use super::query::{Found, Page, Query, Subject};
-use crate::eval::{Fetched, Need, Needs, after};
-use crate::replica::LeaseView;
+use crate::eval::{Fetched, Need, Needs};
 use crate::state::Placement;
 use crate::transport::kinds;
 use crate::types::request::At;
@@ -121,47 +120,6 @@ impl Remote {
                 (None, true) => Some(KeyRange { start: keys.start.clone(), end: Some(part.start) }),
             };
             return Ok((rows, rest.filter(|rest| !rest.is_empty())));
-        }
-    }
-
-    /// A lease as of this member's newest state, with its keys in order.
-    pub(crate) async fn attached(&self, lease: i64) -> Result<(LeaseView, Vec<Bytes>)> {
-        self.attached_in_sets(lease, false).await
-    }
-
-    /// The keys attached to `lease`, omitting those in replica sets that cannot be reached.
-    pub(crate) async fn reachable_attached(&self, lease: i64) -> Result<Vec<Bytes>> {
-        self.attached_in_sets(lease, true).await.map(|(_, keys)| keys)
-    }
-
-    async fn attached_in_sets(&self, lease: i64, skips_lost: bool) -> Result<(LeaseView, Vec<Bytes>)> {
-        'state: loop {
-            let view = self.applied.lease_view(lease);
-            self.catch_up(view.revision, view.epoch).await?;
-            let mut keys = Vec::new();
-            for set in &view.sets {
-                let mut from = Some(Bytes::new());
-                while let Some(start) = from {
-                    let query =
-                        self.query(*set, view.revision, view.epoch, Subject::Attached { lease, from: start });
-                    let found = if skips_lost { self.unless_lost(&[*set], query).await } else { query.await };
-                    match found {
-                        Err(Error::SetUnavailable(_)) if skips_lost => break,
-                        Ok(Some(Found::Attached(found, may_go_on))) => {
-                            from = found.last().filter(|_| may_go_on).map(|last| after(last));
-                            keys.extend(found);
-                        }
-                        Ok(_) => continue 'state,
-                        Err(Error::Compacted) => {
-                            self.catch_up(view.revision + 1, 0).await?;
-                            continue 'state;
-                        }
-                        Err(error) => return Err(error),
-                    }
-                }
-            }
-            keys.sort_unstable();
-            return Ok((view, keys));
         }
     }
 
@@ -272,7 +230,13 @@ impl Remote {
 
     /// Queries a set. `None` if keys have moved since `epoch`, or the set has been removed; this member has
     /// then applied that change.
-    async fn query(&self, set: SetId, revision: i64, epoch: u32, subject: Subject) -> Result<Option<Found>> {
+    pub(super) async fn query(
+        &self,
+        set: SetId,
+        revision: i64,
+        epoch: u32,
+        subject: Subject,
+    ) -> Result<Option<Found>> {
         let query = Query { revision, epoch, subject };
         let found = if set == self.applied.own_set() {
             self.read(query, None).await?

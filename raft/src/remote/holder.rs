@@ -104,7 +104,13 @@ impl Remote {
             Subject::Attached { lease, from } => {
                 let keys = engine::KeyRange { start: attachment_key(*lease, from), ..attachments(*lease) };
                 engine.scan(Space::Lease, &keys, revision, Direction::Forward, Page::KEYS_MAX, &mut metas)?;
-                let may_go_on = metas.len() == Page::KEYS_MAX;
+                let (found, mut bytes) = (metas.len(), 0);
+                metas.retain(|meta| {
+                    let has_room = bytes < Page::BYTES_MAX;
+                    bytes += meta.key.len();
+                    has_room
+                });
+                let may_go_on = found == Page::KEYS_MAX || metas.len() < found;
                 Found::Attached(metas.into_iter().map(|meta| meta.key.slice(8..)).collect(), may_go_on)
             }
         })

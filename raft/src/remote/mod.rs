@@ -3,13 +3,14 @@
 //!
 //! * `calls` sends a request to any member of a set, or to the leader of one of its groups.
 //! * `query` defines the read requests between sets, and `holder` serves them.
-//! * `gather` reads arbitrary keys by combining the responses of their holders.
+//! * `gather` reads arbitrary keys by combining the responses of their holders. `attached` reads a lease's keys.
 //! * `outages` records which groups and sets do not respond.
 //! * `member_state` fetches a member's applied index and disk usage. `room` computes a set's free capacity.
 //! * `shares` fetches the other sets' usage of prefix quotas.
 //!
 //! This member's own set is a holder like any other, but is called directly.
 
+mod attached;
 mod calls;
 mod gather;
 mod holder;

@@ -40,7 +40,7 @@ pub(crate) use dictionaries::{Dictionaries, DictionaryNote};
 pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
 pub(crate) use expiry::ExpiringLeases;
 pub use forks::is_fork_id;
-pub(crate) use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, meet, number};
+pub(crate) use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, is_single, meet, number};
 pub(crate) use history::HistoryPoint;
 pub(crate) use home::{GroupState, HomeState};
 pub(crate) use lease::{Lease, Leases, TTL_SECONDS_MAX};

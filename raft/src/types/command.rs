@@ -139,7 +139,7 @@ pub(crate) enum Response {
     Alarms(Vec<Alarm>),
     Members(Vec<Member>),
     Done,
-    /// From a group other than home: the write would change nothing, and must be served as a read.
+    /// The write appears to change nothing, and must be served as a read. Only with several groups.
     Nothing,
     /// From a group other than home: the home group must run the write. In response to adding a replica set:
     /// the home group must first give its keys to another group.

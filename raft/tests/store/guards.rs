@@ -1,4 +1,4 @@
-//! Cross-group transactions that read the same key, as under a lock or an election.
+//! Cross-group transactions on the same keys, such as the key of a lock or an election.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -6,25 +6,30 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use raft::request::{CompareResult, CompareTarget, Txn, TxnOp};
 use raft::{Error, FormatVersion};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::settled;
-use crate::harness::{compare, put, txn, wait_while};
+use crate::harness::{compare, delete, put, txn, wait_while};
 use crate::sets::six;
 
 /// Groups and sets in which `b` and the keys with the returned prefix have different owners, neither of them
 /// the home group.
-async fn clusters() -> [(Cluster, &'static str); 2] {
+pub(crate) async fn clusters() -> [(Cluster, &'static str); 2] {
     let clusters = [(settled().await, "c"), (six().await, "x")];
     // Wait until the groups reach their preferred leaders.
     sleep(Duration::from_secs(10)).await;
     for (cluster, _) in &clusters {
-        wait_while(Duration::from_millis(10), || !cluster.store(1).allows(FormatVersion::V7)).await;
+        wait_while(Duration::from_millis(10), || !cluster.store(1).allows(FormatVersion::V8)).await;
         cluster.server(1).put("b", "").await;
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(2)));
     }
     clusters
+}
+
+/// Puts `key`, and deletes a range. Such transactions run one at a time.
+fn exclusive(key: &str) -> Txn {
+    txn(vec![], vec![TxnOp::Put(put(key, "")), TxnOp::DeleteRange(delete("b1", "b2"))], vec![])
 }
 
 /// Puts `key` if `b` has `version`.
@@ -90,11 +95,9 @@ async fn readers_do_not_starve_a_writer_of_their_guard() {
 async fn a_queue_of_writers_rejects_without_effect() {
     for (cluster, prefix) in clusters().await {
         (1..cluster.next_id()).for_each(|id| cluster.network.delay(id, Duration::from_millis(20)));
-        let request = txn(vec![], ["b", prefix].map(|key| TxnOp::Put(put(key, ""))).into(), vec![]);
+        let request = exclusive(prefix);
         let responses = join_all((0..200).map(|_| cluster.store(1).txn(request.clone())));
-        let responses = tokio::time::timeout(Duration::from_secs(7), responses)
-            .await
-            .expect("within the request timeout");
+        let responses = timeout(Duration::from_secs(7), responses).await.expect("within the request timeout");
         let errors = Vec::from_iter(responses.into_iter().filter_map(Result::err));
         assert!(
             !errors.is_empty() && errors.iter().all(|error| *error == Error::TooManyRequests),
@@ -102,5 +105,48 @@ async fn a_queue_of_writers_rejects_without_effect() {
         );
         let written = cluster.server(1).get(prefix, 0).await.expect("some succeed").version;
         assert_eq!(written, 200 - errors.len() as i64);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writers_of_the_same_keys_share_their_round_trips_and_see_each_other() {
+    for (cluster, key) in clusters().await {
+        let (store, start) = (cluster.store(1), Instant::now());
+        let write = async |n: u64| {
+            // Some are decided while others fetch their rows.
+            sleep(Duration::from_millis(n / 2)).await;
+            let ops = ["b", key].map(|key| TxnOp::Put(put(key, "")));
+            store.txn(txn(vec![], ops.into(), vec![])).await.expect("it commits");
+        };
+        join_all((0..100).map(write)).await;
+        // One at a time, each would take at least three round trips of 4 ms.
+        assert!(start.elapsed() < Duration::from_millis(600), "{:?}", start.elapsed());
+        assert_eq!(cluster.server(1).get(key, 0).await.expect("it exists").version, 100);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_comparison_takes_no_locks() {
+    for (cluster, key) in clusters().await {
+        let decided = || (1..=3).map(|id| cluster.store(id).metrics().across_decided).sum::<u64>();
+        for version in [2, 1] {
+            let response = cluster.store(2).txn(guarded(key, version)).await.expect("it is served");
+            assert_eq!((response.answer.succeeded, decided()), (version == 1, u64::from(version == 1)));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_writes_leave_the_queue_through_every_member() {
+    for (cluster, key) in clusters().await {
+        let mut before = 0;
+        for store in [1, 2, 3].map(|id| cluster.store(id)) {
+            let burst = join_all((0..200).map(|_| store.txn(exclusive(key))));
+            assert!(timeout(Duration::from_millis(50), burst).await.is_err());
+            store.txn(exclusive(key)).await.expect("it commits");
+            let version = cluster.server(1).get(key, 0).await.expect("it exists").version;
+            assert!(version - before < 50, "{} of 200 cancelled writes ran", version - before);
+            before = version;
+        }
     }
 }

@@ -23,6 +23,7 @@ mod install;
 mod joiner;
 mod key_history;
 mod kv;
+mod large_leases;
 mod lease;
 mod listings;
 mod members;

@@ -2,7 +2,6 @@
 //! current lease time, so the request goes there.
 
 use super::{RETRY_PAUSE, Router};
-use crate::eval::attached_keys;
 use crate::transport::kinds;
 use crate::types::request::{At, LeaseStatus};
 use crate::types::{Error, Result};
@@ -47,20 +46,10 @@ impl Router {
     }
 
     async fn lease_status(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
-        let (engine, applied) = (&self.io.engine, &self.io.applied);
-        let own = || {
-            Ok::<_, Error>((
-                engine.revision(),
-                applied.lease(id),
-                if with_keys { attached_keys(engine, id)? } else { Vec::new() },
-            ))
-        };
-        let (revision, lease, keys) = match if with_keys { applied.read_undivided(own) } else { Some(own()) }
-        {
-            Some(own) => own?,
-            None => {
-                self.io.remote.attached(id).await.map(|(view, keys)| (view.revision, view.lease, keys))?
-            }
+        let (revision, lease, keys) = if with_keys {
+            self.io.remote.attached(id).await.map(|(view, keys)| (view.revision, view.lease, keys))?
+        } else {
+            (self.io.engine.revision(), self.io.applied.lease(id), Vec::new())
         };
         let Some(lease) = lease else {
             return Ok(At {

@@ -27,7 +27,7 @@ mod turn;
 mod visible;
 mod writes;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use engine::Engine;
@@ -83,6 +83,9 @@ struct GroupEvaluator {
     locks: BTreeMap<TxnId, Lock>,
     /// The lease that each transaction in `locks` has locked, if any.
     locked_leases: BTreeMap<TxnId, i64>,
+    /// The leases in `locked_leases` at the start of this turn whose locks list no keys. Such a lock covers all
+    /// keys of its lease.
+    frozen_leases: BTreeSet<i64>,
     visible: Visible,
     /// Responses of this turn that need no revision. They are sent together.
     responses: Vec<(Reply, Settled)>,
@@ -129,6 +132,7 @@ pub(crate) async fn run_group_evaluator(
         pending: PendingRows::default(),
         locks: BTreeMap::new(),
         locked_leases: BTreeMap::new(),
+        frozen_leases: BTreeSet::new(),
         visible: Visible::default(),
         responses: Vec::new(),
         blocked: Vec::new(),

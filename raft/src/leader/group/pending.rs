@@ -88,7 +88,7 @@ impl PendingRows {
     }
 
     /// The newest pending row of each key in `keys`; `None` for a deletion.
-    fn rows(&self, keys: &KeyRange) -> impl Iterator<Item = &Option<Row>> {
+    pub(super) fn rows(&self, keys: &KeyRange) -> impl Iterator<Item = &Option<Row>> {
         self.overlay.changes(keys, BEFORE).map(|(_, row)| row)
     }
 }

@@ -4,7 +4,7 @@
 //! A write that needs the revision of an earlier, pending write waits until the home group has assigned it,
 //! and so does every later request with overlapping keys. The only unknown revision in a response is
 //! therefore the write's own. Writes to keys that a cross-group transaction has locked wait until it ends,
-//! and so do puts with a locked lease.
+//! and so do puts with a locked lease. A large revocation locks its keys through their lease.
 
 use bytes::Bytes;
 use engine::Revision;
@@ -91,25 +91,25 @@ impl GroupEvaluator {
                 _ if is_held || has_locked_lease => None,
                 Dependence::Revisions => None,
                 Dependence::Contents => Some(self.evaluate(&caller, &write, &touched, fill))
-                    .filter(|verdict| matches!(verdict, Ok(Verdict::Propose(_)))),
+                    .filter(|verdict| matches!(verdict, Ok(Verdict::Propose(_) | Verdict::Frozen))),
                 Dependence::None => Some(self.evaluate(&caller, &write, &touched, fill)),
             };
-            let Some(verdict) = verdict else {
-                touched.keys.iter().for_each(|keys| held.take(keys));
-                let barrier = self.lock_queue.block(touched.keys, has_locked_lease, barrier);
-                let request = Request::Command(Command::Write(write).by(caller), frames);
-                self.blocked.push(((request, Some(reply)), barrier));
-                continue;
-            };
             match verdict {
-                Ok(Verdict::Propose(outcome)) => {
+                None | Some(Ok(Verdict::Frozen)) => {
+                    touched.keys.iter().for_each(|keys| held.take(keys));
+                    let awaits_revocation = has_locked_lease || verdict.is_some();
+                    let barrier = self.lock_queue.block(touched.keys, awaits_revocation, barrier);
+                    let request = Request::Command(Command::Write(write).by(caller), frames);
+                    self.blocked.push(((request, Some(reply)), barrier));
+                }
+                Some(Ok(Verdict::Propose(outcome))) => {
                     self.add(&mut batch, &caller, outcome, frames, reply.returning(write))
                 }
-                Ok(Verdict::Redirect(answer)) => {
+                Some(Ok(Verdict::Redirect(answer))) => {
                     let result = Ok(At { revision: self.io.engine.revision(), answer });
                     self.responses.push((reply, Settled { result, confirm: None }));
                 }
-                Err(error) => self.responses.push((reply, Settled::failed(error))),
+                Some(Err(error)) => self.responses.push((reply, Settled::failed(error))),
             }
             if batch.encoder.original_len() >= BATCH_BYTES {
                 self.propose(std::mem::take(&mut batch)).await?;

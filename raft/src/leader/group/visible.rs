@@ -12,7 +12,8 @@
 //! has one of three origins:
 //! * This group. Its rows are in `pending` until `numbered`, which is published after the index, has passed
 //!   it. A new leader first waits until `numbered` has passed its first batch (its fence).
-//! * The home leader, while this group owns the keys. The home leader must first lock the keys in this group.
+//! * The home leader, while this group owns the keys. The home leader must first lock the keys, or their lease,
+//!   in this group.
 //!   The evaluator keeps a lock until the applied index has reached the entry that ends it: see
 //!   [`GroupEvaluator::refresh`]. A new leader takes over the locks listed in the state. It then waits for
 //!   the applied index to catch up, because the state may have dropped locks whose writes are not in the
@@ -71,6 +72,11 @@ impl GroupEvaluator {
                 }
             }
         }
+        let frozen = self
+            .locked_leases
+            .iter()
+            .filter(|(txn, _)| self.locks.get(txn).is_some_and(|lock| lock.keys.is_empty()));
+        self.frozen_leases = frozen.map(|(_, lease)| *lease).collect();
         let summary = applied.summary();
         self.visible = Visible {
             alarms: summary.alarms.into_iter().collect(),

@@ -11,9 +11,12 @@ use tokio::time::Instant;
 
 use super::GroupEvaluator;
 use crate::admission::{Profile, is_first_class};
-use crate::eval::{Context, EngineView, Outcome, Permit, Touched, deletes_many, evaluate};
+use crate::eval::{
+    Context, EngineView, Outcome, Permit, Row, Touched, View as _, deletes_many, evaluate, first_attached,
+};
 use crate::leader::admission::{Demand, Fill};
 use crate::leader::quotas::Previous;
+use crate::state::{BEFORE, is_single};
 use crate::types::auth::Caller;
 use crate::types::policy::Policy;
 use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
@@ -28,6 +31,8 @@ pub(super) enum Verdict {
     /// The router must serve the write as a read ([`Response::Nothing`]), or send it to the home leader
     /// ([`Response::Home`]).
     Redirect(Response),
+    /// The write reads or changes a key of a lease that is being revoked, and must wait.
+    Frozen,
 }
 
 impl GroupEvaluator {
@@ -55,6 +60,12 @@ impl GroupEvaluator {
         }
         if touched.needs_home || !self.has_history(touched) || !self.may_attach(caller, &touched.leases) {
             return at_home;
+        }
+        match self.is_frozen(touched) {
+            Ok(false) => {}
+            Ok(true) => return Ok(Verdict::Frozen),
+            Err(Error::Compacted) => return Err(Error::NoLeader),
+            Err(error) => return Err(error),
         }
         self.admit(caller, write, fill)?;
         let applied = EngineView::latest(&self.io.engine);
@@ -90,6 +101,33 @@ impl GroupEvaluator {
             }
             Ok(Verdict::Propose(Outcome { ops, rows, answer }))
         }
+    }
+
+    /// Whether a touched key is attached to one of `frozen_leases`. Ownership must be checked first, since keys
+    /// that are moving here may not be in the index yet.
+    fn is_frozen(&self, touched: &Touched) -> Result<bool> {
+        if self.frozen_leases.is_empty() {
+            return Ok(false);
+        }
+        let applied = EngineView::latest(&self.io.engine);
+        let is_frozen = |row: &Row| self.frozen_leases.contains(&row.lease);
+        for keys in &touched.keys {
+            if is_single(keys) {
+                if self.pending.over(&applied).get(&keys.start, BEFORE)?.as_ref().is_some_and(is_frozen) {
+                    return Ok(true);
+                }
+                continue;
+            }
+            if self.pending.rows(keys).flatten().any(is_frozen) {
+                return Ok(true);
+            }
+            for lease in &self.frozen_leases {
+                if first_attached(&self.io.engine, *lease, keys, applied.revision())?.is_some() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     fn owns(&self, touched: &Touched) -> bool {

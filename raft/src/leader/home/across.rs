@@ -9,9 +9,11 @@ use tokio::time::Instant;
 use super::HomeEvaluator;
 use super::batch::Building;
 use super::machines::{Ended, Release};
+use crate::eval::{EngineView, Layered, is_refuted};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Error, FormatVersion, Reply, Result, Settled};
+use crate::types::sets::FIRST_SET;
+use crate::types::{Command, Error, Reply, Result, Settled, Write};
 
 impl HomeEvaluator {
     /// The keys that a command other than a write must lock; `None` if it concerns no other group.
@@ -38,6 +40,17 @@ impl HomeEvaluator {
         }
     }
 
+    /// Whether a cross-group write appears to change nothing, because a comparison fails already. Without locks
+    /// that is only a guess, so the router repeats the write as a linearizable read.
+    pub(super) fn is_outdated(&self, command: &Command) -> bool {
+        let Command::Write(Write::Txn(txn)) = command else { return false };
+        let is_known = |key: &[u8]| self.layout.sets.of_group(self.layout.ranges.owner(key)) == FIRST_SET;
+        let applied = EngineView::latest(&self.io.engine);
+        // An alarm rejects a transaction whichever branch it takes.
+        self.alarms.is_empty()
+            && is_refuted(&Layered::new(&applied, &self.overlay, self.revision), txn, is_known)
+    }
+
     /// Queues a transaction: a write, or a command that must lock `keys`.
     pub(super) fn start_across(
         &mut self,
@@ -53,9 +66,7 @@ impl HomeEvaluator {
             Duration::from_millis(self.io.config.request_ms())
         };
         let deadline = Instant::now() + time;
-        if self.io.applied.cluster_version() >= FormatVersion::V7 {
-            self.across.share_claims();
-        }
+        self.across.set_version(self.io.applied.cluster_version());
         self.across.submit(caller, command, keys, reply, deadline);
     }
 

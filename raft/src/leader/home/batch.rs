@@ -78,8 +78,10 @@ impl HomeEvaluator {
         }
         let Some(reply) = reply else { return };
         let wrote = !notes.is_empty() || matches!(evaluated, Ok((_, true)));
+        // The read that follows `Nothing` confirms leadership itself.
+        let must_confirm = !wrote && !matches!(evaluated, Ok((Response::Nothing, _)));
         let result = evaluated.map(|(response, _)| At { revision: self.revision, answer: response });
-        let settled = Settled { result, confirm: (!wrote).then_some(self.batcher.order().term) };
+        let settled = Settled { result, confirm: must_confirm.then_some(self.batcher.order().term) };
         if wrote || !batch.encoder.is_empty() {
             batch.replies.push((reply, settled));
         } else if let Some(response) = self.io.proposals.hold((reply, settled)) {

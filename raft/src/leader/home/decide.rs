@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
-use super::machines::{LargeDeletion, Supply};
+use super::machines::{Keys, LargeDeletion, Supply};
 use crate::eval::Fetched;
 use crate::leader::terms::BATCH_BYTES;
 use crate::types::request::RangeChange;
@@ -15,8 +15,8 @@ impl HomeEvaluator {
     /// The cross-group transactions that can end now, because they hold all their locks or are past their
     /// deadline. Returns each transaction's number, and whether it holds all its locks.
     pub(super) fn decidable(&self) -> Vec<(u64, bool)> {
-        // A large deletion must find its keys unchanged at its end.
-        if self.across.running() == 0 || self.large.is_some() {
+        // A large deletion that began with one group has no claims to protect its keys.
+        if self.across.running() == 0 || self.large.as_ref().is_some_and(|large| large.across().is_none()) {
             return Vec::new();
         }
         let (now, locks) = (Instant::now(), self.io.applied.locks());
@@ -47,10 +47,7 @@ impl HomeEvaluator {
             let lacked = self.fetches.view().and_then(Fetched::take_needs);
             assert!(lacked.is_none(), "a transaction was decided without {lacked:?}");
             self.fetches.current = Supply::Nothing;
-            if self.large.is_some()
-                || batch.encoder.original_len() >= BATCH_BYTES
-                || batch.keys >= self.io.config.part_keys
-            {
+            if batch.encoder.original_len() >= BATCH_BYTES || batch.keys >= self.io.config.part_keys {
                 break;
             }
         }
@@ -61,7 +58,7 @@ impl HomeEvaluator {
     }
 
     /// Ends a transaction, applying its effects if `is_locked`. If the transaction is a large deletion, only
-    /// starts that deletion.
+    /// starts that deletion. If it conflicts with one that is running, defers it.
     async fn decide_one(&mut self, number: u64, is_locked: bool, batch: &mut Building) -> Result<()> {
         let running = self.across.get(number).expect("it runs");
         let failure = self.failure_of(number, is_locked);
@@ -70,7 +67,10 @@ impl HomeEvaluator {
             return Ok(());
         }
         let is_locked = is_locked && failure.is_none();
-        if let Some(lease) = running.revokes().filter(|_| is_locked)
+        // Permissions may have changed while it waited.
+        let authorized = self.authorize(&running.caller, &running.command);
+        let is_accepted = is_locked && authorized.is_ok() && !self.is_corrupt();
+        if let Some(lease) = running.revokes().filter(|_| is_accepted)
             && let Some(keys) = self.keys_of_next_phase(lease, running)?
         {
             self.across.start_next_phase(number, keys);
@@ -79,15 +79,27 @@ impl HomeEvaluator {
         let opens = running.opens(&self.layout.sets);
         let (caller, command) = (running.caller.clone(), running.command.clone());
         let first_range = running.keys.first().cloned();
+        let deleted = match running.revokes() {
+            _ if !is_accepted => None,
+            Some(lease) => running.is_large_revocation().then_some(Keys::OfLease(lease)),
+            None => self.large_deletion_of(&command),
+        };
+        if let Some(large) = self.large.as_ref().filter(|_| is_accepted) {
+            let outcome = || self.outcome(command.as_write()?).ok();
+            if deleted.is_some()
+                || outcome().is_some_and(|outcome| outcome.ops.iter().any(|op| large.blocks(op)))
+            {
+                self.across.defer(number);
+                return Ok(());
+            }
+        }
         let reply = self.across.take_reply(number);
-        if is_locked
-            && let Some(keys) = self.large_deletion_of(&command)
-            && self.authorize(&caller, &command).is_ok()
-        {
+        if let Some(keys) = deleted {
             // Batches in flight may change the same keys.
             self.propose_and_drain(batch).await?;
             let large = LargeDeletion::new(keys, reply, Some(number), self.io.config.response_bytes_max());
-            self.large = Some(large.with(&self.fetches.current));
+            self.large = Some(if self.layout.sets.is_divided() { large.fetching() } else { large });
+            self.across.defer(number);
             return Ok(());
         }
         self.end_across(number, batch);
@@ -99,8 +111,7 @@ impl HomeEvaluator {
                 self.move_keys(first_range.expect("a move locks its range"), to, &mut notes)
                     .map(|()| (Response::Done, false))
             } else {
-                // Permissions may have changed while it waited.
-                self.authorize(&caller, &command)
+                authorized
                     .and_then(|()| self.admit(&caller, &command, self.io.admission.fill(), &mut notes))
                     .and_then(|()| self.evaluate(&caller, command, batch, &mut notes))
             };

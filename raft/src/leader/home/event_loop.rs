@@ -145,6 +145,7 @@ impl HomeEvaluator {
         waiting.requests.retain(|queued| !is_abandoned(queued));
         self.inbox.drop_abandoned();
         self.shed_waiting(now);
+        self.forget_written();
         if self.layout.sets.is_divided() {
             self.suspect_slow_groups(now);
             self.across.tick();

@@ -2,23 +2,28 @@
 //! continues with other requests.
 //!
 //! A transaction that has all its locks gets a dry run on the rows fetched so far. Missing rows are fetched
-//! and the dry run is repeated, so the real evaluation has all its data. The locks keep the rows current
-//! until the transaction is decided. Each set's usage of prefix quotas is fetched with its rows.
+//! and the dry run is repeated, so the real evaluation has all its data. Each set's usage of prefix quotas is
+//! fetched with its rows.
+//!
+//! The locks keep the groups from changing the rows, but not the home leader. So the rows that overlapping
+//! transactions have written since replace the fetched ones, and after a large revocation all are fetched again.
 //!
 //! INVARIANT: fetched rows are never used after a new fence (the batch with which an evaluator starts or
 //! restarts), because a fence releases the locks that protected them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::KeyRange;
+use engine::{KeyRange, Space};
 use futures_util::future::{try_join, try_join_all};
 use tokio::task::JoinSet;
 
 use super::HomeEvaluator;
 use super::machines::{Misfit, Rows, Supply};
-use crate::eval::{Fetched, attached_keys};
+use crate::eval::{Fetched, Row, View as _, attached_keys};
 use crate::leader::quotas::shares_needed;
+use crate::state::attachments;
 use crate::types::sets::SetCommand;
 use crate::types::{Command, Result};
 
@@ -43,6 +48,10 @@ pub(super) enum Arrival {
 pub(super) struct Fetches {
     pub(super) running: JoinSet<Arrival>,
     pub(super) current: Supply,
+    /// The newest write of each key by this leader, with its revision, while a fetched view may lack it.
+    pub(super) written: BTreeMap<Bytes, (i64, Option<Row>)>,
+    /// The revision of the last large revocation. Older views are outdated.
+    pub(super) revoked_at: i64,
 }
 
 impl HomeEvaluator {
@@ -50,14 +59,22 @@ impl HomeEvaluator {
     /// the transaction must wait for a fetch.
     pub(super) fn supply(&mut self, number: u64) -> bool {
         let (supply, remote) = (self.across.take_supply(number), Arc::clone(&self.io.remote));
-        let command = self.across.get(number).expect("it runs").command.clone();
+        let running = self.across.get(number).expect("it runs");
+        let must_fetch =
+            self.layout.sets.is_divided() && !running.is_local() && !running.is_large_revocation();
+        if !must_fetch && matches!(supply, Supply::Nothing | Supply::View(_)) && !running.is_slice() {
+            return true;
+        }
+        let command = running.command.clone();
         match (&command, supply) {
-            (Command::Write(write), supply @ (Supply::Nothing | Supply::View(_)))
-                // A view stays in use if the last other set is removed meanwhile.
-                if self.layout.sets.is_divided() || matches!(supply, Supply::View(_)) =>
-            {
-                let new = || Supply::View(Box::new(Fetched::new(self.io.engine.revision(), remote.response_bytes_max)));
-                self.fetches.current = if matches!(supply, Supply::Nothing) { new() } else { supply };
+            (Command::Write(write), supply @ (Supply::Nothing | Supply::View(_))) => {
+                let mut view = match supply {
+                    Supply::View(view) if view.revision() >= self.fetches.revoked_at => view,
+                    _ => Box::new(Fetched::new(self.io.engine.revision(), remote.response_bytes_max)),
+                };
+                self.fetches.patch(&mut view, &running.keys);
+                self.across.set_read_at(number, view.revision());
+                self.fetches.current = Supply::View(view);
                 let is_large = self.large_deletion_of(&command).is_some();
                 let needs = |fetches: &Fetches| fetches.view().and_then(Fetched::take_needs);
                 // Until the count is known, the keys may be far too many to fetch.
@@ -69,20 +86,24 @@ impl HomeEvaluator {
                 let Supply::View(mut view) = std::mem::take(&mut self.fetches.current) else {
                     unreachable!("set above")
                 };
-                let shares = shares_needed(&self.io.usage, write, |key| self.layout.sets.of_group(self.layout.ranges.owner(key)));
+                let shares = shares_needed(&self.io.usage, write, |key| {
+                    self.layout.sets.of_group(self.layout.ranges.owner(key))
+                });
                 self.fetches.running.spawn(async move {
-                    let shares = shares.into_iter().map(|(set, prefixes)| remote.fetch_shares(set, Vec::from_iter(prefixes)));
-                    let fetched = try_join(remote.fetch_locked(&mut view, &needs), try_join_all(shares)).await.map(drop);
+                    let shares = shares
+                        .into_iter()
+                        .map(|(set, prefixes)| remote.fetch_shares(set, Vec::from_iter(prefixes)));
+                    let fetched = try_join(remote.fetch_locked(&mut view, &needs), try_join_all(shares))
+                        .await
+                        .map(drop);
                     Arrival::Supply(number, fetched.map_or_else(Supply::Failed, |()| Supply::View(view)))
                 });
             }
-            (&Command::LeaseRevoke(id), Supply::Nothing) if self.layout.sets.is_divided() => {
+            (&Command::LeaseRevoke(id), Supply::Nothing) => {
+                let most = self.io.config.part_keys;
                 self.fetches.running.spawn(async move {
-                    let fetched = remote.attached(id).await;
-                    Arrival::Supply(
-                        number,
-                        fetched.map_or_else(Supply::Failed, |(_, keys)| Supply::Attached(keys)),
-                    )
+                    let fetched = remote.attached_up_to(id, most).await;
+                    Arrival::Supply(number, fetched.map_or_else(Supply::Failed, Supply::Attached))
                 });
             }
             (Command::Set(SetCommand::Slice), Supply::Nothing) if self.fetch_slice(number) => {}
@@ -107,6 +128,20 @@ impl HomeEvaluator {
         }
     }
 
+    /// Forgets the writes that all present and future views have.
+    pub(super) fn forget_written(&mut self) {
+        let oldest = self.across.oldest_read().unwrap_or_else(|| self.io.engine.revision());
+        self.fetches.written.retain(|_, (revision, _)| *revision > oldest);
+    }
+
+    /// The number of [`HomeEvaluator::attached_keys`], without reading them.
+    pub(super) fn attached_count(&self, lease: i64) -> Result<u64> {
+        match &self.fetches.current {
+            Supply::Attached(keys) => Ok(keys.len() as u64),
+            _ => Ok(self.io.engine.count(Space::Lease, &attachments(lease), self.io.engine.revision())?),
+        }
+    }
+
     /// The keys of a lease, in order. With several replica sets, returns only the first set's keys unless the
     /// lease's keys have been fetched.
     pub(super) fn attached_keys(&self, lease: i64) -> Result<Vec<Bytes>> {
@@ -121,5 +156,14 @@ impl Fetches {
     /// The view on which the current transaction is evaluated, if it is not this member's own index.
     pub(super) fn view(&self) -> Option<&Fetched> {
         if let Supply::View(view) = &self.current { Some(view) } else { None }
+    }
+
+    /// Adds to `view` this leader's later writes of `keys`. Only single keys can have any (see `claims`).
+    fn patch(&self, view: &mut Fetched, keys: &[KeyRange]) {
+        for (key, (revision, row)) in keys.iter().filter_map(|keys| self.written.get_key_value(&keys.start)) {
+            if *revision > view.revision() {
+                view.patch(key.clone(), row.clone());
+            }
+        }
     }
 }

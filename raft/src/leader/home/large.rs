@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
-use engine::Space;
+use engine::batch::Op;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::fetches::Arrival;
-use super::machines::{DeletionStep, Keys, LargeDeletion, Supply, counted_deletion};
+use super::machines::{DeletionStep, Keys, LargeDeletion, counted_deletion};
 use crate::eval::{EngineView, Layered};
 use crate::leader::terms::Evaluator;
-use crate::state::{Note, attachments};
+use crate::state::Note;
+use crate::types::auth::Access;
 use crate::types::request::AlarmKind;
 use crate::types::{Command, Error, Result, Write};
 
@@ -29,16 +30,16 @@ impl HomeEvaluator {
                 )?,
             },
             Command::LeaseRevoke(id) if self.lessor.exists(*id) => {
-                let count = match &self.fetches.current {
-                    Supply::Attached(keys) => keys.len() as u64,
-                    _ => engine.count(Space::Lease, &attachments(*id), engine.revision()).ok()?,
-                };
-                (Keys::OfLease(*id), count)
+                (Keys::OfLease(*id), self.attached_count(*id).ok()?)
             }
             _ => return None,
         };
-        let is_rejected = self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
-        (count > self.io.config.part_keys as u64 && !is_rejected).then_some(keys)
+        (count > self.io.config.part_keys as u64 && !self.is_corrupt()).then_some(keys)
+    }
+
+    /// Whether a CORRUPT alarm is on, so that admission rejects all writes and revocations.
+    pub(super) fn is_corrupt(&self) -> bool {
+        self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt)
     }
 
     /// Whether the next part of a large deletion is due: a deletion is in progress, and its previous part is
@@ -62,7 +63,17 @@ impl HomeEvaluator {
                     Arrival::Part(remote.unless_lost(&[holder], rows).await.map(|rows| rows.answer))
                 });
             }
+            Ok(DeletionStep::FetchAttached(lease, rest)) => {
+                let remote = Arc::clone(&self.io.remote);
+                self.fetches.running.spawn(async move {
+                    let rows = remote.at_newest(|revision| remote.attached_page(lease, &rest, revision));
+                    Arrival::Part(rows.await.map(|rows| rows.answer))
+                });
+            }
             Ok(DeletionStep::Propose(ops)) => {
+                if let Err(error) = self.authorize_part(&large, &ops) {
+                    return self.give_up(large, error).await;
+                }
                 let mut batch = self.new_batch(ops.iter().map(|op| op.key.len() + 16).sum());
                 batch.encoder.note(&Note::Part.encode());
                 batch.encoder.txn(&ops);
@@ -76,19 +87,33 @@ impl HomeEvaluator {
         Ok(())
     }
 
+    /// Checks the permission for a revocation's next keys. Those in other sets were not known at its start.
+    fn authorize_part(&self, large: &LargeDeletion, ops: &[Op]) -> Result<()> {
+        let Some(number) = large.across().filter(|_| large.lease().is_some() && self.auth.is_enabled())
+        else {
+            return Ok(());
+        };
+        let caller = &self.across.get(number).expect("it runs").caller;
+        ops.iter().try_for_each(|op| self.auth.check_keys(caller, Access::Write, &op.key, b""))
+    }
+
     async fn end_parts(&mut self, mut large: LargeDeletion) -> Result<()> {
-        let first = self.io.applied.first_part().expect("parts are applied");
+        // A lease may have lost all its keys before it was locked.
+        let first = self.io.applied.first_part();
         let mut batch = self.new_batch(0);
         if let Some(number) = large.across() {
             self.end_across(number, &mut batch);
         }
-        self.revision += 1;
+        self.across.resume();
+        self.revision += i64::from(first.is_some());
         if let Some(id) = large.lease() {
             self.end_lease(id, &mut batch);
+            self.fetches.revoked_at = self.revision;
         }
         let reply = large.take_reply();
         let (response, keys) = large.end(self.revision);
-        self.record(&mut batch, Ok((response, true)), &[Note::PartsEnd { first, keys }], reply);
+        let end = first.map(|first| Note::PartsEnd { first, keys });
+        self.record(&mut batch, Ok((response, true)), end.as_slice(), reply);
         self.propose(batch).await?;
         // Later requests must see the deletion, and it is not in the overlay.
         self.drain().await?;
@@ -96,8 +121,8 @@ impl HomeEvaluator {
         self.retry_blocked().await
     }
 
-    /// Aborts a deletion whose keys cannot be read, or whose response is too large. A new fence voids the
-    /// parts so far.
+    /// Aborts a deletion whose keys cannot be read or may not be deleted, or whose response is too large. A new
+    /// fence voids the parts so far.
     async fn give_up(&mut self, mut large: LargeDeletion, error: Error) -> Result<()> {
         self.drain().await?;
         if let Some(number) = large.across() {

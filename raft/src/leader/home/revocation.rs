@@ -7,6 +7,10 @@
 //! A revocation locks the attached keys, and the lease itself in the groups that it is open for. Once those
 //! locks are held, all attachments are applied here and no more can follow. If a key was attached meanwhile
 //! and is not locked, a second phase locks it, while the first phase's locks remain held.
+//!
+//! A LARGE REVOCATION, of more keys than fit into a batch, never lists them. It locks only the lease, in every
+//! group that may have one of its keys. Those groups then hold back the writes that touch a key of the lease,
+//! and the keys are read part by part as they are deleted.
 
 use engine::KeyRange;
 use engine::log::GroupId;
@@ -29,11 +33,15 @@ impl HomeEvaluator {
         }
     }
 
-    /// The keys that the revocation of `lease` must lock, in order; `None` if the revocation concerns only
-    /// the home group. No batch in flight from this evaluator may change the lease's attachments.
+    /// The keys that the revocation of `lease` must lock, in order: the whole key space for a large
+    /// revocation, and `None` if it concerns only the home group. No batch in flight from this evaluator may
+    /// change the lease's attachments.
     pub(super) fn keys_of_revocation(&self, lease: i64) -> Result<Option<Vec<KeyRange>>> {
         if self.layout.groups.is_empty() {
             return Ok(None);
+        }
+        if self.attached_count(lease)? > self.io.config.part_keys as u64 {
+            return Ok(Some(vec![KeyRange::all()]));
         }
         let attached = self.attached_keys(lease)?;
         let is_open = self.layout.open_leases.groups(lease).next().is_some();
@@ -49,8 +57,12 @@ impl HomeEvaluator {
         lease: i64,
         running: &Transaction,
     ) -> Result<Option<Vec<KeyRange>>> {
-        let is_locked =
-            |key: &KeyRange| running.keys.binary_search_by(|locked| locked.start.cmp(&key.start)).is_ok();
+        if running.is_large_revocation() {
+            return Ok(None);
+        }
+        let is_locked = |key: &KeyRange| {
+            running.keys.binary_search_by_key(&(&key.start, &key.end), |of| (&of.start, &of.end)).is_ok()
+        };
         // A move may have opened it for another group.
         let is_closed =
             self.layout.open_leases.groups(lease).all(|group| running.lease_locks.contains(&group));

@@ -76,6 +76,10 @@ impl HomeEvaluator {
             self.settle_attachments(id, batch).await?;
         }
         match self.authorize(&caller, &command).and_then(|()| self.keys_to_lock(&command)) {
+            Ok(_) if is_across && self.is_outdated(&command) => {
+                self.record(batch, Ok((Response::Nothing, false)), &[], reply);
+                return Ok(());
+            }
             Ok(keys) if is_across || keys.is_some() => {
                 self.start_across(caller, command, keys.unwrap_or_default(), reply);
                 return Ok(());
@@ -89,6 +93,9 @@ impl HomeEvaluator {
         if let Some(keys) = self.large_deletion_of(&command) {
             if self.large.is_some() {
                 self.blocked.push((command.by(caller).into(), reply));
+            } else if !self.layout.groups.is_empty() {
+                // Its claims let other cross-group transactions run beside it.
+                self.start_across(caller, command, Vec::new(), reply);
             } else {
                 // Batches in flight may change the same keys.
                 self.propose_and_drain(batch).await?;

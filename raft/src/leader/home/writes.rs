@@ -23,7 +23,7 @@ impl HomeEvaluator {
             response_bytes_max: self.io.config.response_bytes_max(),
         };
         if let Some(fetched) = self.fetches.view() {
-            // No batch in flight changes a key that is locked.
+            // The view has been patched with the writes in flight.
             return evaluate(&Layered::new(fetched, &Overlay::default(), self.revision), write, &context);
         }
         let applied = EngineView::latest(&self.io.engine);
@@ -76,6 +76,9 @@ impl HomeEvaluator {
             let lease = row.as_ref().map_or(0, |row| row.lease);
             if lease != op.old_lease {
                 batch.attaches.extend([lease, op.old_lease]);
+            }
+            if self.layout.sets.is_divided() {
+                self.fetches.written.insert(op.key.clone(), (self.revision, row.clone()));
             }
             self.overlay.put(&op.key, self.revision, row);
             batch.keys += 1;

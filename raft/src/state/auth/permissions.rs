@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use engine::KeyRange;
 use parking_lot::RwLock;
 
@@ -39,25 +40,23 @@ impl Clone for Reach {
 }
 
 impl Reach {
-    /// Whether `permissions` allow `access` to all keys from `key` to `range_end`. The merged permissions are
-    /// cached by `epoch`, so every call with the same `epoch` must pass the same permissions.
-    pub(super) fn covers<'a, P: Iterator<Item = &'a Permission>>(
+    /// Runs `query` on the merged `permissions`. They are cached by `epoch`, so every call with the same `epoch`
+    /// must pass the same permissions.
+    pub(super) fn query<'a, P: Iterator<Item = &'a Permission>, T>(
         &self,
         epoch: &Epoch,
         permissions: impl FnOnce() -> P,
-        access: Access,
-        key: &[u8],
-        range_end: &[u8],
-    ) -> bool {
+        query: impl FnOnce(&Intervals) -> T,
+    ) -> T {
         if let Some((_, intervals)) = self.0.read().iter().find(|(of, _)| Arc::ptr_eq(&of.0, &epoch.0)) {
-            return intervals.covers(access, key, range_end);
+            return query(intervals);
         }
         let intervals = Intervals::new(permissions());
-        let covers = intervals.covers(access, key, range_end);
+        let result = query(&intervals);
         let mut cached = self.0.write();
         cached.truncate(EPOCHS_MAX - 1);
         cached.insert(0, (epoch.clone(), intervals));
-        covers
+        result
     }
 }
 
@@ -74,6 +73,13 @@ impl Intervals {
             }
         }
         Intervals { read: merged(read), write: merged(write) }
+    }
+
+    /// The first key after `key` for which `access` is denied, if any. It must be allowed for `key`.
+    pub(super) fn end(&self, access: Access, key: &[u8]) -> Option<Bytes> {
+        let end = |of: &[KeyRange]| of[of.partition_point(|interval| interval.start <= key) - 1].end.clone();
+        let needed = [(Access::Read, &self.read), (Access::Write, &self.write)].into_iter();
+        needed.filter(|(kind, _)| access.includes(*kind)).filter_map(|(_, intervals)| end(intervals)).min()
     }
 
     pub(super) fn covers(&self, access: Access, key: &[u8], range_end: &[u8]) -> bool {
@@ -128,7 +134,6 @@ fn has(intervals: &[KeyRange], key: &[u8], range_end: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;

@@ -76,7 +76,28 @@ impl Auth {
 
     fn grants(&self, user: &User, access: Access, key: &[u8], range_end: &[u8]) -> bool {
         let permissions = || self.permissions(self.held_roles(user));
-        self.holds(user, ROOT) || user.reach.covers(&self.epoch, permissions, access, key, range_end)
+        self.holds(user, ROOT)
+            || user.reach.query(&self.epoch, permissions, |all| all.covers(access, key, range_end))
+    }
+
+    /// Checks that `caller` has `access` to `key`, and returns the next key to which it has none, if any.
+    ///
+    /// # Errors
+    /// As [`Auth::check_keys`].
+    pub(crate) fn permitted_until(
+        &self,
+        caller: &Caller,
+        access: Access,
+        key: &[u8],
+    ) -> Result<Option<bytes::Bytes>> {
+        self.check_keys(caller, access, key, b"")?;
+        let user = self.proved(caller)?.and_then(|(name, _)| self.users.get(name));
+        let Some(user) = user.filter(|user| !self.holds(user, ROOT)) else { return Ok(None) };
+        Ok(user.reach.query(
+            &self.epoch,
+            || self.permissions(self.held_roles(user)),
+            |all| all.end(access, key),
+        ))
     }
 
     /// Checks that `caller` has the root role.

@@ -134,7 +134,7 @@ impl Latches {
 }
 
 /// Whether a key range covers exactly one key.
-fn is_single(keys: &KeyRange) -> bool {
+pub(crate) fn is_single(keys: &KeyRange) -> bool {
     keys.end.as_ref().is_some_and(|end| end.split_last() == Some((&0, &keys.start[..])))
 }
 

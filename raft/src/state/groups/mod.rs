@@ -28,7 +28,7 @@ mod ranges;
 
 pub(crate) use answer::{BEFORE, number};
 pub(crate) use automatic::Placed;
-pub(crate) use locks::{Latches, Locks, meet};
+pub(crate) use locks::{Latches, Locks, is_single, meet};
 pub(crate) use openings::OpenLeases;
 pub(crate) use place::{Cut, Place};
 pub(crate) use ranges::Ranges;

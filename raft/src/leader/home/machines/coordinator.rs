@@ -1,7 +1,6 @@
 //! Coordinates cross-group transactions, and other commands that touch keys outside the home group.
 //!
-//! 1. A transaction starts once no earlier one conflicts with its CLAIMS: it shares the keys that it only
-//!    reads.
+//! 1. A transaction starts once no earlier one conflicts with it (see `claims`).
 //! 2. Each group that owns some of them is sent a lock request, which is retried until the lock is in that
 //!    group's log.
 //! 3. Once a cut (the home log record that assigns revisions to a group's entries) covers the lock, all
@@ -38,12 +37,13 @@ use engine::log::GroupId;
 use tokio::time::Instant;
 
 use super::Layout;
-use super::transaction::{Claims, Supply, Transaction};
+use super::claims::{Claims, Shape};
+use super::transaction::{Supply, Transaction};
 use crate::eval::Touched;
 use crate::state::{Note, Order};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Error, HOME, Lock, Reply, TxnId};
+use crate::types::{Command, Error, FormatVersion, Lock, Reply, TxnId};
 
 /// Pause before a lock is requested again.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
@@ -56,9 +56,8 @@ const EXPIRY_EXTENSION: Duration = Duration::from_secs(60);
 pub(crate) struct Coordinator {
     /// The fence under which locks are taken.
     fence: Order,
-    /// Whether several transactions may lock a key at once if they only read it. This needs cluster version
-    /// 7: in earlier versions, such readers could starve a group's own writes.
-    shares_claims: bool,
+    /// The cluster version, which determines the locks that the groups support.
+    version: FormatVersion,
     /// The number to assign to the next transaction that starts.
     next: u64,
     running: BTreeMap<u64, Transaction>,
@@ -69,6 +68,8 @@ pub(crate) struct Coordinator {
     has_arrivals: bool,
     /// The transaction numbers under which unfinished transactions took locks in earlier phases.
     earlier_phases: BTreeSet<u64>,
+    /// The running transactions that wait for the end of a large deletion, including the deletion's own.
+    deferred: BTreeSet<u64>,
     /// Leases that are being revoked.
     revoking: BTreeSet<i64>,
     retry_at: Option<Instant>,
@@ -109,12 +110,12 @@ impl Coordinator {
     /// Switches to a new fence, which releases all locks and invalidates the data fetched under them.
     pub(crate) fn fence(&mut self, fence: Order) {
         self.fence = fence;
+        self.resume();
         self.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
     }
 
-    /// Lets the transactions that are submitted from now on share the keys that they only read.
-    pub(crate) fn share_claims(&mut self) {
-        self.shares_claims = true;
+    pub(crate) fn set_version(&mut self, version: FormatVersion) {
+        self.version = version;
     }
 
     /// Queues a transaction: a write, or a command that must lock `keys`.
@@ -137,13 +138,18 @@ impl Coordinator {
             }
             _ => (keys, Vec::new()),
         };
-        let written = command.as_write().filter(|_| self.shares_claims).map(Touched::written_by);
+        let sharing = command.as_write().filter(|_| self.shares_claims());
+        let (written, shape) =
+            (sharing.map(Touched::written_by), sharing.map_or(Shape::Exclusive, Shape::of));
         self.waiting.push(Transaction {
             caller,
             command,
             reply,
             keys,
             written,
+            shape,
+            overlaps: false,
+            read_at: None,
             leases,
             locks: BTreeMap::new(),
             earlier_phases: Vec::new(),
@@ -158,8 +164,14 @@ impl Coordinator {
     /// Starts every waiting transaction that conflicts with no earlier one.
     pub(crate) fn start_waiting(&mut self, layout: &Layout, now: Instant) {
         self.has_arrivals = false;
+        if self.waiting.is_empty() {
+            return;
+        }
+        let overlapping = if layout.sets.is_divided() { Shape::Points } else { Shape::RangeReads };
+        self.waiting.iter_mut().for_each(|txn| txn.overlaps = txn.shape <= overlapping);
+        let may_conflict = !self.running.values().chain(&self.waiting).all(|txn| txn.overlaps);
         let mut claims = Claims::default();
-        self.running.values().for_each(|running| claims.add(running));
+        self.running.values().filter(|_| may_conflict).for_each(|running| claims.add(running));
         for mut next in std::mem::take(&mut self.waiting) {
             if self.first_silent(next.needed(layout)).is_some() {
                 self.has_stalls = true;
@@ -167,15 +179,17 @@ impl Coordinator {
                 continue;
             }
             let must_wait = claims.conflict_with(&next);
-            claims.add(&next);
+            if may_conflict {
+                claims.add(&next);
+            }
             if must_wait {
                 self.waiting.push(next);
                 continue;
             }
-            for (keys, group) in next.keys.iter().flat_map(|keys| layout.ranges.parts(keys)) {
-                if group != HOME {
-                    next.locks.entry(group).or_default().push(keys);
-                }
+            // Below version 8 a lease's lock does not cover its keys, so the groups lock all of theirs.
+            let lists_keys = !next.is_large_revocation() || self.version < FormatVersion::V8;
+            for (keys, group) in layout.parts_to_lock(&next.keys, next.revokes()) {
+                next.locks.entry(group).or_default().extend(lists_keys.then_some(keys));
             }
             next.lease_locks =
                 next.revokes().into_iter().flat_map(|lease| layout.open_leases.groups(lease)).collect();
@@ -212,7 +226,7 @@ impl Coordinator {
         is_held: impl Fn(GroupId, TxnId) -> bool,
         now: Instant,
     ) -> Vec<(GroupId, Lock, Option<i64>)> {
-        let mut requests = Vec::new();
+        let (mut requests, shares_claims) = (Vec::new(), self.shares_claims());
         let (first, mut retry_at) = (self.txn_id(0), None);
         for (&number, running) in &mut self.running {
             let txn = TxnId { number, ..first };
@@ -223,9 +237,8 @@ impl Coordinator {
                 running.retry_at = Some(now + LOCK_RETRY);
                 for (group, keys) in running.locks.iter().filter(|(group, _)| !is_held(**group, txn)) {
                     // A group recognizes a revocation by its lease: see `group::lock_queue`.
-                    let lease = running
-                        .revokes()
-                        .filter(|_| self.shares_claims || running.lease_locks.contains(group));
+                    let lease =
+                        running.revokes().filter(|_| shares_claims || running.lease_locks.contains(group));
                     requests.push((*group, Lock { txn, keys: keys.clone() }, lease));
                 }
             }
@@ -249,7 +262,26 @@ impl Coordinator {
             let deadline = if is_expiry { running.deadline + EXPIRY_EXTENSION } else { running.deadline };
             (is_locked || deadline <= now).then_some((*number, is_locked))
         };
-        self.running.iter().filter_map(due).collect()
+        self.running.iter().filter(|(number, _)| !self.deferred.contains(number)).filter_map(due).collect()
+    }
+
+    /// Keeps a running transaction from being decided until [`Coordinator::resume`].
+    pub(crate) fn defer(&mut self, number: u64) {
+        self.deferred.insert(number);
+    }
+
+    pub(crate) fn resume(&mut self) {
+        self.deferred.clear();
+    }
+
+    /// Records the revision of a transaction's fetched view.
+    pub(crate) fn set_read_at(&mut self, number: u64, revision: i64) {
+        self.running.get_mut(&number).expect("it runs").read_at = Some(revision);
+    }
+
+    /// The lowest revision of a running transaction's fetched view.
+    pub(crate) fn oldest_read(&self) -> Option<i64> {
+        self.running.values().filter_map(|txn| txn.read_at).min()
     }
 
     /// Stores a transaction's fetched data, unless the transaction has timed out meanwhile.
@@ -410,6 +442,12 @@ impl Coordinator {
         TxnId { term: self.fence.term, generation: self.fence.generation, number }
     }
 
+    /// Whether several transactions may lock a key at once. Below version 7 they could starve a group's own
+    /// writes.
+    fn shares_claims(&self) -> bool {
+        self.version >= FormatVersion::V7
+    }
+
     /// Ends a stalled transaction, and parks its request. A slice, an expiry or a retirement has no reply,
     /// and restarts by itself.
     fn withdraw(&mut self, txn: Transaction, number: Option<u64>, group: GroupId) -> Ended {
@@ -445,7 +483,7 @@ mod tests {
     use tokio::sync::oneshot::Receiver;
 
     use super::*;
-    use crate::types::request::{Compare, CompareResult, CompareTarget, Put, Txn, TxnOp};
+    use crate::types::request::{Compare, CompareResult, CompareTarget, DeleteRange, Txn, TxnOp};
     use crate::types::{Settled, Write};
 
     const TIMEOUT: Duration = Duration::from_secs(5);
@@ -474,14 +512,15 @@ mod tests {
         assert_eq!(across.decidable(|_, _| false, now + TIMEOUT), [(1, false)], "overdue");
     }
 
-    /// Starts transactions that each compare the first key, and put the second.
+    /// Starts transactions that each compare the first key, and delete the second as a range.
     fn guarded(keys: &[[&'static str; 2]], shares: bool) -> (Coordinator, Layout, Vec<Receiver<Settled>>) {
         let (mut across, layout, now) = (Coordinator::default(), Layout::default(), Instant::now());
-        across.shares_claims = shares;
+        across.set_version(if shares { FormatVersion::V7 } else { FormatVersion::V6 });
         let submit = |&[guard, key]: &[&'static str; 2]| {
             let (result, target) = (CompareResult::Equal, CompareTarget::Version(1));
             let compare = vec![Compare { key: guard.into(), range_end: "".into(), result, target }];
-            let success = vec![TxnOp::Put(Put { key: key.into(), ..Put::default() })];
+            let delete = DeleteRange { key: key.into(), range_end: format!("{key}0").into(), prev_kv: false };
+            let success = vec![TxnOp::DeleteRange(delete)];
             let write = Command::Write(Write::Txn(Txn { compare, success, failure: Vec::new() }));
             let (reply, response) = Reply::channel(0);
             across.submit(Caller::Member, write, Vec::new(), Some(reply), now + TIMEOUT);
@@ -493,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn only_readers_share_a_claim() {
+    fn range_deletions_share_only_the_keys_that_they_read() {
         for (keys, shares, running, why) in [
             (&[["g", "a"], ["g", "b"]][..], true, 2, "both read g"),
             (&[["g", "a"], ["g", "b"]], false, 1, "below version 7"),
@@ -515,6 +554,24 @@ mod tests {
         assert!(across.shed(now).len() == 1 && across.has_arrivals());
         across.start_waiting(&layout, now);
         assert_eq!((across.shed(now + TIMEOUT).len(), across.running()), (1, 2));
+    }
+
+    #[test]
+    fn a_large_revocation_locks_only_its_lease_from_version_8_and_excludes_moves() {
+        for (version, ranges) in [(FormatVersion::V7, 1), (FormatVersion::V8, 0)] {
+            let (mut across, (_, layout, now)) = (Coordinator::default(), two_conflicting(None));
+            across.set_version(version);
+            let moving = Command::Range(RangeChange::Move { key: "a".into(), to: 2 });
+            for command in [Command::LeaseRevoke(7), moving] {
+                across.submit(Caller::Member, command, vec![KeyRange::all()], None, now + TIMEOUT);
+            }
+            across.start_waiting(&layout, now);
+            let requests = across.lock_requests(|_, _| false, now);
+            assert!(
+                matches!(&requests[..], [(1, lock, Some(7))] if lock.keys.len() == ranges),
+                "{requests:?}"
+            );
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! wait as well.
 //!
 //! Keys that other groups own are locked before the deletion begins (see `coordinator`). Its end releases
-//! those locks.
+//! those locks. Cross-group transactions on other keys are decided between the parts.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use engine::batch::{Change, Op};
 use engine::{Direction, Engine, KeyRange, Space};
 
-use super::{Rows, Supply};
+use super::Rows;
 use crate::eval::{Allowance, EngineView, Row, Touched, View, after, key_range, lone_deletion};
 use crate::leader::terms::BATCH_BYTES;
 use crate::remote::Page;
@@ -54,6 +54,8 @@ pub(crate) struct Around {
 pub(crate) enum DeletionStep {
     /// Fetch a page of these keys for [`LargeDeletion::supply`].
     Fetch(KeyRange, Page),
+    /// The same for the keys that are attached to this lease.
+    FetchAttached(i64, KeyRange),
     /// Propose these deletes as the next part of the deletion.
     Propose(Vec<Op>),
     /// All parts are applied.
@@ -63,8 +65,8 @@ pub(crate) enum DeletionStep {
 /// A deletion in progress.
 pub(crate) struct LargeDeletion {
     keys: Keys,
-    /// The key range that remains to be deleted. For a lease, this is a range of the lease's attachment
-    /// records.
+    /// The key range that remains to be deleted. For a lease in the local index, this is a range of the
+    /// lease's attachment records.
     rest: KeyRange,
     response: DeleteRangeAnswer,
     /// Limits the size of the previous values in the response.
@@ -107,20 +109,10 @@ impl LargeDeletion {
         LargeDeletion { keys, rest, response, allowance, reply, bounds, seq: 0, across, fetched: None }
     }
 
-    /// Makes the deletion use fetched keys instead of the local index, if its transaction's `supply` was
-    /// fetched.
-    pub(crate) fn with(self, supply: &Supply) -> Self {
-        let row = |key: &Bytes| SentRow { key: key.clone(), ..SentRow::default() };
-        let fetched = match supply {
-            Supply::View(_) => Some(FetchedKeys::default()),
-            Supply::Attached(keys) => Some(FetchedKeys {
-                rows: keys.iter().map(row).collect(),
-                is_complete: true,
-                ..FetchedKeys::default()
-            }),
-            _ => None,
-        };
-        LargeDeletion { fetched, ..self }
+    /// Makes the deletion use fetched keys instead of the local index.
+    pub(crate) fn fetching(self) -> Self {
+        let rest = if self.lease().is_some() { KeyRange::all() } else { self.rest };
+        LargeDeletion { rest, fetched: Some(FetchedKeys::default()), ..self }
     }
 
     /// Stores the next fetched page of the keys to delete.
@@ -219,6 +211,9 @@ impl LargeDeletion {
         fetched.failure.take().map_or(Ok(()), Err)?;
         if fetched.rows.is_empty() && !fetched.is_complete {
             fetched.is_awaited = true;
+            if let Keys::OfLease(id) = self.keys {
+                return Ok(DeletionStep::FetchAttached(id, self.rest.clone()));
+            }
             let has_values = matches!(self.keys, Keys::Range { prev_kv: true, .. });
             return Ok(DeletionStep::Fetch(
                 self.rest.clone(),
@@ -228,8 +223,7 @@ impl LargeDeletion {
         let (mut ops, mut bytes) = (Vec::new(), 0);
         while let Some(row) = fetched.rows.pop_front_if(|_| ops.len() < keys_max && bytes < BATCH_BYTES) {
             bytes += row.key.len();
-            let old_lease = if let Keys::OfLease(id) = self.keys { id } else { row.lease };
-            ops.push(Op { key: row.key.clone(), old_lease, change: Change::Delete });
+            ops.push(Op { key: row.key.clone(), old_lease: row.lease, change: Change::Delete });
             if matches!(self.keys, Keys::Range { prev_kv: true, .. }) {
                 self.allowance.charge([row.key.len() + row.value.len()])?;
                 self.response.prev_kvs.push(row.into());
@@ -283,8 +277,9 @@ mod tests {
 
     #[test]
     fn each_part_waits_for_the_previous_one() {
-        let keys = Supply::Attached(["a", "b", "c"].map(Bytes::from).into());
-        let mut large = LargeDeletion::new(Keys::OfLease(7), None, None, 0).with(&keys);
+        let rows = ["a", "b", "c"].map(|key| SentRow { key: key.into(), ..SentRow::default() });
+        let mut large = LargeDeletion::new(Keys::OfLease(7), None, None, 0).fetching();
+        large.supply(Ok((rows.into(), None)));
         assert!(large.delays(&Command::LeaseRenew(7)) && !large.delays(&Command::LeaseRenew(8)));
         for (seq, keys) in [(1, 2), (2, 1)] {
             assert!(matches!(large.take_fetched(2), Ok(DeletionStep::Propose(ops)) if ops.len() == keys));

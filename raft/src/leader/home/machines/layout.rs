@@ -121,9 +121,23 @@ impl Layout {
         )))
     }
 
+    /// Divides `keys` among their owners other than home. If they are locked to revoke a lease, omits the groups
+    /// that cannot have a key of that lease.
+    pub(crate) fn parts_to_lock(
+        &self,
+        keys: &[KeyRange],
+        revoked: Option<i64>,
+    ) -> impl Iterator<Item = (KeyRange, GroupId)> {
+        let may_have = move |lease, group| {
+            self.sets.of_group(group) == FIRST_SET || self.open_leases.is_open(lease, group)
+        };
+        let parts = keys.iter().flat_map(|keys| self.ranges.parts(keys));
+        parts.filter(move |(_, group)| *group != HOME && revoked.is_none_or(|lease| may_have(lease, *group)))
+    }
+
     /// The groups that the revocation of a lease with these keys needs locks from.
     pub(crate) fn groups_of_revocation(&self, lease: i64, keys: &[KeyRange]) -> Needed {
-        let owners = keys.iter().map(|key| self.ranges.owner(&key.start)).filter(|owner| *owner != HOME);
+        let owners = self.parts_to_lock(keys, Some(lease)).map(|(_, owner)| owner);
         owners.chain(self.open_leases.groups(lease)).collect()
     }
 

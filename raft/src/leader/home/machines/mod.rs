@@ -4,7 +4,8 @@
 //! * `scheduler` chooses the next kind of work.
 //! * `batcher` tracks the batches in flight, and decides when to propose the next one.
 //! * `lessor` holds the leases, and schedules their expiry.
-//! * `coordinator` runs cross-group transactions. `transaction` holds the state of one of them.
+//! * `coordinator` runs cross-group transactions. `transaction` holds the state of one of them, and `claims`
+//!   finds their conflicts.
 //! * `mover` moves ranges between replica sets.
 //! * `deletion` runs a deletion that takes several batches.
 //! * `layout` holds the groups, replica sets and range owners, which the coordinator and the mover read.
@@ -12,6 +13,7 @@
 //! None of them reads a clock, waits, sends or proposes, so their tests need no runtime.
 
 mod batcher;
+mod claims;
 mod coordinator;
 mod deletion;
 mod layout;

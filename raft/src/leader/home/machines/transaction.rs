@@ -1,5 +1,4 @@
-//! Defines the state of one cross-group transaction, and detects its conflicts with earlier ones. Only the
-//! coordinator changes it.
+//! Defines the state of one cross-group transaction. Only the coordinator changes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +8,9 @@ use engine::log::GroupId;
 use tokio::time::Instant;
 
 use super::Layout;
+use super::claims::Shape;
 use crate::eval::Fetched;
-use crate::state::{Latches, Sets};
+use crate::state::Sets;
 use crate::types::auth::Caller;
 use crate::types::sets::{FIRST_SET, SentRow};
 use crate::types::{Command, Error, Reply, TxnId};
@@ -26,7 +26,7 @@ pub(crate) enum Supply {
     /// A fetch is running, or the rows of a slice wait for their cut.
     Awaited,
     View(Box<Fetched>),
-    /// The keys of the lease that the transaction revokes, in order.
+    /// The keys of the lease that the transaction revokes, in order. Of a large lease, only the first ones.
     Attached(Vec<Bytes>),
     Failed(Error),
 }
@@ -37,11 +37,16 @@ pub(crate) struct Transaction {
     pub(crate) command: Command,
     pub(super) reply: Option<Reply>,
     /// All keys that the transaction accesses. For a move, this is the range as it was when requested,
-    /// whatever is split or merged later.
+    /// whatever is split or merged later. For a large revocation it is the whole key space.
     pub(crate) keys: Vec<KeyRange>,
     /// The subset of `keys` that the transaction claims exclusively, while it shares the remaining keys with
     /// other readers. `None` if all its claims are exclusive.
     pub(super) written: Option<Vec<KeyRange>>,
+    pub(super) shape: Shape,
+    /// Whether this write may run beside others of its kind on the same keys. Fixed once it starts.
+    pub(super) overlaps: bool,
+    /// The revision of the transaction's fetched view, once it has one.
+    pub(super) read_at: Option<i64>,
     /// Leases that the transaction revokes, or attaches keys to.
     pub(super) leases: Vec<i64>,
     /// The keys that each group must lock; empty until the transaction runs.
@@ -60,6 +65,17 @@ pub(crate) struct Transaction {
 impl Transaction {
     pub(crate) fn revokes(&self) -> Option<i64> {
         if let Command::LeaseRevoke(id) = self.command { Some(id) } else { None }
+    }
+
+    /// Whether the transaction revokes a lease with too many keys to list.
+    pub(crate) fn is_large_revocation(&self) -> bool {
+        self.revokes().is_some() && self.keys == [KeyRange::all()]
+    }
+
+    /// Whether the transaction must be evaluated on the home leader's own index, even if there are several sets
+    /// by now. It has started with one set, and its claims keep its keys there.
+    pub(crate) fn is_local(&self) -> bool {
+        self.overlaps && self.shape != Shape::Points
     }
 
     /// The groups to open this write's leases for, each with those leases. An opened group may attach keys to
@@ -84,59 +100,18 @@ impl Transaction {
 
     /// The groups that the transaction needs in order to finish. May contain duplicates.
     pub(super) fn needed(&self, layout: &Layout) -> impl Iterator<Item = GroupId> {
-        let owners = self.keys.iter().flat_map(|keys| layout.ranges.parts(keys)).map(|(_, owner)| owner);
+        let owners = layout.parts_to_lock(&self.keys, self.revokes()).map(|(_, owner)| owner);
         let open = self.revokes().into_iter().flat_map(|lease| layout.open_leases.groups(lease));
         let is_slice = self.is_slice() && !self.keys.is_empty();
         owners.chain(open).chain(layout.sets.jobs.front().filter(|_| is_slice).map(|job| job.to))
     }
 
-    fn exclusive_keys(&self) -> &[KeyRange] {
+    pub(super) fn exclusive_keys(&self) -> &[KeyRange] {
         self.written.as_ref().unwrap_or(&self.keys)
     }
 
     /// Whether the transaction moves a slice to another set.
     pub(crate) fn is_slice(&self) -> bool {
         matches!(self.command, Command::Set(_))
-    }
-}
-
-/// The keys and leases claimed by earlier transactions, against which a waiting transaction is checked for
-/// conflicts.
-///
-/// Transactions share the keys that none of them writes. A revocation needs its lease exclusively, while any
-/// number of writes may attach keys to it. Revocations share keys with each other, since each deletes only
-/// those that are attached to its own lease at the end.
-#[derive(Default)]
-pub(super) struct Claims {
-    of_revocations: (Latches, BTreeSet<i64>),
-    of_others: (Latches, BTreeSet<i64>),
-    /// All keys of the non-revocation transactions that claim some keys as shared. `of_others` has only their
-    /// exclusive keys.
-    read: Latches,
-}
-
-impl Claims {
-    pub(super) fn add(&mut self, txn: &Transaction) {
-        let (keys, leases) =
-            if txn.revokes().is_some() { &mut self.of_revocations } else { &mut self.of_others };
-        txn.exclusive_keys().iter().for_each(|claimed| keys.take(claimed));
-        leases.extend(&txn.leases);
-        if txn.written.is_some() {
-            txn.keys.iter().for_each(|claimed| self.read.take(claimed));
-        }
-    }
-
-    pub(super) fn conflict_with(&self, txn: &Transaction) -> bool {
-        let on_keys = |(keys, _): &(Latches, _)| txn.keys.iter().any(|claimed| keys.meets(claimed));
-        let on_leases =
-            |(_, leases): &(_, BTreeSet<i64>)| txn.leases.iter().any(|lease| leases.contains(lease));
-        on_keys(&self.of_others)
-            || txn.exclusive_keys().iter().any(|claimed| self.read.meets(claimed))
-            || on_leases(&self.of_revocations)
-            || if txn.revokes().is_some() {
-                on_leases(&self.of_others)
-            } else {
-                on_keys(&self.of_revocations)
-            }
     }
 }

@@ -1,0 +1,88 @@
+//! Revoking a lease whose keys span groups or sets, and are too many for one batch.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join3};
+use raft::request::{CompareResult, CompareTarget, Put, Range, TxnOp};
+use tokio::time::sleep;
+
+use crate::guards::clusters;
+use crate::harness::cluster::Cluster;
+use crate::harness::division::{told, watch_all};
+use crate::harness::{bytes, compare, delete, put, txn};
+
+const LEASE: i64 = 7;
+
+/// Attaches 100 keys under `b`, and as many under `prefix`. Returns them in order.
+async fn attach(cluster: &Cluster, prefix: &str, ttl_seconds: i64) -> Vec<String> {
+    cluster.server(1).grant(LEASE, ttl_seconds).await;
+    let keys = ["b", prefix].map(|prefix| Vec::from_iter((0..100).map(|n| format!("{prefix}{n:02}"))));
+    for keys in &keys {
+        let puts = keys.iter().map(|key| TxnOp::Put(Put { lease: LEASE, ..put(key, "") }));
+        cluster.store(1).txn(txn(vec![], puts.collect(), vec![])).await.expect("attached");
+    }
+    keys.concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_writes_that_touch_its_keys_wait_for_a_large_revocation() {
+    for (cluster, prefix) in clusters().await {
+        attach(&cluster, prefix, 600).await;
+        let (store, key) = (cluster.store(2), |suffix: &str| format!("{prefix}{suffix}"));
+        let write = async |compares, keys: &[&str]| {
+            let puts = keys.iter().map(|key| TxnOp::Put(put(key, ""))).collect();
+            store.txn(txn(compares, puts, vec![])).await.expect("it is served")
+        };
+        let others = async {
+            sleep(Duration::from_millis(60)).await;
+            // These keys lie between those of the lease.
+            write(vec![], &[&key("50-")]).await;
+            let unrelated = write(vec![], &["b50-", &key("50-")]).await.revision;
+            let exists = compare(&key("01"), CompareResult::Equal, CompareTarget::Version(1));
+            let (reader, ..) = join3(
+                write(vec![exists], &[&key("-")]),
+                write(vec![], &[&key("02")]),
+                write(vec![], &["b03", &key("03")]),
+            )
+            .await;
+            (unrelated, reader.answer.succeeded)
+        };
+        let (revoked, (unrelated, saw_key)) = join(store.lease_revoke(LEASE), others).await;
+        let revoked = revoked.expect("revoked").revision;
+        assert!(unrelated < revoked && !saw_key, "{unrelated}, {revoked}, {saw_key}");
+
+        let all = Range { key: bytes("b0"), range_end: bytes("z"), ..Range::default() };
+        let left = store.range(all).await.expect("listed").answer.kvs;
+        let left = Vec::from_iter(left.into_iter().map(|kv| (kv.key, kv.create_revision > revoked)));
+        let want =
+            [("b03", true), ("b50-", false), (&key("02"), true), (&key("03"), true), (&key("50-"), false)];
+        assert_eq!(left, want.map(|(key, is_new)| (bytes(key), is_new)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_lease_expires_in_one_revision_in_key_order() {
+    for (cluster, prefix) in clusters().await {
+        let keys = attach(&cluster, prefix, 3).await;
+        let revision = cluster.store(1).revision() + 1;
+        sleep(Duration::from_secs(5)).await;
+        let want = Vec::from_iter(keys.iter().map(|key| format!("del {key}@{revision}")));
+        assert_eq!(told(&mut watch_all(cluster.server(2), revision), keys.len()).await, want);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_lease_that_has_lost_its_keys_meanwhile_ends_without_a_revision() {
+    for (cluster, prefix) in clusters().await {
+        attach(&cluster, prefix, 600).await;
+        let store = cluster.store(cluster.leader().await);
+        let revoke = async {
+            // The deletion is still waiting for its locks.
+            sleep(Duration::from_millis(1)).await;
+            store.lease_revoke(LEASE).await.expect("revoked").revision
+        };
+        let (deleted, revoked) = join(store.delete_range(delete("b0", "z")), revoke).await;
+        assert_eq!(deleted.expect("deleted").revision, revoked);
+        assert_eq!(store.lease_count(), 0);
+    }
+}
