@@ -65,10 +65,7 @@ pub(crate) fn evaluate(view: &impl View, write: &Write, context: &Context<'_>) -
 }
 
 fn evaluate_txn(view: &impl View, txn: &Txn, context: &Context<'_>) -> Result<Outcome> {
-    let (rows, bytes) = if context.holds_up { BOUNDS } else { (usize::MAX, usize::MAX) };
-    let left = Left { rows: Cell::new(rows), bytes: Cell::new(bytes) };
-    // Nothing else looks at a key twice.
-    let view = &OfTxn { view, last: RefCell::default(), left };
+    let view = &OfTxn::new(view, if context.holds_up { BOUNDS } else { (usize::MAX, usize::MAX) });
     let mut run = Run::new(view, context);
     let path = choose(view, txn)?;
     check_path(view, txn, &path, context)?;
@@ -96,7 +93,7 @@ pub(crate) fn evaluate_read_only(
 /// The deletion of a range that is all that `write` does, and if it is a transaction, which of its branches that is.
 ///
 /// # Errors
-/// [`Error::Storage`].
+/// Those of the comparisons, which have the same [`BOUNDS`] as in [`evaluate`], and fail there too.
 pub(crate) fn lone_deletion<'a>(
     view: &impl View,
     write: &'a Write,
@@ -110,7 +107,7 @@ pub(crate) fn lone_deletion<'a>(
     match write {
         Write::DeleteRange(delete) => Ok(of_range(delete).map(|delete| (delete, None))),
         Write::Txn(txn) if lone(&txn.success).is_some() || lone(&txn.failure).is_some() => {
-            let succeeded = choose(view, txn)?.succeeded;
+            let succeeded = choose(&OfTxn::new(view, BOUNDS), txn)?.succeeded;
             Ok(lone(branch(txn, succeeded)).map(|delete| (delete, Some(succeeded))))
         }
         Write::Txn(_) | Write::Put(_) => Ok(None),
@@ -141,6 +138,16 @@ struct OfTxn<'a, V> {
     /// The key, and what it has at the newest revision.
     last: RefCell<Option<(Vec<u8>, Option<Row>)>>,
     left: Left,
+}
+
+impl<'a, V> OfTxn<'a, V> {
+    fn new(view: &'a V, (rows, bytes): (usize, usize)) -> Self {
+        OfTxn {
+            view,
+            last: RefCell::default(),
+            left: Left { rows: Cell::new(rows), bytes: Cell::new(bytes) },
+        }
+    }
 }
 
 /// What a transaction may still look at.
@@ -447,5 +454,25 @@ impl<'a, V: View> Run<'a, V> {
             answer.revisions.push(self.revision());
         }
         Ok(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::eval::{Fetched, Need};
+
+    #[test]
+    fn the_comparison_of_a_lone_deletion_fetches_a_bounded_number_of_keys() {
+        let (key, range_end) = (Bytes::from("a"), Bytes::from("b"));
+        let delete = DeleteRange { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
+        let compare =
+            vec![Compare { key, range_end, result: CompareResult::Less, target: CompareTarget::Mod(9) }];
+        let write =
+            Write::Txn(Txn { compare, success: vec![TxnOp::DeleteRange(delete)], failure: Vec::new() });
+        let view = Fetched::new(1, 0);
+        assert!(!deletes_many(&view, &write, 1));
+        let needs = view.take_needs().unwrap().ranges.into_iter().map(|(.., need)| need);
+        assert_eq!(Vec::from_iter(needs), [Need::Rows(100_001), Need::Count]);
     }
 }

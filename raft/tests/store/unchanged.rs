@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use futures_util::future::{join, join_all};
-use raft::request::{Compare, Txn, TxnOp};
+use raft::request::{Compare, CompareResult, CompareTarget, Txn, TxnOp};
 use raft::{Error, FormatVersion, Result, Store};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::settled;
-use crate::harness::{Server, bytes, config, delete, put, txn, wait_while};
+use crate::harness::{Server, bytes, compare, config, delete, put, txn, wait_while};
 use crate::sets::{move_range, six, start};
 
 /// Puts `keys` if `range` is unchanged since `revision`.
@@ -152,4 +152,13 @@ async fn a_range_may_have_more_keys_than_a_transaction_may_read() {
     assert_eq!(holds(&server.store, ["k", "l"], revision, &["a"]).await, Ok(true), "after another write");
     server.delete("k050000").await;
     assert_eq!(holds(&server.store, ["k", "l"], revision, &["a"]).await, Ok(false));
+
+    let each_key =
+        Compare { range_end: bytes("l"), ..compare("k", CompareResult::Greater, CompareTarget::Mod(0)) };
+    let unchanged = Compare::unchanged_since(bytes("k"), bytes("l"), server.store.revision());
+    for (condition, want) in [(each_key, Err(Error::TxnTooLarge)), (unchanged, Ok(true))] {
+        let deletion = txn(vec![condition], vec![TxnOp::DeleteRange(delete("k", "k001"))], vec![]);
+        assert_eq!(server.store.txn(deletion).await.map(|at| at.answer.succeeded), want);
+        assert_eq!(server.get("k000000", 0).await.is_none(), want.is_ok());
+    }
 }
