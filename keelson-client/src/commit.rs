@@ -169,6 +169,11 @@ impl<'a> Commit<'a> {
         !self.ranges.ranges().is_empty()
     }
 
+    /// Whether a deleted range must be unchanged. Unlike a range that was read, it can have any number of keys.
+    pub(crate) fn checks_deleted_range(&self) -> bool {
+        self.revision > 0 && !self.writes.deleted.ranges().is_empty()
+    }
+
     /// Whether [`Check::EachKey`] would exceed `OPS_MAX` comparisons, and [`Check::WholeRange`] would need
     /// fewer.
     pub(crate) fn needs_whole_range(&self) -> bool {

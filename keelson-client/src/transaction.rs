@@ -165,10 +165,18 @@ impl Transaction {
             self.read_written_keys().await?;
         }
         let commit = Commit::new(self.isolation, self.revision, &self.reads, &self.writes);
-        if commit.needs_whole_range()
-            && let Some(revision) = self.commit_whole_range(&commit).await?
-        {
-            return Ok(revision);
+        if commit.needs_whole_range() {
+            if let Some(revision) = self.commit_whole_range(&commit).await? {
+                return Ok(revision);
+            }
+        } else if commit.checks_deleted_range() {
+            // This check reads no keys. But it is stricter, needs the history, and is false on other servers, so
+            // only its success is final.
+            match self.client.send(Kind::Write, commit.request(Check::WholeRange)).await {
+                Ok(response) if response.succeeded => return Ok(revision_of(response.header)),
+                Ok(_) | Err(Error::Expired) => {}
+                Err(error) => return Err(error),
+            }
         }
         let response = match self.client.send(Kind::Write, commit.request(Check::EachKey)).await {
             // Such a comparison reads every key of its range, and Keelson limits the keys that a write may

@@ -4,7 +4,8 @@
 use client::{Client, Error, Isolation, KeyRange, Transaction};
 
 use crate::client_failover::{Fault, proxy};
-use crate::common::{served, soon};
+use crate::common::scrape::Scrape;
+use crate::common::{page, served, soon, until};
 use crate::transaction_api::{change, conflicts, fill};
 use crate::transactions::everywhere;
 
@@ -95,6 +96,28 @@ fn an_older_member_rejects_the_commit_and_a_newer_one_applies_it() {
             );
             (*switch.lock(), *other.lock()) = (None, Some(Fault::NoLeader));
             assert_eq!(soon(applied.commit()).await.expect("committed"), before + 1);
+        }
+    });
+}
+
+#[test]
+fn a_range_deletion_checks_each_key_only_on_an_older_member() {
+    served(async |running| {
+        let (url, switch) = proxy(running.client).await;
+        let client = Client::builder([url]).connect().await.expect("connected");
+        let metric =
+            async |name: &str| Scrape::new(&page(running.metrics, "GET", "/metrics").await.text).value(name);
+        until(async || metric("keelson_cluster_version").await >= 7.0).await;
+        for (fault, requests) in [(None, 1.0), (Some(Fault::Older), 2.0)] {
+            fill(&client, (0..3).map(|number| key(number, 3))).await;
+            let mut transaction = client.begin(Isolation::Serializable);
+            transaction.get(key(0, 3)).await.expect("read");
+            transaction.delete_range(.."d");
+            *switch.lock() = fault;
+            let before = metric("etcd_mvcc_txn_total").await;
+            assert!(!conflicts(transaction).await);
+            assert_eq!(metric("etcd_mvcc_txn_total").await - before, requests);
+            assert!(client.begin(Isolation::Snapshot).range(.."d").await.expect("read").is_empty());
         }
     });
 }
