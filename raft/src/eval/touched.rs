@@ -22,6 +22,8 @@ pub(crate) struct Touched {
     /// The oldest revision in any compare that tests whether a range is unchanged since a revision; `None`
     /// without such a compare.
     pub(crate) since: Option<i64>,
+    /// The newest revision in such a compare, ignoring probes for support; 0 without one.
+    pub(crate) required_revision: i64,
 }
 
 impl Touched {
@@ -53,6 +55,7 @@ impl Touched {
         for compare in &txn.compare {
             self.add(&compare.key, &compare.range_end);
             self.since = self.since.into_iter().chain(compare.since()).min();
+            self.required_revision = self.required_revision.max(compare.required_revision());
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match op {

@@ -236,7 +236,9 @@ fn choose(view: &impl View, txn: &Txn) -> Result<Path> {
 
 fn holds(view: &impl View, compare: &Compare) -> Result<bool> {
     if let Some(since) = compare.since() {
-        return Ok(!view.has_changed(&key_range(&compare.key, &compare.range_end), since)?);
+        // A future revision belongs to another history, such as the one before a restore.
+        return Ok(compare.required_revision() <= view.revision()
+            && !view.has_changed(&key_range(&compare.key, &compare.range_end), since)?);
     }
     let mut rows = Vec::new();
     if compare.range_end.is_empty() {

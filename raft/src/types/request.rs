@@ -142,17 +142,26 @@ pub struct Compare {
 }
 
 impl Compare {
-    /// Revisions above this one are clamped to it. It is beyond any store's.
+    /// The encoded revision of a probe for support. It is beyond any store's.
     const SINCE_MAX: i64 = 1 << 62;
 
-    /// The condition that no key of the range was put or deleted after `revision`. It is false if `revision` is negative, or the
-    /// cluster version is below 7. The transaction may fail with [`crate::Error::Compacted`] if `revision` is compacted.
+    /// The condition that no key of the range was put or deleted after `revision`. It is false if `revision` is negative or in the
+    /// future, or the cluster version is below 7. The transaction may fail with [`crate::Error::Compacted`] if `revision` is compacted.
+    ///
+    /// A `revision` of `i64::MAX - 1` or more probes for support: it is true from cluster version 7.
     ///
     /// It is encoded as "the version is less than `i64::MIN + revision`", which is false wherever that encoding is unknown.
     #[must_use]
     pub fn unchanged_since(key: Bytes, range_end: Bytes, revision: i64) -> Compare {
-        let version = if revision < 0 { 0 } else { i64::MIN + revision.min(Self::SINCE_MAX) };
+        let since =
+            if revision >= i64::MAX - 1 { Self::SINCE_MAX } else { revision.min(Self::SINCE_MAX - 1) };
+        let version = if since < 0 { 0 } else { i64::MIN + since };
         Compare { key, range_end, result: CompareResult::Less, target: CompareTarget::Version(version) }
+    }
+
+    /// The revision that the store must have reached for this condition to hold; 0 if there is none.
+    pub(crate) fn required_revision(&self) -> i64 {
+        self.since().filter(|since| *since != Self::SINCE_MAX).unwrap_or(0)
     }
 
     /// The revision of a condition made by [`Compare::unchanged_since`].

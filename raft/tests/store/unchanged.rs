@@ -73,7 +73,13 @@ async fn every_put_and_deletion_in_the_range_is_a_change() {
             tokio::time::sleep(Duration::from_secs(1)).await;
             assert_holds(deleted, Err(Error::Compacted), "below the compaction").await;
             assert_holds(cleared, Ok(true), "at the compaction").await;
-            assert_holds(i64::MAX - 1, Ok(true), "a future revision").await;
+            assert_holds(i64::MAX - 1, Ok(true), "the probe for support").await;
+            assert_holds(i64::MAX - 2, Ok(false), "the last future revision").await;
+            let next = server.put("a", "").await + 1;
+            assert_holds(next, Ok(false), "the first future revision").await;
+            let otherwise = Txn { failure: vec![TxnOp::Put(put("b0", ""))], ..request(range, next, &[]) };
+            let written = store.txn(otherwise).await.expect("served");
+            assert_eq!((written.answer.succeeded, written.revision), (false, next), "{range:?}");
         }
     }
 }

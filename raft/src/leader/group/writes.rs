@@ -67,6 +67,10 @@ impl GroupEvaluator {
             Err(Error::Compacted) => return Err(Error::NoLeader),
             Err(error) => return Err(error),
         }
+        // Only the home leader knows whether a revision that this member lacks is in the future.
+        if touched.required_revision > self.io.engine.revision() {
+            return at_home;
+        }
         self.admit(caller, write, fill)?;
         let applied = EngineView::latest(&self.io.engine);
         let view = self.pending.over(&applied);

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::HomeEvaluator;
 use super::fetches::Arrival;
 use super::machines::{DeletionStep, Keys, LargeDeletion, counted_deletion};
-use crate::eval::{EngineView, Layered};
+use crate::eval::{EngineView, Layered, Overlay};
 use crate::leader::terms::Evaluator;
 use crate::state::Note;
 use crate::types::auth::Access;
@@ -23,7 +23,9 @@ impl HomeEvaluator {
         // Keys that cannot be counted cannot be deleted either; the evaluation reports why.
         let (keys, count) = match command {
             Command::Write(write @ (Write::DeleteRange(_) | Write::Txn(_))) => match self.fetches.view() {
-                Some(fetched) => counted_deletion(fetched, write)?,
+                Some(fetched) => {
+                    counted_deletion(&Layered::new(fetched, &Overlay::default(), self.revision), write)?
+                }
                 None => counted_deletion(
                     &Layered::new(&EngineView::latest(engine), &self.overlay, self.revision),
                     write,

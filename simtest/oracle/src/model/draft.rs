@@ -81,8 +81,12 @@ impl<'a> Draft<'a> {
         pairs.into_values().collect()
     }
 
-    /// Whether a key of the interval was put or deleted after revision `since`, before this request.
+    /// Whether a key of the interval was put or deleted after revision `since`, before this request. A future
+    /// revision counts as changed, except for the one with which clients probe for support.
     pub(crate) fn has_changed(&self, key: &Bytes, range_end: &Bytes, since: i64) -> Result<bool, Refusal> {
+        if since > self.view.revision {
+            return Ok(since != i64::MAX - 1);
+        }
         if since < self.view.compacted {
             return Err(refuse::compacted());
         }

@@ -411,6 +411,8 @@ fn a_range_is_unchanged_until_a_put_or_deletion() {
         ("c", 2, Ok(false), "b came and went"),
         ("c", 3, Ok(false), "the deletion"),
         ("c", 4, Ok(true), "the newest revision"),
+        ("c", 5, Ok(false), "a future revision"),
+        ("c", i64::MAX - 1, Ok(true), "the probe"),
         ("c", 1, Err(refuse::compacted()), "compacted"),
     ] {
         let (target, operand) = (Compare::LAST_CHANGE, Some(Operand::ModRevision(since + 1)));
