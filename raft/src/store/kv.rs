@@ -1,6 +1,7 @@
 //! Implements the store's side of etcd's KV service: ranges, puts, deletions, transactions and compaction.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine::{Engine, Space};
 
@@ -128,16 +129,38 @@ impl Store {
     /// a transaction that writes.
     #[must_use]
     pub fn is_long_txn(&self, txn: &Txn) -> bool {
-        let read = |range: &Range| rows_read(&self.parts.engine, range);
-        let by_rows = txn.compare.iter().filter(|compare| compare.since().is_none());
-        let compared = by_rows.map(|Compare { key, range_end, .. }| {
-            read(&Range { key: key.clone(), range_end: range_end.clone(), ..Range::default() })
-        });
-        let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
-            TxnOp::Range(range) => read(range),
-            _ => 0,
-        });
-        txn.is_read_only() && compared.chain(ops).sum::<usize>() > LONG_ROWS
+        txn.is_read_only()
+            && reads_of(txn).map(|range| rows_read(&self.parts.engine, &range)).sum::<usize>() > LONG_ROWS
+    }
+
+    /// As [`Store::is_long_txn`], but also counts the keys in other replica sets. If that fails, or takes more
+    /// than a heartbeat interval, the transaction is taken to be long.
+    pub async fn is_long_txn_in_cluster(&self, txn: &Txn) -> bool {
+        if self.is_long_txn(txn) {
+            return true;
+        }
+        if !txn.is_read_only() || self.parts.applied.division().is_some() || self.check_txn_read(txn).is_err()
+        {
+            return false;
+        }
+        let mut ranges = Vec::from_iter(reads_of(txn));
+        ranges.retain(|range| !range.range_end.is_empty() && !range.count_only);
+        if ranges.iter().map(rows_to_read).fold(0, usize::saturating_add) <= LONG_ROWS {
+            return false;
+        }
+        let counting = async {
+            let mut rows = 0;
+            for range in ranges {
+                let keys = key_range(&range.key, &range.range_end);
+                let count = self.shard.remote.count(&keys, self.parts.engine.revision()).await.ok()?;
+                rows += usize::try_from(count).ok()?.min(rows_to_read(&range));
+            }
+            Some(rows)
+        };
+        let time = Duration::from_millis(self.parts.config.heartbeat_ms);
+        // Boxed, so that the future of an ordinary transaction stays small.
+        let rows = Box::pin(tokio::time::timeout(time, counting)).await;
+        rows.ok().flatten().is_none_or(|rows| rows > LONG_ROWS)
     }
 
     /// The memory budget for responses that clients are slow to read.
@@ -310,6 +333,20 @@ pub(super) fn read_newest<T>(
             read => return read.map(|answer| At { revision: view.revision(), answer }),
         }
     }
+}
+
+/// The ranges whose rows a read-only transaction may read, for its comparisons or in either branch.
+fn reads_of(txn: &Txn) -> impl Iterator<Item = Range> {
+    let by_rows = txn.compare.iter().filter(|compare| compare.since().is_none());
+    let compared = by_rows.map(|Compare { key, range_end, .. }| Range {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        ..Range::default()
+    });
+    compared.chain(txn.success.iter().chain(&txn.failure).filter_map(|op| match op {
+        TxnOp::Range(range) => Some(range.clone()),
+        _ => None,
+    }))
 }
 
 /// Estimates the number of rows that `range` reads.

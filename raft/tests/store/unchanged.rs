@@ -168,3 +168,28 @@ async fn a_range_may_have_more_keys_than_a_transaction_may_read() {
         assert_eq!(server.get("k000000", 0).await.is_none(), want.is_ok());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_comparison_of_each_key_is_long_in_every_set() {
+    let cluster = six().await;
+    for first in (0..300).step_by(100) {
+        let puts = (first..first + 100).map(|number| TxnOp::Put(put(&format!("x{number:03}"), "")));
+        cluster.store(1).txn(txn(vec![], puts.collect(), vec![])).await.expect("written");
+    }
+    let each_key = |end| Compare {
+        range_end: bytes(end),
+        ..compare("x", CompareResult::Greater, CompareTarget::Mod(0))
+    };
+    let unchanged = Compare::unchanged_since(bytes("x"), bytes("y"), 1);
+    for (condition, want) in [(each_key("y"), true), (each_key("x1"), false), (unchanged, false)] {
+        let request = txn(vec![condition], vec![], vec![]);
+        for member in [1, 4] {
+            cluster.store(member).txn(request.clone()).await.expect("served");
+            assert_eq!(
+                cluster.store(member).is_long_txn_in_cluster(&request).await,
+                want,
+                "member {member}: {request:?}"
+            );
+        }
+    }
+}

@@ -71,7 +71,7 @@ impl Unary for NestedTxn {
         if !txn.is_read_only() {
             context.refuse_large(len, || TxnOp::Txn(txn.clone()))?;
         }
-        if !store.is_long_txn(&txn) {
+        if !store.is_long_txn_in_cluster(&txn).await {
             return Ok(encoded(&run(context, store, txn).await?)?);
         }
         let (apart, store) = (Arc::clone(context), store.clone());
