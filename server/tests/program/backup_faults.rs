@@ -76,6 +76,45 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
     }
 }
 
+/// Gives the value of `key` a wrong checksum in a stopped member's index. All files stay well-formed.
+fn falsify_checksum(place: &Place, key: &str) {
+    let disk = std::sync::Arc::new(engine::disk::DirDisk::open_unlocked(&place.path("data")).unwrap());
+    let engine::Opened { engine, state, applied } =
+        engine::Engine::open(disk, engine::Options::default()).unwrap();
+    let (space, newest) = (engine::Space::Kv, engine.revision());
+    let engine::KeyMeta { key, create, modified, version, lease, value, .. } =
+        engine.get(space, key.as_bytes(), newest).unwrap().unwrap();
+    let Some(engine::Value::Pointer(pointer)) = value else { panic!("{value:?} has no checksum") };
+    let value = Some(engine::Value::Pointer(engine::Pointer { crc: !pointer.crc, ..pointer }));
+    let revision = engine::Revision { sub: modified.sub + 1, ..modified };
+    engine.apply(
+        &[engine::Write { space, key, revision, create, version: version + 1, lease, weight: 0, value }],
+        newest,
+    );
+    assert!(engine.freeze(applied, state.unwrap()));
+    while !matches!(engine.maintain_step(u64::MAX).unwrap(), engine::Work::Idle) {}
+}
+
+#[tokio::test]
+async fn a_wrong_checksum_of_a_value_fails_the_check_like_the_restore() {
+    let place = Place::new();
+    let (member, address) = start(&place, &[]);
+    put(&connect(address).await, "/secrets/k", "v".repeat(200)).await;
+    // This also flushes the index.
+    expect(place.run(&format!("backup --endpoints {address} --to good")), Ok("to 2,"));
+    expect(place.run("check good"), Ok("all intact"));
+    member.end("TERM");
+    falsify_checksum(&place, "/secrets/k");
+    let (_member, address) = start(&place, &[]);
+    for _ in 0..2 {
+        expect(place.run(&format!("backup --endpoints {address} --to bad")), Ok("to 2,"));
+    }
+    for command in ["restore --from bad --data-dir restored", "backup --to bad --check", "check bad"] {
+        expect(place.run(command), Err("corrupt data in 00000001.seg"));
+    }
+    expect(place.run("check bad"), Err("corrupt files: 2"));
+}
+
 #[test]
 fn a_corrupt_copy_by_26ac069_is_named_and_replaced() {
     let (place, archive) = (Place::new(), compat::surface::release_file("26ac069", "corrupt-backups.tar.gz"));

@@ -1,13 +1,15 @@
 //! Checks a backup without restoring it: whether corruption would affect a restore, and whether two backups
 //! would restore the same data.
 
-use engine::{Engine, KeyRange, LostValues, Place};
+use std::collections::BTreeSet;
+
+use engine::{Engine, KeyRange, LostValues, PageStep, Place, Value};
 
 use super::Archive;
 use crate::read::STEP_VERSIONS;
 use crate::types::{Error, Result};
 
-/// Number of keys, with their values, that a comparison reads from each archive at a time.
+/// Number of keys, with their values, that a check reads from each archive at a time.
 const PAGE_KEYS: usize = 64;
 
 impl Archive {
@@ -35,6 +37,38 @@ impl Archive {
             after = next;
         }
         if store == 0 && file.as_segment().is_some() { self.walk(drop) } else { Ok(()) }
+    }
+
+    /// Reads the values that a restore would read from `store`. A value can fail its own checksum in a file
+    /// that passes all others. Skips the values up to `verified_revision` that are in `verified_files`.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if a restore would fail.
+    pub fn check_values(&self, store: usize, verified_files: &[&str], verified_revision: i64) -> Result<()> {
+        let engine = self
+            .engines()
+            .nth(store)
+            .ok_or_else(|| Error::Storage(format!("the archive has no store {store}")))?;
+        let verified = BTreeSet::from_iter(verified_files.iter().filter_map(|name| engine.values_in(name)));
+        let mut pages = engine.history_pages(self.at(self.revision()))?;
+        loop {
+            let page = match pages.step(STEP_VERSIONS)? {
+                PageStep::Sorting => continue,
+                PageStep::Page(page) => page,
+                PageStep::End => return Ok(()),
+            };
+            let unverified = page.iter().filter_map(|change| match change.meta.value.as_ref()? {
+                Value::Pointer(pointer)
+                    if change.meta.modified.main <= verified_revision && verified.contains(&pointer.file) =>
+                {
+                    None
+                }
+                value => Some(value),
+            });
+            for values in Vec::from_iter(unverified).chunks(PAGE_KEYS) {
+                engine.values(values.iter().copied())?;
+            }
+        }
     }
 
     /// Whether both archives have the same users and roles, and the same keys and values at `revision`.

@@ -98,6 +98,16 @@ impl Checkpoints {
         Ok(Verified { archive, clocks, tainted })
     }
 
+    /// Reads the values that a restore would, except those up to `revision` in the files `verified`.
+    pub(super) fn check_values(&self, verified: &[&str], revision: i64) -> Result<(), Unusable> {
+        let archive = self.open()?;
+        for (store, prefix) in prefixes(&self.sets).iter().enumerate() {
+            let own = Vec::from_iter(verified.iter().filter_map(|name| name.strip_prefix(prefix)));
+            archive.check_values(store, &own, revision).map_err(|error| self.failed(None, &error))?;
+        }
+        Ok(())
+    }
+
     /// Reads the files in `names` in full, and returns the corrupt ones with the reason.
     pub(super) fn find_corrupt(
         &self,

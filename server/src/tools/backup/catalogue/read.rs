@@ -31,6 +31,8 @@ struct Findings<'a> {
     matches: BTreeMap<(&'a str, u32), bool>,
     /// Stored names of the files that pass the store's own checksums.
     intact: BTreeSet<&'a str>,
+    /// The last backup whose values are all readable.
+    restorable: Option<&'a Backup>,
     /// The reason for each corrupt file, by stored name.
     corrupt: BTreeMap<String, String>,
 }
@@ -46,7 +48,8 @@ impl Catalogue {
         backup.files.iter().try_for_each(|stored| self.check_crc(stored, told))?;
         let names = backup.files.iter().filter(|_| self.reads_twice(backup)).map(|file| file.name.clone());
         let verified = self.checkpoints(backup, |_| true)?.verify(&names.collect());
-        verified.map(drop).map_err(|error| self.unusable(backup, error))
+        verified.map_err(|error| self.unusable(backup, error))?;
+        self.check_values(backup, None)
     }
 
     /// Verifies every backup like [`Catalogue::check`], and returns the name of each corrupt file with the
@@ -111,7 +114,24 @@ impl Catalogue {
                 self.record(whole.verify(&[name].into()).map(drop).map_err(failed), findings)?;
             }
         }
+        if backup.files.iter().all(|file| !findings.corrupt.contains_key(&file.stored)) {
+            self.check_values(backup, findings.restorable)?;
+            findings.restorable = Some(backup);
+        }
         Ok(())
+    }
+
+    /// Verifies each value that `backup` does not share with the `restorable` one. Does nothing in S3, where
+    /// each of these scattered reads would be a request.
+    fn check_values(&self, backup: &Backup, restorable: Option<&Backup>) -> Result<()> {
+        if !self.storage.is_local() {
+            return Ok(());
+        }
+        let known = BTreeSet::from_iter(restorable.iter().flat_map(|it| &it.files).map(|file| &file.stored));
+        let shared = backup.files.iter().filter(|file| known.contains(&file.stored)).map(|file| &*file.name);
+        self.checkpoints(backup, |_| true)?
+            .check_values(&Vec::from_iter(shared), restorable.map_or(0, |it| it.revision))
+            .map_err(|error| self.unusable(backup, error))
     }
 
     /// Records a corruption error from `result` in `findings`. Ignores the error for a backup that was pruned
