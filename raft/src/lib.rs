@@ -78,7 +78,7 @@ pub use transfer::{
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
     Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, MemberVersion,
-    Monitor, Result, Spawner, Task, activity, auth, policy, ranges, request, sets, space,
+    Monitor, Result, Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

@@ -3,7 +3,8 @@
 //! The leader hashes its history ([`digest`]) and has the others hash theirs, up to the same revision. A
 //! member that differs from the majority is notified, sets its store aside and rebuilds it
 //! (`transfer::install`). Without a majority it is unknown which member is right: the CORRUPT alarm then
-//! stops all writes, as in etcd.
+//! stops all writes, as in etcd. A standby is checked too, but counts neither toward the majority nor toward
+//! the alarm.
 //!
 //! In each replica set, the leader of the set's first raft group runs the check.
 //!
@@ -59,7 +60,8 @@ impl Comparer {
 
     async fn compare(&self) -> Result<()> {
         let (me, others) = (self.groups.home.member(), self.applied.set_peers());
-        let majority = others.len().div_ceil(2) + 1;
+        let standbys = self.applied.standbys();
+        let majority = others.iter().filter(|id| !standbys.contains(id)).count().div_ceil(2) + 1;
         if others.is_empty() {
             return Ok(());
         }
@@ -72,6 +74,7 @@ impl Comparer {
             Some(Piece::Digest(sum)) => Some((id, sum)),
             _ => None,
         }));
+        let of_standbys: Vec<_> = sums.extract_if(.., |id, _| standbys.contains(id)).collect();
         let right = sums.values().find(|sum| sums.values().filter(|other| other == sum).count() >= majority);
         let Some(right) = right.copied() else {
             if sums.values().all(|sum| *sum == sums[&me]) {
@@ -85,7 +88,7 @@ impl Comparer {
             }
             return Ok(());
         };
-        for (id, sum) in sums.into_iter().filter(|(_, sum)| *sum != right) {
+        for (id, sum) in sums.into_iter().chain(of_standbys).filter(|(_, sum)| *sum != right) {
             tracing::error!(member = %format_args!("{id:x}"), revision, sum, right, "member hash differs from the majority");
             Counters::add(&self.counters.members_differ, 1);
             if id == me {

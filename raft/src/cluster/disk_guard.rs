@@ -4,7 +4,8 @@
 //! does, the member suspends itself: it hands over its leadership, and ignores raft until it has space again.
 //! It then catches up like a member that was down. Otherwise the cluster needs it: it keeps replicating,
 //! using the disk space that was preallocated in the file `RESERVE`, and `space` raises the NOSPACE alarm, so
-//! that deletions and compactions can still be committed.
+//! that deletions and compactions can still be committed. A standby is never needed, and always suspends
+//! itself.
 //!
 //! INVARIANT: to raft, a suspended member looks like a crashed one, so no decision here can affect safety.
 
@@ -140,6 +141,10 @@ impl DiskGuard {
 
     /// Polls the other voters once, and decides whether this member keeps replicating with its full disk.
     async fn decide(&self, full: &mut FullDisk) {
+        // A poll would close the voters' quota reserve, and a failed one would raise the alarm.
+        if self.applied.is_standby(self.groups.home.member()) {
+            return self.withdraw().await;
+        }
         let mut own = self.report();
         if let Some(newest) = full.newest.as_ref().filter(|newest| newest.applied > own.applied) {
             own.voters.clone_from(&newest.voters);

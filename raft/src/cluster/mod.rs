@@ -11,7 +11,7 @@
 //! * `compare` checks that all members have the same data. `dictionaries` proposes compression dictionaries.
 //! * `catch_up` brings this member up to date before a snapshot or a backup.
 //! * `lag` detects that this member has fallen behind the majority. `outages` finds unresponsive replica
-//!   sets.
+//!   sets. `standby_lag` measures how far the standbys are behind.
 //! * `activity` gathers client request statistics from all members.
 //! * `events` records recent elections, alarms and other changes. `set_events` adds the changes of replica
 //!   sets and the range moves between them.
@@ -36,6 +36,7 @@ mod retirement;
 mod router;
 mod set_events;
 mod space;
+mod standby_lag;
 mod version;
 
 pub use crate::remote::{MemberState, MemberStateError};
@@ -62,4 +63,5 @@ pub(crate) use reclaim::Reclaimer;
 pub(crate) use retirement::{GroupRetirer, end_retired_groups};
 pub(crate) use router::{Router, RouterInputs};
 pub(crate) use space::SpaceMonitor;
+pub(crate) use standby_lag::StandbyLags;
 pub(crate) use version::VersionRaiser;

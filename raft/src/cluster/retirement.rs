@@ -1,9 +1,10 @@
 //! Stops a retired (removed) raft group on this member, and then lets the engine free its log.
 //!
-//! A group is retired only once every member has acknowledged its log. If a member loses some of those
-//! entries afterwards, it blocks on the cut (the home log record that assigns their revisions), and the group
-//! has no leader left to detect the loss. The blocked member therefore queries its peers, and replaces its
-//! store with a peer's copy if they have retired the group.
+//! A group is retired only once every member has acknowledged its log, except for a standby that is down. If
+//! such a standby returns, or a member loses some of the acknowledged entries, it blocks on the cut (the home
+//! log record that assigns their revisions), and the group has no leader left to detect the loss. The blocked
+//! member therefore queries its peers, and replaces its store with a peer's copy if they have retired the
+//! group.
 //!
 //! INVARIANT: the log and the vote of a retired group are kept until the retirement is part of the flushed
 //! state. Until then a restart opens the group again.

@@ -2,7 +2,7 @@
 //!
 //! A leader raises the alarm when it rejects a write (see `leader::admission`). Beside that, each member
 //! checks its own space: a follower that exceeds its quota raises the alarm in its own name. A full disk
-//! raises it only if the cluster cannot go on without the member (see `disk_guard`).
+//! raises it only if the cluster cannot go on without the member (see `disk_guard`). A standby never raises it.
 //!
 //! While its alarm is on, a member closes its log segment and flushes its memtable early after a compaction,
 //! so that space is freed even if the quota is small. It clears the alarm once a tenth of the quota has been
@@ -112,7 +112,7 @@ impl SpaceMonitor {
     /// Raises this member's NOSPACE alarm, unless it is already active. If that fails, the caller's next
     /// check retries.
     pub(super) async fn raise_alarm(&self) {
-        if !self.is_alarm_on() {
+        if !self.is_alarm_on() && !self.applied.is_standby(self.config.member.id) {
             let _ = self.router.submit(Command::Short(self.config.member.id), HOME_SHARD).await;
         }
     }

@@ -43,7 +43,7 @@ mod wire;
 
 pub(crate) use confirm::{Confirmation, Confirmer};
 pub(crate) use group::{
-    Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, lacks,
+    Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, bytes_since, lacks,
     unless_deposed, with_seed,
 };
 pub(crate) use group_set::GroupSet;

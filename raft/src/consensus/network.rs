@@ -10,6 +10,9 @@
 //!
 //! HEARTBEATS. openraft sends the next one only after the response to the last. While that is late, the heartbeat is repeated, so that the
 //! follower starts no election.
+//!
+//! STANDBYS. openraft purges no entry that a running stream has yet to deliver. So the stream to a standby
+//! ends once the log floor has passed it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
@@ -30,7 +33,7 @@ use openraft::raft::{
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Vote};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::clock::Clock;
 use super::formats::Format;
@@ -45,6 +48,8 @@ use crate::types::{FormatVersion, HOME};
 /// Maximum number and bytes of append requests that await a response. The number exceeds the depth of an evaluator's
 /// pipeline, including a commit notice for each batch.
 const IN_FLIGHT: (usize, usize) = (256, 8 * 1024 * 1024);
+/// Interval of the checks whether the log floor has passed a standby.
+const FLOOR_CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Makes connections to peers, for one group.
 #[derive(Clone)]
@@ -162,6 +167,8 @@ struct Session<S> {
     /// The requests in flight, each with its size and, if it has entries, its send time.
     sent: VecDeque<(usize, Option<Instant>, Sent, Answer)>,
     sent_bytes: usize,
+    /// `None` unless the stream carries entries to a standby.
+    floor_checks: Option<Interval>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
@@ -171,6 +178,13 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
             let has_room = self.sent.len() < IN_FLIGHT.0 && self.sent_bytes < IN_FLIGHT.1;
             let sent = tokio::select! {
                 biased;
+                Some(_) = tick(&mut self.floor_checks), if !self.sent.is_empty() => {
+                    if self.sent[0].2.follows < self.applied.log_floor(self.group) {
+                        let error = io::Error::other("the standby is too far behind");
+                        return Some(Err(Unreachable::new(&error).into()));
+                    }
+                    Ok(())
+                }
                 answer = front(&mut self.sent), if !self.sent.is_empty() => {
                     let (bytes, sent_at, sent, _) = self.sent.pop_front().expect("it was waited for");
                     self.sent_bytes -= bytes;
@@ -278,6 +292,10 @@ async fn front(sent: &mut VecDeque<(usize, Option<Instant>, Sent, Answer)>) -> R
     answer.await.unwrap_or(Err(CallError::Unanswered))
 }
 
+async fn tick(interval: &mut Option<Interval>) -> Option<Instant> {
+    Some(interval.as_mut()?.tick().await)
+}
+
 async fn input<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item> {
     input.as_mut()?.next().await
 }
@@ -310,6 +328,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
+        let floor_checks = (!self.is_for_heartbeats && self.applied.is_standby(self.target)).then(|| {
+            let mut checks = tokio::time::interval_at(Instant::now() + FLOOR_CHECK_EVERY, FLOOR_CHECK_EVERY);
+            checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            checks
+        });
         let session = Session {
             group: self.group,
             target: self.target,
@@ -323,6 +346,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             notices: NoticeTimer::new(&self.awaited, self.target),
             sent: VecDeque::new(),
             sent_bytes: 0,
+            floor_checks,
         };
         if self.is_for_heartbeats && self.paused_learners.lock().contains(&self.target) {
             return Box::pin(async { Err(unanswered(CallError::Unsent)) });

@@ -40,6 +40,8 @@ pub(super) struct Sent {
     epoch: (u64, u64),
     /// The follower had acknowledged the entry that the request follows.
     must_match: bool,
+    /// Raft index of the entry that the request follows.
+    pub(super) follows: u64,
 }
 
 impl Reversions {
@@ -53,7 +55,8 @@ impl Reversions {
             *follower = Follower { epoch: (term, 0), ..Follower::default() };
         }
         let must_match = request.prev_log_id.is_some_and(|id| position(&id).1 <= follower.acknowledged);
-        Sent { epoch: (term, follower.epoch.1), must_match }
+        let follows = request.prev_log_id.map_or(0, |id| position(&id).1);
+        Sent { epoch: (term, follower.epoch.1), must_match, follows }
     }
 
     /// Records a response of `member`, and returns whether to pass it on to raft. Quarantines the member if

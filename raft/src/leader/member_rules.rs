@@ -16,6 +16,8 @@ use crate::types::{Error, Result};
 
 /// How long a member must have been connected to count as healthy.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
+/// Maximum number of standbys in a replica set. The second lets an operator replace one without a gap.
+const STANDBYS_MAX: usize = 2;
 
 /// The cluster state against which a membership change is validated.
 pub(crate) struct Situation<'a> {
@@ -112,8 +114,14 @@ impl Situation<'_> {
             return Err(Error::MemberExists);
         }
         self.check_urls(&member.peer_urls, member.id)?;
-        let learners = self.members.len() - voters;
-        if member.is_learner && learners >= self.rules.learners_max {
+        let standbys = self.members.values().filter(|member| member.is_standby()).count();
+        if member.is_standby() && standbys >= STANDBYS_MAX {
+            return Err(Error::SetChange(format!(
+                "a replica set can have at most {STANDBYS_MAX} standbys; remove one with `etcdctl member remove`"
+            )));
+        }
+        let learners = self.members.len() - voters - standbys;
+        if member.is_learner && !member.is_standby() && learners >= self.rules.learners_max {
             return Err(Error::TooManyLearners);
         }
         let Member { id, peer_urls, is_learner, .. } = member.clone();
@@ -143,6 +151,12 @@ impl Situation<'_> {
 
     fn promote(&self, id: u64) -> Result<Note> {
         let member = self.member(id)?;
+        if member.is_standby() {
+            return Err(Error::SetChange(format!(
+                "member {id:x} is a standby, and cannot become a voter of this cluster; remove it and add it as a \
+                 member, or run `keelson recover` on it if the voters are lost"
+            )));
+        }
         // Nine tenths of the log, as in etcd.
         let is_ready = (self.progress)(id).is_some_and(|progress| progress.has * 10 >= progress.last * 9);
         if !is_ready {

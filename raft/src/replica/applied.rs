@@ -267,9 +267,18 @@ impl AppliedState {
         self.state.lock().members.keys().copied().collect()
     }
 
-    /// The number of [`AppliedState::logged_members`].
+    /// The number of [`AppliedState::logged_members`], without the standbys.
     pub(crate) fn member_count(&self) -> usize {
-        self.state.lock().members.len()
+        self.state.lock().members.values().filter(|member| !member.is_standby()).count()
+    }
+
+    /// The IDs of the standbys of all replica sets.
+    pub(crate) fn standbys(&self) -> BTreeSet<u64> {
+        self.state.lock().members.values().filter(|it| it.is_standby()).map(|it| it.id).collect()
+    }
+
+    pub(crate) fn is_standby(&self, id: u64) -> bool {
+        self.state.lock().members.get(&id).is_some_and(Member::is_standby)
     }
 
     /// Looks up a member in [`AppliedState::logged_members`].

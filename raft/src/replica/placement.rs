@@ -77,6 +77,13 @@ impl AppliedState {
         members.map(|(id, member)| (*id, member.clone())).collect()
     }
 
+    /// The members of `set` that serve clients, or will after their promotion: all but its standbys.
+    pub(crate) fn serving_members_of(&self, set: SetId) -> BTreeMap<u64, Member> {
+        let mut members = self.members_of(set);
+        members.retain(|_, member| !member.is_standby());
+        members
+    }
+
     /// The IDs of a set's voters.
     pub(crate) fn voters_of(&self, set: SetId) -> BTreeSet<u64> {
         self.members_of(set).values().filter(|member| !member.is_learner).map(|member| member.id).collect()

@@ -1,7 +1,7 @@
 //! Implements the store's side of etcd's Cluster service (listing and changing members), and leadership
 //! transfers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -118,6 +118,19 @@ impl Store {
     #[must_use]
     pub fn is_learner(&self) -> bool {
         self.parts.applied.is_learner()
+    }
+
+    /// Whether this member is a [standby](Member::is_standby).
+    #[must_use]
+    pub fn is_standby(&self) -> bool {
+        crate::types::is_standby(self.member_id(), self.is_learner())
+    }
+
+    /// For each standby, by ID, the time since the last moment at which it is known to have had every write.
+    /// A standby reports only itself. It sends no request.
+    #[must_use]
+    pub fn standby_lags(&self) -> BTreeMap<u64, Duration> {
+        self.parts.standby_lags.get()
     }
 
     /// Transfers leadership to the voter `to`, if this member leads. Returns once `to` leads. No transfer

@@ -140,16 +140,15 @@ impl Store {
         let (origin, applied) = (&self.parts.config.identity.origin, &self.parts.applied);
         origin.founds
             && origin.members.len() == 1
-            && applied.member_count() <= 1
+            && applied.member_ids().len() <= 1
             && applied.removed_members().is_empty()
     }
 
     /// Whether the cluster knows this member's name, client URLs and store.
     fn is_published(&self) -> bool {
         let (me, applied) = (&self.parts.config.member, &self.parts.applied);
-        applied
-            .member(me.id)
-            .is_some_and(|known| known.name == me.name && known.client_urls == me.client_urls)
+        let client_urls = if self.is_standby() { &[][..] } else { &me.client_urls[..] };
+        applied.member(me.id).is_some_and(|known| known.name == me.name && known.client_urls == client_urls)
             && applied.store_of(me.id).is_some()
     }
 }

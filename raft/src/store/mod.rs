@@ -48,7 +48,7 @@ use futures_util::future;
 
 use crate::accounting::{Dice, Phase, Recorder, Trace};
 use crate::admission::{Gate, Lanes, Pacer, Profile, Sender};
-use crate::cluster::{Leaders, PeerService, RangeManager, Router, VersionRaiser};
+use crate::cluster::{Leaders, PeerService, RangeManager, Router, StandbyLags, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{StoreConfig, Versions};
 use crate::read::Histories;
@@ -117,6 +117,7 @@ struct Parts {
     links: Arc<Links>,
     router: Arc<Router>,
     leaders: Arc<Leaders>,
+    standby_lags: Arc<StandbyLags>,
     histories: Arc<Histories>,
     version_raiser: Arc<VersionRaiser>,
     range_manager: Arc<RangeManager>,

@@ -336,6 +336,7 @@ impl Base {
         let peer_service = self.peer_service(&paths);
         Parts {
             client_shards: 1.into(),
+            standby_lags: Arc::default(),
             config: self.config,
             engine: self.engine,
             applied: self.applied,
@@ -420,6 +421,7 @@ impl Base {
                 memberships: self.memberships.clone(),
                 groups: paths.groups.clone(),
                 holds: self.holds.clone(),
+                kept_log_bytes: self.config.kept_log_bytes,
                 corrupt: self.corrupt.clone(),
                 lifecycle: self.lifecycle.clone(),
                 met: self.met.clone(),

@@ -49,6 +49,12 @@ impl Store {
     /// # Errors
     /// As [`Store::member_change`] and [`Store::remove_set`].
     pub async fn member_add_to_set(&self, member: Member, set: SetId) -> Result<Vec<Member>> {
+        if member.is_standby() && !self.allows(FormatVersion::V8) {
+            return Err(Error::Version(format!(
+                "a standby needs cluster version 8, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
+                self.cluster_version()
+            )));
+        }
         let Response::Members(members) = self.change_sets(SetCommand::AddMember(member, set)).await? else {
             unreachable!("the response lists members")
         };

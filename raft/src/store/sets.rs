@@ -35,9 +35,11 @@ impl Store {
     pub fn sets_without_figures(&self) -> At<SetsStatus> {
         let (placement, (revision, groups)) = (self.parts.applied.placement(), self.parts.applied.numbered());
         let sets = &placement.sets;
+        let standbys = self.parts.applied.standbys();
         let set = |id: SetId| SetStatus {
             id,
             members: placement.members(id).to_vec(),
+            standbys: standbys.iter().copied().filter(|standby| sets.of_member(*standby) == id).collect(),
             groups: groups
                 .iter()
                 .map(|(group, _)| *group)

@@ -166,6 +166,9 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
         counters: parts.counters.clone(),
     };
     spawn_until_stopped(parts, async move { comparer.run().await });
+    let (lags, groups, probe) =
+        (parts.standby_lags.clone(), parts.groups.clone(), parts.peer_service.probe.clone());
+    spawn_until_stopped(parts, async move { lags.run(&groups.home, &probe).await });
 }
 
 pub(super) fn spawn_until_stopped<T: Send + 'static>(

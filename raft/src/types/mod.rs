@@ -6,7 +6,7 @@
 //! * [`policy`] defines request classes, rate limits and quotas, and `policy_check` validates them.
 //! * [`ranges`] defines the policy for automatic splits, merges and moves of key ranges, and `range_rules`
 //!   looks up and validates its rules.
-//! * [`sets`] describes replica sets.
+//! * [`sets`] describes replica sets, and `standby` the mark of a standby.
 //! * `version` defines the format versions. `codec` and `interval` encode peer messages.
 //! * [`space`] defines space usage reports, and `kubernetes` parses Kubernetes keys.
 //! * [`activity`] defines the reports of client load and recent events.
@@ -40,6 +40,7 @@ pub mod request;
 pub mod sets;
 pub mod space;
 mod spawner;
+mod standby;
 mod superseded;
 mod version;
 
@@ -56,6 +57,7 @@ pub(crate) use range_rules::path_of;
 pub(crate) use reply::{Reply, Settled};
 pub(crate) use spawner::{End, Spawners};
 pub use spawner::{Spawner, Task};
+pub use standby::is_standby;
 pub use version::{Build, FormatVersion, MemberVersion};
 
 /// The group whose log defines the order of revisions.

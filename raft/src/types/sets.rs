@@ -64,8 +64,10 @@ pub struct SetsStatus {
 pub struct SetStatus {
     /// The replica set's ID.
     pub id: SetId,
-    /// The IDs of the set's members, ascending.
+    /// The IDs of the set's members, ascending, without its standbys.
     pub members: Vec<u64>,
+    /// The IDs of the set's standbys, ascending.
+    pub standbys: Vec<u64>,
     /// The set's raft groups, without the home group. A new set has none until all its members have started.
     pub groups: Vec<u32>,
     /// Whether the set is draining: its ranges move to the other sets.

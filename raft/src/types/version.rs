@@ -43,6 +43,7 @@ impl FormatVersion {
     /// change.
     pub const V7: FormatVersion = FormatVersion(7);
     /// Adds the peer message that cancels forwarded writes. A lock on a lease can cover all of the lease's keys.
+    /// A learner can be a standby.
     pub const V8: FormatVersion = FormatVersion(8);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;

@@ -47,6 +47,7 @@ mod sets;
 mod shared_events;
 mod slow_members;
 mod space;
+mod standby;
 mod successor;
 mod threads;
 mod transfers;

@@ -219,9 +219,13 @@ impl ReachabilityProbe {
         Some(Probed { theirs, ours: self.local(), details })
     }
 
+    /// The peers among `members` without a connection. Standbys are left out, so that a broken link to
+    /// another site moves no leader.
     fn unreached(&self, mut members: BTreeSet<u64>) -> BTreeSet<u64> {
         members.retain(|member| {
-            *member != self.links.us.member_id && self.links.connected_since(*member).is_none()
+            *member != self.links.us.member_id
+                && self.links.connected_since(*member).is_none()
+                && !self.applied.is_standby(*member)
         });
         members
     }

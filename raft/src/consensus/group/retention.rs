@@ -6,7 +6,8 @@
 //! A member that is unavailable for too long is ABANDONED: the floor passes it, and it must replace its store
 //! when it returns (`transfer::install`). All groups share the log's segments, so the limit on the log
 //! retained for such a member counts the bytes of all groups together, and every group's leader checks that
-//! same total.
+//! same total. A standby is abandoned at that limit even while it responds, since a slow one may never
+//! catch up.
 //!
 //! INVARIANT: with several groups, the floor passes an abandoned member only up to a position that a majority
 //! has applied (see `majority`). Everything that the member has applied, in any group, precedes that
@@ -61,7 +62,7 @@ impl Retention {
     /// installing a snapshot needs entries. `None` if this member does not lead, or does not know every
     /// member's progress.
     ///
-    /// The floor ignores a member that is down and too far behind (see `is_abandoned`). Once the disk is
+    /// The floor ignores a member that is too far behind (see `is_abandoned`). Once the disk is
     /// nearly full, it also ignores members that are installing a snapshot. Neither exception applies with
     /// several groups below cluster version 3, where a member cannot carry entries over to a new store.
     fn floor(&self, group: &Group) -> Option<u64> {
@@ -84,13 +85,13 @@ impl Retention {
         Some(floor?.min(self.holds.floor(group.id())))
     }
 
-    /// Whether `member` is an inactive peer in this group, and the sealed segments from its first missing
-    /// entry onward exceed `kept_log_bytes`.
+    /// Whether `member` is a standby or an inactive peer in this group, and the sealed segments from its first
+    /// missing entry onward exceed `kept_log_bytes`.
     fn is_abandoned(&self, group: &Group, member: u64) -> bool {
         let progress = group.progress(member);
         let has = progress.map_or(0, |progress| progress.has);
         member != group.member
-            && !progress.is_some_and(|progress| progress.is_active)
+            && (self.applied.is_standby(member) || !progress.is_some_and(|progress| progress.is_active))
             && bytes_since(&self.engine.log().sealed(), group.id(), has) > self.kept_log_bytes
     }
 }
@@ -98,7 +99,7 @@ impl Retention {
 /// Total bytes of the sealed segments, starting at the first segment with an entry of `group` after raft
 /// index `has`. Other groups' entries count too: a nearly idle group retains a whole segment with each entry,
 /// and the total can exceed the limit even if no single group's segments do.
-fn bytes_since(sealed: &[SegmentInfo], group: GroupId, has: u64) -> u64 {
+pub(crate) fn bytes_since(sealed: &[SegmentInfo], group: GroupId, has: u64) -> u64 {
     let is_lacked =
         |segment: &SegmentInfo| segment.groups.iter().any(|(of, _, last)| *of == group && *last > has);
     sealed.iter().skip_while(|segment| !is_lacked(segment)).map(|segment| segment.bytes).sum()

@@ -15,6 +15,9 @@ impl GroupEvaluator {
         let mut members = self.io.applied.replicas_of(group);
         members.extend(self.group.configuration().members());
         members.remove(&self.group.member());
+        // A standby that is down replaces its store when it returns (see `cluster::retirement`).
+        let is_active = |member| self.group.progress(member).is_some_and(|progress| progress.is_active);
+        members.retain(|member| !self.io.applied.is_standby(*member) || is_active(*member));
         let has_log = |member: &u64| {
             self.group.progress(*member).is_some_and(|progress| progress.has >= state.numbered.index)
         };

@@ -56,9 +56,9 @@ impl HomeEvaluator {
     }
 
     /// Whether every member of a set is active, caught up on the home log and in the committed raft
-    /// membership, so that a new group omits none.
+    /// membership, so that a new group omits none. Standbys do not count: the group's leader adds them later.
     pub(super) fn is_up_to_date(&self, set: SetId) -> bool {
-        let members: BTreeSet<u64> = self.io.applied.members_of(set).into_keys().collect();
+        let members: BTreeSet<u64> = self.io.applied.serving_members_of(set).into_keys().collect();
         let is_ready = |member: &u64| {
             *member == self.group.member()
                 || self.group.progress(*member).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX))
@@ -66,7 +66,9 @@ impl HomeEvaluator {
         let Some(mut agreed) = self.group.agreed_configuration().map(|agreed| agreed.members()) else {
             return false;
         };
-        agreed.retain(|member| self.layout.sets.of_member(*member) == set);
+        agreed.retain(|member| {
+            self.layout.sets.of_member(*member) == set && !self.io.applied.is_standby(*member)
+        });
         !members.is_empty() && agreed == members && members.iter().all(is_ready)
     }
 

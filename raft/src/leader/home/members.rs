@@ -118,7 +118,7 @@ impl HomeEvaluator {
         if !self.layout.sets.is_divided() {
             return Ok(FIRST_SET);
         }
-        let sizes = self.layout.sets.ids().map(|set| (self.io.applied.members_of(set).len(), set));
+        let sizes = self.layout.sets.ids().map(|set| (self.io.applied.serving_members_of(set).len(), set));
         let lacking = sizes.filter(|(size, _)| *size < SET_SIZES[0] || size.is_multiple_of(2)).min();
         lacking.map(|(_, set)| set).ok_or_else(|| {
             Error::SetChange(
@@ -128,12 +128,17 @@ impl HomeEvaluator {
     }
 
     /// Records the name, client URLs and store ID that a member publishes. Its peer URLs and learner status
-    /// stay as the cluster set them.
+    /// stay as the cluster set them. A standby's client URLs are left out, since clients and `etcdctl --cluster`
+    /// would send it requests that it rejects.
     pub(super) fn publish_member(&self, member: Member, store: u64, notes: &mut Vec<Note>) -> Result<()> {
         let Member { peer_urls, is_learner, .. } =
             self.io.applied.member(member.id).ok_or(Error::MemberNotFound)?;
         notes.push(Note::MemberStore { member: member.id, store });
-        notes.push(Note::MemberUpdate(Member { peer_urls, is_learner, ..member }));
+        let mut member = Member { peer_urls, is_learner, ..member };
+        if member.is_standby() {
+            member.client_urls.clear();
+        }
+        notes.push(Note::MemberUpdate(member));
         Ok(())
     }
 

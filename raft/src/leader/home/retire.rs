@@ -5,7 +5,8 @@
 //! depends on the replicated state and the running transactions alone, so any home leader can take it.
 //!
 //! INVARIANT: when a group is retired, every member of its replica set has all of the group's entries that
-//! were assigned revisions, unless the set is removed too. No member could get those entries afterwards.
+//! were assigned revisions, unless the set is removed too, or the member is a standby that is down. No member
+//! could get those entries afterwards.
 
 use std::collections::BTreeMap;
 

@@ -55,7 +55,7 @@ impl HomeEvaluator {
         let is_due = |set: &SetId| {
             !self.layout.has_group(*set)
                 && !self.layout.sets.is_draining(*set)
-                && self.io.applied.members_of(*set).values().all(|member| !member.name.is_empty())
+                && self.io.applied.serving_members_of(*set).values().all(|member| !member.name.is_empty())
                 && self.is_up_to_date(*set)
         };
         let set = self.layout.sets.others.keys().copied().find(is_due)?;
@@ -82,7 +82,7 @@ impl HomeEvaluator {
             return false;
         };
         let wanted: BTreeSet<_> = members.iter().map(|member| (member.id, &member.peer_urls)).collect();
-        let known = self.io.applied.members_of(set);
+        let known = self.io.applied.serving_members_of(set);
         set != FIRST_SET && known.values().map(|member| (member.id, &member.peer_urls)).eq(wanted)
     }
 

@@ -23,14 +23,14 @@ pub(crate) struct Placement {
     pub(crate) own_set: SetId,
     pub(crate) sets: Sets,
     pub(crate) ranges: Ranges,
-    /// The members of each set, by id.
+    /// The members of each set, by id. Standbys are left out, so that no request is sent to them.
     members: BTreeMap<SetId, Vec<u64>>,
 }
 
 impl Placement {
     pub(crate) fn of(state: &HomeState) -> Placement {
         let mut members = BTreeMap::<SetId, Vec<u64>>::new();
-        for member in state.members.keys() {
+        for (member, _) in state.members.iter().filter(|(_, member)| !member.is_standby()) {
             members.entry(state.sets.of_member(*member)).or_default().push(*member);
         }
         Placement { own_set: state.own_set, sets: state.sets.clone(), ranges: state.ranges.clone(), members }

@@ -16,13 +16,13 @@ use super::io::Io;
 use super::plan::{Reach, has_reached};
 use super::search::{Clue, search};
 use super::{Piece, Want, ends, rows};
-use crate::consensus::{GroupSet, Memberships, StoredState};
+use crate::consensus::{GroupSet, Memberships, StoredState, bytes_since};
 use crate::local::{Keeping, Met, Versions};
 use crate::replica::{AppliedState, CorruptFiles, Holds, Lifecycle, Replacement};
 use crate::state::HomeState;
 use crate::transfer::digest::digest;
 use crate::types::request::Member;
-use crate::types::{Error, FormatVersion, Result};
+use crate::types::{Error, FormatVersion, HOME, Result};
 
 /// How long a request waits for the state machine, which may itself wait for a repair.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,6 +30,8 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Serves the requests of members that rebuild or repair their store.
 pub(crate) struct ImageSource {
     pub(crate) store_id: u64,
+    /// Maximum bytes of log that are retained for a standby while it copies a store.
+    pub(crate) kept_log_bytes: u64,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) memberships: Arc<Memberships>,
@@ -87,7 +89,16 @@ impl ImageSource {
                     self.io().run(move || log.unverified_entry(group, term, index)).await??,
                 ))
             }
-            Want::Hold { behind } => {
+            Want::Hold { mut behind } => {
+                // A slow copy to another site must not fill this disk. The highest index releases the hold.
+                if let Some(index) = behind.get_mut(&HOME)
+                    && self.applied.is_standby(member)
+                    && bytes_since(&engine.log().sealed(), HOME, *index) > self.kept_log_bytes
+                {
+                    let standby = format_args!("{member:x}");
+                    tracing::warn!(%standby, "writes during a standby's copy exceed --kept-log-bytes; the copy may have to start over");
+                    *index = u64::MAX;
+                }
                 self.holds.hold(member, behind);
                 Ok(Piece::Held)
             }

@@ -104,8 +104,11 @@ impl<'a> Sources<'a> {
         sources.inventories.retain(|member, _| !strangers.contains(member));
         let set = sources.inventories[&me].set;
         sources.members.sort_by_key(|member| {
-            let rank = |it: &Inventory| (it.set == set, it.is_running && *member != me, it.applied);
-            std::cmp::Reverse(sources.inventories.get(member).map_or((true, true, None), rank))
+            let is_near =
+                |it: &Inventory| !it.members.iter().any(|own| own.id == *member && own.is_standby());
+            let rank =
+                |it: &Inventory| (it.set == set, it.is_running && *member != me, is_near(it), it.applied);
+            std::cmp::Reverse(sources.inventories.get(member).map_or((true, true, true, None), rank))
         });
         sources
     }

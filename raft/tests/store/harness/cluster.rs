@@ -19,6 +19,11 @@ pub(crate) fn member(id: u64) -> Member {
     Member { id, peer_urls: vec![format!("http://m{id}")], ..Member::default() }
 }
 
+/// The position of a member in the lists of a [`Cluster`]. The upper half of an ID marks a standby.
+pub(crate) fn slot(id: u64) -> usize {
+    usize::try_from((id - 1) & u64::from(u32::MAX)).expect("small")
+}
+
 /// Members 1 to N, each with its disk.
 pub(crate) struct Cluster {
     pub(crate) network: Network,
@@ -110,7 +115,7 @@ impl Cluster {
     /// Opens a member on its disk, without waiting for the others.
     pub(crate) async fn open(&mut self, id: u64) {
         self.starts += 1;
-        let at = usize::try_from(id - 1).expect("small");
+        let at = slot(id);
         let member = Member { name: format!("m{id}"), ..member(id) };
         let config = StoreConfig {
             identity: self.identity(id),
@@ -132,7 +137,7 @@ impl Cluster {
     }
 
     pub(crate) fn identity(&self, id: u64) -> Identity {
-        let at = usize::try_from(id - 1).expect("small");
+        let at = slot(id);
         let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
         match self.replication_factor.filter(|_| identity.origin.founds) {
             Some(factor) => identity.with_replication_factor(factor).expect("it fits the members"),
@@ -154,6 +159,15 @@ impl Cluster {
         let added = MemberChange::Add(Member { is_learner, ..member(self.next_id()) });
         let members = self.store(leader).member_change(added).await?;
         Ok(self.expect(members))
+    }
+
+    /// Adds a standby to a set, without starting it. Returns its id.
+    pub(crate) async fn add_standby(&mut self, set: u32) -> raft::Result<u64> {
+        let id = member(self.next_id()).into_standby().id;
+        let members = self.store(1).member_add_to_set(member(id).into_standby(), set).await?;
+        self.expect(members);
+        self.origins[slot(id)].member_id = id;
+        Ok(id)
     }
 
     pub(crate) fn next_id(&self) -> u64 {
@@ -182,7 +196,7 @@ impl Cluster {
     }
 
     pub(crate) async fn try_copy_to(&self, id: u64) -> raft::Result<()> {
-        let at = usize::try_from(id - 1).expect("small");
+        let at = slot(id);
         let identity = self.identity(id);
         let disk = Arc::new(self.disks[at].clone());
         raft::join(disk, self.options.clone(), &identity, self.dialer(id), 1000).await
@@ -196,13 +210,13 @@ impl Cluster {
         assert!(needs_one, "member {id} is told: {ended:?}");
         let store = self.store(id).clone();
         self.kill(id).await;
-        let at = usize::try_from(id - 1).expect("small");
+        let at = slot(id);
         store.give_up(&self.disks[at]).expect("marked");
     }
 
     /// Marks a member's store for rebuilding, after it failed to open with `reason`.
     pub(crate) async fn renew(&self, id: u64, reason: &engine::Error) -> raft::Result<bool> {
-        let at = usize::try_from(id - 1).expect("small");
+        let at = slot(id);
         let identity = self.identity(id);
         let disk: Arc<dyn engine::disk::Disk> = Arc::new(self.disks[at].clone());
         raft::renew_damaged(&disk, &self.options, &identity, self.dialer(id), 1000, reason).await
@@ -223,7 +237,7 @@ impl Cluster {
 
     /// Erases the data of a stopped member.
     pub(crate) fn wipe(&mut self, id: u64) {
-        let at = usize::try_from(id - 1).expect("small");
+        let at = slot(id);
         self.disks[at] = MemoryDisk::new();
         self.stores[at] += 1000;
     }
@@ -238,12 +252,12 @@ impl Cluster {
     pub(crate) async fn kill(&mut self, id: u64) {
         self.network.close(&format!("http://m{id}"));
         self.network.cut(id, true);
-        self.servers[usize::try_from(id - 1).expect("small")].take().expect("it is up").kill().await;
+        self.servers[slot(id)].take().expect("it is up").kill().await;
         self.network.cut(id, false);
     }
 
     pub(crate) fn server(&self, id: u64) -> &Server {
-        self.servers[usize::try_from(id - 1).expect("small")].as_ref().expect("it is up")
+        self.servers[slot(id)].as_ref().expect("it is up")
     }
 
     pub(crate) fn store(&self, id: u64) -> &Store {
