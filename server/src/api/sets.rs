@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 use super::cluster::new_member;
 use super::{Context, translate};
 use crate::metrics::grpc::Method;
+use crate::protocol::STANDBY_KEY;
 use crate::protocol::error::status;
 use crate::protocol::pb::keelsonpb as pb;
 
@@ -56,7 +57,8 @@ impl SetsApi {
         request: Request<pb::SetMemberAddRequest>,
     ) -> Result<Response<pb::SetAddResponse>, Status> {
         let call = self.0.begin(Method::SetsSetMemberAdd, request.metadata())?;
-        call.answer(self.add_member(request.into_inner()).await)
+        let is_standby = request.metadata().get(STANDBY_KEY).is_some_and(|value| value.as_bytes() == b"true");
+        call.answer(self.add_member(request.into_inner(), is_standby).await)
     }
 
     pub(super) async fn set_group_add(
@@ -113,9 +115,14 @@ impl SetsApi {
         Ok(self.added(set, added, store.members()))
     }
 
-    async fn add_member(&self, request: pb::SetMemberAddRequest) -> Result<pb::SetAddResponse, Status> {
+    async fn add_member(
+        &self,
+        request: pb::SetMemberAddRequest,
+        is_standby: bool,
+    ) -> Result<pb::SetAddResponse, Status> {
         let store = &self.0.store;
         let member = new_member(store, &request.member.unwrap_or_default().peer_urls, request.is_learner)?;
+        let member = if is_standby { member.into_standby() } else { member };
         let added = vec![member.id];
         let members = store.member_add_to_set(member, request.set).await.map_err(|error| status(&error))?;
         Ok(self.added(request.set, added, members))
@@ -147,7 +154,8 @@ impl SetsApi {
 fn replica_set(set: SetStatus, members: &[Member]) -> pb::ReplicaSet {
     let SetStatus { keys, live_bytes, writes_per_second, db_bytes, quota_bytes, lacks_leader, .. } = set;
     let figures = pb::SetFigures { keys, live_bytes, writes_per_second, db_bytes, quota_bytes, lacks_leader };
-    let members = members.iter().filter(|member| set.members.contains(&member.id));
+    let members =
+        members.iter().filter(|member| set.members.contains(&member.id) || set.standbys.contains(&member.id));
     pb::ReplicaSet {
         id: set.id,
         members: members.cloned().map(translate::member).collect(),

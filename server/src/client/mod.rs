@@ -5,7 +5,7 @@
 //!
 //! A client has one connection and does not reconnect. `retrying` adds reconnection and retries, and
 //! `failover` does so for commands that must outlast an outage. `continuity` keeps those from reconnecting to
-//! another history.
+//! another history. `standby` adds a standby to a cluster.
 
 mod connection;
 mod continuity;
@@ -14,6 +14,7 @@ mod endpoint;
 mod failover;
 mod options;
 mod retrying;
+mod standby;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@
 //!   `logging`: lost log lines.
 //! * `groups`: the work of raft groups; `ranges`: the size and load of key ranges, and their automatic
 //!   splits, merges and moves.
-//! * `sets`: replica sets and the moves of key ranges between them.
+//! * `sets`: replica sets and the moves of key ranges between them. `standbys`: their lag.
 //! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last backup; `certificates`:
 //!   the expiry times of certificates.
 //! * `engine`: the storage engine; `compression`: value compression; `versions`: the release and the cluster
@@ -38,6 +38,7 @@ pub mod process;
 mod ranges;
 mod sets;
 mod space;
+mod standbys;
 pub mod store;
 mod versions;
 mod writes;
@@ -70,6 +71,7 @@ use process::ProcessCollector;
 use ranges::RangeCollector;
 use sets::SetCollector;
 use space::SpaceCollector;
+use standbys::StandbyCollector;
 use store::{Facts, StoreCollector};
 use versions::VersionCollector;
 use writes::WriteCollector;
@@ -238,6 +240,7 @@ impl Metrics {
         register(&self.registry, &GroupCollector::new(store.clone()));
         register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
         register(&self.registry, &SetCollector::new(store.clone()));
+        register(&self.registry, &StandbyCollector::new(store.clone()));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
     }

@@ -14,7 +14,9 @@ use super::family::{Family, counter, described, filled, gauge};
 const G: MetricType = MetricType::GAUGE;
 
 const BY_SET: [Family<SetStatus>; 4] = [
-    ("keelson_set_members", G, "Members of a replica set.", |set| series(set, set.members.len() as u64)),
+    ("keelson_set_members", G, "Members of a replica set, without its standbys.", |set| {
+        series(set, set.members.len() as u64)
+    }),
     (
         "keelson_set_groups",
         G,

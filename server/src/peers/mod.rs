@@ -257,6 +257,12 @@ struct Shown {
     is_learner: bool,
 }
 
+impl Shown {
+    fn is_standby(&self) -> bool {
+        raft::is_standby(self.id, self.is_learner)
+    }
+}
+
 /// A cluster as one of its members reports it.
 #[derive(Debug, Clone)]
 struct Told {
@@ -393,7 +399,8 @@ fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
 /// Rejects a member that was started before: it has lost its data, including its votes and acknowledged
 /// entries.
 fn not_started(member: &Shown) -> Result<(), String> {
-    if member.client_urls.is_empty() {
+    // A standby publishes only its name.
+    if member.client_urls.is_empty() && (member.name.is_empty() || !member.is_standby()) {
         return Ok(());
     }
     Err(format!("member {:x} has already been bootstrapped", member.id))
@@ -416,8 +423,11 @@ fn joined(origin: &Origin, told: &[Told], resolver: Resolver) -> Result<Origin, 
 
 fn joined_as_told(origin: &Origin, told: &Told, resolver: Resolver) -> Result<Origin, String> {
     let mismatch = |reason: String| format!("error validating peerURLs: {reason}");
-    if told.members.len() != origin.members.len() {
-        return Err(mismatch("member count is unequal".to_owned()));
+    let unequal = || mismatch("member count is unequal".to_owned());
+    // `--initial-cluster` may leave out the standbys.
+    let required = told.members.iter().filter(|member| !member.is_standby()).count();
+    if !(required..=told.members.len()).contains(&origin.members.len()) {
+        return Err(unequal());
     }
     let ours: Vec<_> = origin.members.iter().map(|member| &member.peer_urls).collect();
     let theirs: Vec<_> = told.members.iter().map(|member| &member.peer_urls).collect();
@@ -435,6 +445,9 @@ fn joined_as_told(origin: &Origin, told: &Told, resolver: Resolver) -> Result<Or
         }
         let Shown { id, name, client_urls, is_learner, .. } = shown.clone();
         *member = Member { id, name, client_urls, is_learner, peer_urls: member.peer_urls.clone() };
+    }
+    if joined.members.iter().filter(|member| !member.is_standby()).count() != required {
+        return Err(unequal());
     }
     Ok(joined)
 }
@@ -546,6 +559,23 @@ mod tests {
             let told: Vec<Told> = told.into_iter().collect();
             let error = joined(&origin, &told, Resolver::OFFLINE).expect_err(want);
             assert!(error.contains(want), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_a_standby_may_be_missing_from_the_flags() {
+        let mut told = told(99, &[1, 2, 3], &[1]);
+        (told.members[1].id, told.members[1].name) = (member(2).into_standby().id, "m2".to_owned());
+        for (listed, want) in [
+            (&[3, 1, 2][..], "Ok"),
+            (&[3, 1], "Ok"),
+            (&[3, 2], "member count is unequal"),
+            (&[2, 1, 3], "already been bootstrapped"),
+        ] {
+            let members = listed.iter().copied().map(member).collect();
+            let origin = Origin { founds: false, members, ..Origin::alone(7, member(listed[0])) };
+            let got = format!("{:?}", joined_as_told(&origin, &told, Resolver::OFFLINE));
+            assert!(got.contains(want), "{listed:?}: {got}");
         }
     }
 

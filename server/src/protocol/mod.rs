@@ -16,3 +16,6 @@ pub mod pb;
 pub mod space;
 pub(crate) mod traffic;
 pub(crate) mod version;
+
+/// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. Released messages cannot get a field.
+pub(crate) const STANDBY_KEY: &str = "keelson-standby";

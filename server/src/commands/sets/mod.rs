@@ -68,6 +68,10 @@ enum Action {
         /// Add it without a vote, until `etcdctl member promote`
         #[arg(long)]
         learner: bool,
+        /// Add it as a standby: a learner at another site that is never promoted. A cluster without further
+        /// sets is set 0
+        #[arg(long, conflicts_with = "learner")]
+        standby: bool,
     },
     /// Add a raft group to a set
     AddGroup {
@@ -136,12 +140,17 @@ async fn act(flags: &Flags, action: &Action) -> Result<String, Failure> {
             let request = SetAddRequest { members: members.iter().map(Named::member).collect() };
             Ok(add::report(members, &received(sets.set_add(request).await)?, as_json))
         }
-        Action::AddMember { set, member, learner } => {
+        Action::AddMember { set, member, learner, standby } => {
             let members = std::slice::from_ref(member);
             add::check_names(members, &list(false).await?)?;
-            let request =
-                SetMemberAddRequest { set: *set, member: Some(member.member()), is_learner: *learner };
-            Ok(add::report(members, &received(sets.set_member_add(request).await)?, as_json))
+            let response = if *standby {
+                client.add_standby(*set, member.member()).await
+            } else {
+                let request =
+                    SetMemberAddRequest { set: *set, member: Some(member.member()), is_learner: *learner };
+                sets.set_member_add(request).await
+            };
+            Ok(add::report(members, &received(response)?, as_json))
         }
         &Action::AddGroup { set } => {
             let group = received(sets.set_group_add(SetGroupAddRequest { set }).await)?.group;

@@ -21,7 +21,7 @@ pub(super) fn sets(status: &SetListResponse, has_figures: bool, as_json: bool) -
         let groups: Vec<String> = set.groups.iter().map(u32::to_string).collect();
         [
             set.id.to_string(),
-            set.members.iter().map(name).collect::<Vec<_>>().join(","),
+            set.members.iter().map(label).collect::<Vec<_>>().join(","),
             if groups.is_empty() { "-".to_owned() } else { groups.join(",") },
             set.ranges.to_string(),
             figure(|figures| figures.keys.to_string()),
@@ -130,8 +130,17 @@ fn name(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.escape_debug().to_string() }
 }
 
+fn label(member: &Member) -> String {
+    name(member) + if raft::is_standby(member.id, member.is_learner) { "(standby)" } else { "" }
+}
+
 fn set_fields(set: &ReplicaSet, has_figures: bool) -> Value {
-    let member = |member: &Member| json!({"id": format!("{:x}", member.id), "name": member.name, "learner": member.is_learner});
+    let member = |member: &Member| {
+        json!({
+            "id": format!("{:x}", member.id), "name": member.name, "learner": member.is_learner,
+            "standby": raft::is_standby(member.id, member.is_learner),
+        })
+    };
     let figure = |field: fn(SetFigures) -> u64| set.figures.map(field);
     json!({
         "set": set.id, "members": set.members.iter().map(member).collect::<Vec<_>>(), "groups": set.groups,

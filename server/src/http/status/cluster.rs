@@ -107,7 +107,7 @@ pub(super) async fn sets_and_moves(
         json!({
             "set": set.id,
             "state": set_state(set),
-            "members": Value::from_iter(set.members.iter().copied().map(id)),
+            "members": Value::from_iter(set.members.iter().chain(&set.standbys).copied().map(id)),
             "groups": set.groups,
             "ranges": set.ranges,
             "figures": set.responded.then_some(figures),
@@ -151,13 +151,14 @@ async fn members(store: &Store) -> Value {
     let states = store.member_states().await;
     let newest = states.values().flatten().map(|state| state.revision).max().unwrap_or_default();
     let (versions, leader) = (store.member_versions(), store.reported_leader());
-    let mut members = store.members();
+    let (mut members, lags) = (store.members(), store.standby_lags());
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let row = |member: &raft::request::Member| {
         // Skip a member that was added while the others were queried.
         let state = states.get(&member.id)?;
         let build = versions.iter().find(|version| version.id == member.id)?.build.as_ref();
         let role = match leader {
+            _ if member.is_standby() => "standby",
             _ if member.is_learner => "learner",
             Some(leader) if leader == member.id => "leader",
             _ => "follower",
@@ -170,6 +171,7 @@ async fn members(store: &Store) -> Value {
             "state": state.ok(),
             "dates": state.ok().and_then(|state| state.dates),
             "lag_revisions": state.ok().map(|state| newest - state.revision),
+            "lag_seconds": lags.get(&member.id).map(std::time::Duration::as_secs_f64),
             "missing": state.err().map(|error| error.to_string()),
         }))
     };

@@ -220,7 +220,7 @@ impl Hosts {
         entries.filter(|it| it.file_name().to_string_lossy().contains(part)).map(|it| it.path()).collect()
     }
 
-    fn peer_url(&self, n: usize) -> String {
+    pub(super) fn peer_url(&self, n: usize) -> String {
         format!("http://127.0.0.1:{}", self.ports[n][1])
     }
 }

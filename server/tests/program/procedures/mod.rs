@@ -8,6 +8,7 @@ mod hosts;
 mod recover;
 #[cfg(target_os = "linux")]
 mod scrubbed_files;
+mod standby;
 
 use std::os::unix::net::UnixDatagram;
 

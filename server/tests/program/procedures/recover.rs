@@ -13,7 +13,7 @@ use crate::common::soon;
 const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,l";
 
 /// Runs a subcommand against member 0. Returns its stdout, or its stderr if it fails.
-fn run(hosts: &Hosts, words: &str) -> Result<String, String> {
+pub(super) fn run(hosts: &Hosts, words: &str) -> Result<String, String> {
     let mut command = keelson(&[]);
     command.args(words.split(' ')).env("ETCDCTL_ENDPOINTS", hosts.address(0).to_string());
     let output = command.current_dir(hosts.root()).output().unwrap();

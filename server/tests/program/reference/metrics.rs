@@ -8,11 +8,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use server::pb::etcdserverpb::MemberListRequest;
-use server::pb::keelsonpb::PolicySetRequest;
+use server::pb::keelsonpb::{NewMember, PolicySetRequest, SetMemberAddRequest};
 
 use super::{check_page, code, header, row};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::keelsonpb::policies_client::PoliciesClient;
+use crate::common::clients::keelsonpb::sets_client::SetsClient;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, page, soon};
@@ -69,6 +70,7 @@ async fn the_metrics_page_is_up_to_date() {
         let (dir, client, peer) = &members[index];
         let mut command = keelson(&member(dir.path(), *client, *peer));
         command.args([format!("--name=m{index}"), format!("--initial-cluster={cluster}")]);
+        command.arg("--strict-reconfig-check=false");
         Running::begin(command.args(["--metrics=extensive", "--raft-groups=2", "--peer-auto-tls"]))
     });
     running[0].1.find("ready to serve client requests");
@@ -104,10 +106,16 @@ async fn scrape_all(address: SocketAddr) -> String {
     let deadline = Instant::now() + Duration::from_secs(20);
     let mut policies = PoliciesClient::new(Connection::new(address).await);
     let policy = r#"{"quotas": [{"prefix": "a", "hard_bytes": 1, "hard_keys": 1}]}"#;
+    let mut sets = SetsClient::new(Connection::new(address).await);
+    let standby = NewMember { peer_urls: vec![format!("http://127.0.0.1:{}", port())] };
     loop {
-        // The request fails until the cluster version is raised.
+        // The requests fail until the cluster version is raised.
         let _ =
             soon(policies.policy_set(PolicySetRequest { policy: policy.to_owned(), dry_run: false })).await;
+        let mut add =
+            tonic::Request::new(SetMemberAddRequest { member: Some(standby.clone()), ..Default::default() });
+        add.metadata_mut().insert("keelson-standby", "true".parse().expect("ASCII"));
+        let _ = soon(sets.set_member_add(add)).await;
         let text = page(address, "GET", "/metrics").await.text;
         let exported = Scrape::new(&text).types;
         let missing: Vec<_> = declared.iter().filter(|name| !exported.contains_key(*name)).collect();

@@ -8,6 +8,7 @@ const TIMEOUT_MS = 15_000;
 const BACKUP_AGE_WARN = 26 * 3600;
 const EXPIRY_WARN = 14 * 86_400;
 const EXPIRY_BAD = 2 * 86_400;
+const STANDBY_LAG_WARN = 30;
 const TOKEN = "keelson-token";
 
 const main = document.querySelector("main");
@@ -43,6 +44,14 @@ function dateTiles({ members, time_seconds: now }) {
   ];
 }
 
+/** The label, value and note of a tile for the standby that lags most, if there is a standby. */
+function standbyTiles({ members }) {
+  const standbys = members.filter((member) => member.lag_seconds != null).sort((a, b) => b.lag_seconds - a.lag_seconds);
+  const lag = (seconds) => tinted(seconds > STANDBY_LAG_WARN ? "warn" : "", seconds < 10 ? `${seconds.toFixed(1)} s` : duration(seconds));
+  const others = standbys.length > 1 ? `, the highest of ${standbys.length} standbys` : "";
+  return standbys.slice(0, 1).map((member) => ["Standby lag", lag(member.lag_seconds), `on ${nameOf(member.id)}${others}`]);
+}
+
 // Each function shows one response, and may return what is wrong with the cluster or missing from the response.
 
 function showCluster(cluster) {
@@ -57,7 +66,7 @@ function showCluster(cluster) {
     : alarms.length ? ["bad", "Alarm"]
     : failedSets.length ? ["bad", "Set unavailable"]
     : leaderless.length ? ["bad", "Group without leader"]
-    : responding.length < members.length ? ["warn", "Incomplete"]
+    : members.some((member) => !member.state && member.role !== "standby") ? ["warn", "Incomplete"]
     : ["good", "Healthy"];
   const tile = (label, value, note) => element("div", "card", tinted("note", label), element("strong", "", value), element("span", "note", note));
   byId("tiles").replaceChildren(
@@ -65,7 +74,7 @@ function showCluster(cluster) {
     tile("Leader", leader ? nameOf(leader) : "None", `term ${cluster.term}`),
     tile("Revision", count(cluster.revision), cluster.compact_revision ? `compacted at ${count(cluster.compact_revision)}` : "never compacted"),
     tile("Database", own ? bytes(own.db_bytes) : "Unknown", own?.quota_bytes ? `${count((100 * own.db_bytes) / own.quota_bytes)} % of the quota` : "no quota"),
-    ...dateTiles(cluster).map((parts) => tile(...parts)),
+    ...[...dateTiles(cluster), ...standbyTiles(cluster)].map((parts) => tile(...parts)),
   );
 
   const reported = (content) => (member) => (member.state ? content(member.state, member) : null);

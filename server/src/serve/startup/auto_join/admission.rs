@@ -157,6 +157,13 @@ fn predecessor(members: &[Member], request: &JoinRequest) -> Result<Option<u64>,
         let is_same = |one: &[String], other: &[String]| Resolver::OFFLINE.is_same(one, other);
         let is_shared = |url| request.peer_urls.chunks(1).any(|other| is_same(url, other));
         if is_same(&member.peer_urls, &request.peer_urls) {
+            if member.is_standby() {
+                return Err(format!(
+                    "these peer URLs belong to the standby {:x}, and --auto-join would replace it with a voter; start it \
+                     without that flag",
+                    member.id
+                ));
+            }
             found = Some(member.id);
         } else if member.peer_urls.chunks(1).any(is_shared)
             || !member.name.is_empty() && member.name == request.name
@@ -189,10 +196,11 @@ mod tests {
             peer_urls: urls(at),
             ..Member::default()
         };
-        let members = [member(1, "a", "a1,a2"), member(2, "", "b1")];
+        let members = [member(1, "a", "a1,a2"), member(2, "", "b1"), member(3, "s", "s1").into_standby()];
         for (name, at, want, why) in [
             ("a", "a2,a1", Some(Some(1)), "it lost its data"),
             ("b", "b1", Some(Some(2)), "it may have voted before it published its name"),
+            ("s", "s1", None, "a standby must not return as a voter"),
             ("c", "c1", Some(None), "a new member"),
             ("a", "a3", None, "the old entry would stay as a voter"),
             ("c", "a1", None, "member 1 may still run at a2"),

@@ -145,12 +145,12 @@ impl Candidate {
 }
 
 /// Requests this member's promotion for as long as it is a learner. The leader grants it once the member has
-/// caught up.
+/// caught up. A standby requests nothing.
 pub(in crate::serve) async fn promote_self(store: Store) {
     let id = store.member_id();
     let is_learner = || store.members().iter().any(|member| member.id == id && member.is_learner);
     // Only a member that has published its name counts as started, which the rules for later changes require.
-    if !is_learner() || store.joined().await.is_err() {
+    if !is_learner() || store.is_standby() || store.joined().await.is_err() {
         return;
     }
     let mut log = WaitLog::default();

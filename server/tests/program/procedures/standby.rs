@@ -1,0 +1,118 @@
+//! A standby from its addition to the loss of the site.
+
+use server::pb::etcdserverpb as pb;
+
+use super::hosts::{FORCE, Hosts};
+use super::recover::run;
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::page;
+use crate::common::program::port;
+use crate::common::scrape::Scrape;
+use crate::corruption::cluster::eventually;
+
+const EXISTING: &str = "--initial-cluster-state=existing";
+/// The lease's TTL outlasts any test run.
+const TTL: i64 = 3600;
+
+/// Adds and starts member 1 as the standby of member 0.
+async fn add_standby(hosts: &mut Hosts) {
+    let command = format!("sets add-member 0 m1={} --standby", hosts.peer_url(1));
+    // The command fails until the cluster version has risen.
+    let add = async || (run(hosts, &command).is_ok() || hosts.members(0).await == 2).then_some(());
+    eventually("the addition", add).await;
+    hosts.start(1, 2, EXISTING);
+}
+
+/// Waits until the standby has `key`. It closes its connections while it lags.
+async fn until_replicated(hosts: &Hosts, key: &'static str) {
+    let get = pb::RangeRequest { key: key.into(), serializable: true, ..Default::default() };
+    let read =
+        async || KvClient::new(hosts.connect(1).await).range(get.clone()).await.ok()?.into_inner().kvs.pop();
+    eventually(key, read).await;
+}
+
+/// Waits until member `via` lists a member `name` for which `holds` is true.
+async fn listed(hosts: &Hosts, via: usize, name: &str, holds: fn(&pb::Member) -> bool) -> pb::Member {
+    let find = async || {
+        let request = pb::MemberListRequest { linearizable: true };
+        let list = ClusterClient::new(hosts.connect(via).await).member_list(request).await.ok()?;
+        list.into_inner().members.into_iter().find(|member| member.name == name && holds(member))
+    };
+    eventually(name, find).await
+}
+
+#[tokio::test]
+async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_lost() {
+    for is_forced in [false, true] {
+        let mut hosts = Hosts::found(1);
+        add_standby(&mut hosts).await;
+        let grant = pb::LeaseGrantRequest { id: 7, ttl: TTL };
+        LeaseClient::new(hosts.connect(0).await).lease_grant(grant).await.unwrap();
+        let put = pb::PutRequest { key: "lock".into(), value: "held".into(), lease: 7, ..Default::default() };
+        KvClient::new(hosts.connect(0).await).put(put).await.unwrap();
+        until_replicated(&hosts, "lock").await;
+
+        hosts.kill(1);
+        let options = Some(server::pb::authpb::UserAddOptions { no_password: true });
+        let user = pb::AuthUserAddRequest { name: "ada".into(), options, ..Default::default() };
+        AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();
+        hosts.put(0, "later", "yes").await;
+        hosts.start(1, 2, EXISTING);
+        until_replicated(&hosts, "later").await;
+
+        hosts.kill(0);
+        hosts.kill(1);
+        if !is_forced {
+            run(&hosts, "recover --data-dir m1").unwrap();
+        }
+        hosts.start(1, 2, &format!("{EXISTING} {}", if is_forced { FORCE } else { "" }));
+        listed(&hosts, 1, "m1", |member| !member.is_learner && !member.client_ur_ls.is_empty()).await;
+        hosts.put(1, "after", "yes").await;
+        for (key, want) in [("later", "yes"), ("lock", "held")] {
+            assert_eq!(hosts.get(1, key).await.as_deref(), Some(want));
+        }
+        let users = AuthClient::new(hosts.connect(1).await).user_list(pb::AuthUserListRequest {}).await;
+        assert_eq!(users.unwrap().into_inner().users, ["ada"]);
+        LeaseClient::new(hosts.connect(1).await)
+            .lease_revoke(pb::LeaseRevokeRequest { id: 7 })
+            .await
+            .unwrap();
+        assert_eq!(hosts.get(1, "lock").await, None, "the key was still attached");
+    }
+}
+
+#[tokio::test]
+async fn it_is_shown_with_its_lag_and_a_voter_joins_automatically_beside_it() {
+    let (mut hosts, status) = (Hosts::new(), port());
+    hosts.start(0, 1, &format!("--auto-join --listen-status-urls=http://127.0.0.1:{status}"));
+    add_standby(&mut hosts).await;
+    let standby = listed(&hosts, 0, "m1", |_| true).await;
+    assert!(standby.is_learner && standby.client_ur_ls.is_empty(), "{standby:?}");
+    assert!(eventually("the sets", async || run(&hosts, "sets").ok()).await.contains("m1(standby)"));
+
+    let row = async || {
+        let text = page(([127, 0, 0, 1], status).into(), "GET", "/api/cluster").await.text;
+        let row = serde_json::from_str::<serde_json::Value>(&text).ok()?["members"][1].clone();
+        row["lag_seconds"].is_f64().then_some(row)
+    };
+    assert_eq!(eventually("the lag", row).await["role"], "standby");
+    let metrics = Scrape::new(&page(hosts.address(0), "GET", "/metrics").await.text);
+    assert_eq!(
+        metrics.select("keelson_standby_lag_seconds")[0].labels["standby"],
+        format!("{:x}", standby.id)
+    );
+    assert_eq!(["keelson_set_members", "keelson_is_standby"].map(|name| metrics.value(name)), [1.0, 0.0]);
+
+    hosts.kill(1);
+    hosts.start(1, 2, "--auto-join");
+    hosts.spawn(
+        2,
+        3,
+        &format!("--auto-join --initial-cluster=m0={},m2={}", hosts.peer_url(0), hosts.peer_url(2)),
+    );
+    listed(&hosts, 0, "m2", |member| !member.is_learner).await;
+    assert_eq!(listed(&hosts, 0, "m1", |_| true).await, standby);
+}
