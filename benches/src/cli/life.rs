@@ -10,9 +10,12 @@ pub(crate) struct LifeArgs {
     /// Seed of the beginning, the steps and the faults.
     #[arg(long)]
     pub(crate) seed: u64,
-    /// Number of steps, besides an upgrade.
+    /// Number of steps, besides an upgrade and those with a standby.
     #[arg(long, default_value_t = 15)]
     pub(crate) steps: u16,
+    /// Add standbys, and lose the voters' site. Without this flag, every third seed does.
+    #[arg(long)]
+    pub(crate) standby: bool,
     /// The keelson binary under test.
     #[arg(long, default_value = "keelson")]
     pub(crate) server: PathBuf,
@@ -28,7 +31,7 @@ pub(crate) struct LifeArgs {
     /// New directory for logs, backups and the members' disks.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// The first of 18 ports on 127.0.0.1.
+    /// The first of 24 ports on 127.0.0.1.
     #[arg(long, default_value_t = 21000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) port: u16,
 }

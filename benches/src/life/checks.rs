@@ -95,6 +95,30 @@ pub(super) async fn all_serve(cluster: &mut Cluster, workload: &Workload) -> Res
     Ok(revision)
 }
 
+/// Checks that each standby reaches every write that clients have seen, with the keys that the watcher's events
+/// add up to. Returns a revision that all have served.
+pub(super) async fn standbys_follow(cluster: &mut Cluster, workload: &Workload) -> Result<i64> {
+    let seen = workload.highest_seen();
+    for number in Vec::from_iter(cluster.standbys.keys().copied()) {
+        let endpoint = cluster.network.endpoint(number);
+        let reached = async {
+            loop {
+                match timeout(REQUEST_TIMEOUT, list(&endpoint, true)).await {
+                    Ok(Ok(listing)) if !listing.as_ref().is_ok_and(|it| it.0 < seen) => return listing,
+                    _ => sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        let what = format!("the standby m{number} reaches revision {seen}");
+        let (revision, rows) = cluster.wait(&what, MEMBER_BOUND, reached).await??;
+        watcher_reaches(cluster, workload, revision).await?;
+        if let Some(found) = check::listed(&history(workload), revision, &rows) {
+            return Err(Finding::new(found.rule, format!("the standby m{number} {}", found.detail)));
+        }
+    }
+    Ok(seen)
+}
+
 /// Stops the writers, and checks the whole history: it is linearizable, and each member's watch repeats what
 /// is not compacted.
 pub(super) async fn whole_history(cluster: &mut Cluster, workload: &Workload) -> Result {

@@ -93,6 +93,8 @@ pub(super) struct Cluster {
     pub(super) security: Security,
     /// The members by number, including those that were added and have not started.
     pub(super) members: BTreeMap<u16, Member>,
+    /// The standbys by number. They are not in `members`, since they neither vote nor serve the clients.
+    pub(super) standbys: BTreeMap<u16, Member>,
     pub(super) abandoned: BTreeMap<u16, Abandoned>,
     pub(super) outage: Option<Outage>,
 }
@@ -101,7 +103,7 @@ impl Cluster {
     /// Registers a member with an empty disk under the lowest free number. The caller sets its flags.
     pub(super) fn insert(&mut self, set: u64) -> Result<u16> {
         let number = (1..=MEMBERS_MAX)
-            .find(|number| !self.members.contains_key(number) && !self.abandoned.contains_key(number));
+            .find(|number| !self.with_standbys().contains(number) && !self.abandoned.contains_key(number));
         let number = number.ok_or_else(|| setup_failed("a new member", "no free ports"))?;
         let member = Member {
             software: self.software.clone(),
@@ -121,6 +123,7 @@ impl Cluster {
     pub(super) fn discard(&mut self, number: u16) -> Result {
         self.kill(number)?;
         self.members.remove(&number);
+        self.standbys.remove(&number);
         Ok(())
     }
 
@@ -135,7 +138,7 @@ impl Cluster {
     }
 
     pub(super) fn member(&mut self, number: u16) -> &mut Member {
-        self.members.get_mut(&number).expect("the number is a member's")
+        self.members.get_mut(&number).or(self.standbys.get_mut(&number)).expect("the number is a member's")
     }
 
     pub(super) fn numbers(&self) -> Vec<u16> {
@@ -144,6 +147,10 @@ impl Cluster {
 
     pub(super) fn in_set(&self, set: u64) -> Vec<u16> {
         self.numbers().into_iter().filter(|number| self.members[number].set == set).collect()
+    }
+
+    pub(super) fn standby_of(&self, set: u64) -> Option<u16> {
+        self.standbys.iter().find(|(_, standby)| standby.set == set).map(|(number, _)| *number)
     }
 
     /// The number of the replica set beside set 0.
@@ -169,7 +176,7 @@ impl Cluster {
     }
 
     pub(super) fn data_directory(&self, number: u16) -> PathBuf {
-        self.members[&number].disk.path.join("data")
+        self.get(number).disk.path.join("data")
     }
 
     /// The directory of the store's files, which a switch in place puts one level down.
@@ -180,14 +187,16 @@ impl Cluster {
 
     /// `--initial-cluster` with all members.
     pub(super) fn initial_cluster(&self) -> String {
-        let entries =
-            self.members.keys().map(|number| format!("m{number}={}", self.network.peer_url(*number)));
+        let entries = self
+            .with_standbys()
+            .into_iter()
+            .map(|number| format!("m{number}={}", self.network.peer_url(number)));
         format!("--initial-cluster={}", Vec::from_iter(entries).join(","))
     }
 
     /// All flags of a member, for its start or for a command that writes its data directory.
     pub(super) fn flags(&self, number: u16) -> Vec<String> {
-        let (member, client_url) = (&self.members[&number], self.network.endpoint(number));
+        let (member, client_url) = (self.get(number), self.network.endpoint(number));
         let mut flags = vec![
             format!("--name=m{number}"),
             path_flag("data-dir", &self.data_directory(number)),
@@ -212,7 +221,7 @@ impl Cluster {
     }
 
     pub(super) fn start(&mut self, number: u16) -> Result {
-        let ignores_flag = self.members[&number].software.kind == Kind::Current && self.can_spare(number);
+        let ignores_flag = self.get(number).software.kind == Kind::Current && self.can_spare(number);
         let may_keep_flag = ignores_flag || self.members.len() == 1;
         self.member(number).has_force_flag &= may_keep_flag;
         let has_outage = self.outage.is_some() || self.intact().is_empty();
@@ -241,7 +250,10 @@ impl Cluster {
     /// Records that a member has a fault, whose end is not scheduled yet.
     pub(super) fn begin_outage(&mut self, member: u16, fault: Fault) {
         self.member(member).state = State::Unconfirmed;
-        self.members.values_mut().for_each(|member| member.saw_outage = true);
+        self.members
+            .values_mut()
+            .chain(self.standbys.values_mut())
+            .for_each(|member| member.saw_outage = true);
         self.outage = Some(Outage { member, fault, until: None });
     }
 
@@ -302,6 +314,14 @@ impl Cluster {
         self.wait(what, limit, exit).await
     }
 
+    fn get(&self, number: u16) -> &Member {
+        self.members.get(&number).unwrap_or_else(|| &self.standbys[&number])
+    }
+
+    fn with_standbys(&self) -> Vec<u16> {
+        self.members.keys().chain(self.standbys.keys()).copied().collect()
+    }
+
     fn take_process(&mut self, number: u16) -> Result<Option<Process>> {
         if self.outage.is_some_and(|outage| outage.member == number) {
             if self.member(number).process.is_some() {
@@ -315,7 +335,7 @@ impl Cluster {
     }
 
     fn check_exits(&mut self) -> Result {
-        for number in self.numbers() {
+        for number in self.with_standbys() {
             let identity = self.data_directory(number).join("IDENTITY");
             let member = self.member(number);
             let Some(process) = member.process.as_mut().filter(|_| member.state != State::Leaving) else {

@@ -113,7 +113,7 @@ impl Life {
         (!candidates.is_empty()).then(|| pick(&mut self.faults.random, &candidates))
     }
 
-    async fn inject(&mut self, when: &str, fault: Fault, victim: u16) -> Result {
+    pub(super) async fn inject(&mut self, when: &str, fault: Fault, victim: u16) -> Result {
         self.report(when, format!("{fault:?}: m{victim}"));
         let has_majority = self.cluster.can_spare(victim);
         let random = &mut self.faults.random;

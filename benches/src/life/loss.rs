@@ -10,7 +10,6 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::checks::{self, MEMBER_BOUND};
-use super::network::MEMBERS_MAX;
 use super::plan::pick;
 use super::process::Process;
 use super::run::Life;
@@ -20,9 +19,10 @@ use crate::clock;
 use crate::rounds::names::PREFIX;
 use crate::rounds::record::Finding;
 
-/// A recovered cluster grows to this size. The remaining ports are for old members.
+/// A recovered cluster grows to this size.
 const NEW_MEMBERS: usize = 3;
-const RETURNING_MAX: usize = MEMBERS_MAX as usize - NEW_MEMBERS;
+/// At most this many old members return.
+const RETURNING_MAX: usize = 3;
 /// Old members that need not exit run beside the survivor for this long: several election timeouts.
 const CONTACT: Duration = Duration::from_secs(4);
 
@@ -34,15 +34,15 @@ pub(super) enum Remedy {
 }
 
 pub(super) struct Loss {
-    remedy: Remedy,
+    pub(super) remedy: Remedy,
     /// One member of each set. The first becomes the new cluster.
     pub(super) survivors: Vec<u16>,
     /// Every survivor has served this revision.
     pub(super) served: i64,
     /// The stranger's number and member ID.
     pub(super) stranger: Option<(u16, String)>,
-    /// The number of members before the loss.
-    members: usize,
+    /// The number of voters before the loss.
+    pub(super) members: usize,
 }
 
 impl Life {

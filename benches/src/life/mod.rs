@@ -10,12 +10,13 @@
 //!   quorum loss may lose writes, and only those that the manual names.
 //! * While one member has a fault, an intact majority serves within a bound. Afterwards every member does.
 //! * No member exits unless it was stopped or removed, and the lease does not expire.
+//! * A standby catches up after every step and fault.
 //! * Users keep their rights, and old members that return after a recovery change nothing.
 //!
 //! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`process`], [`cluster`] (the
 //! members), [`workload`] (the clients), [`checks`], [`kept`], [`run`] (the main loop), and its parts
-//! [`faults`], [`tools`], [`auth`], [`beginnings`], [`steps`], [`restore`], [`loss`], [`force`] and
-//! [`recover`].
+//! [`faults`], [`tools`], [`auth`], [`beginnings`], [`steps`], [`restore`], [`loss`], [`force`],
+//! [`recover`] and [`standby`].
 
 mod auth;
 mod beginnings;
@@ -32,6 +33,7 @@ mod process;
 mod recover;
 mod restore;
 pub(crate) mod run;
+mod standby;
 mod steps;
 mod tools;
 mod workload;

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use super::{Result, setup_failed};
 use crate::client::Endpoint;
 
-/// Members are numbered from 1 to this.
-pub(super) const MEMBERS_MAX: u16 = 6;
+/// Members are numbered from 1 to this: two sets of three, each with a standby.
+pub(super) const MEMBERS_MAX: u16 = 8;
 
 /// The member that is cut off.
 #[derive(Clone, Copy)]

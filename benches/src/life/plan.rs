@@ -1,8 +1,8 @@
 //! What a seed draws before the life begins: the beginning, the topology, and the steps with their faults.
 //!
 //! Each life has every kind of step at least once, except for an upgrade, which needs an old release or a
-//! held cluster version. Details that depend on the cluster's state, such as the member concerned, are drawn
-//! when the step runs.
+//! held cluster version, and the steps of a standby. Details that depend on the cluster's state, such as the
+//! member concerned, are drawn when the step runs.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -51,6 +51,12 @@ pub(super) enum Step {
     /// A lost quorum or set, and then `keelson recover`.
     Recover,
     Defragment,
+    /// A standby for each set.
+    AddStandby,
+    /// A fault on a standby.
+    StandbyFault,
+    /// The loss of all voters, and then `keelson recover` on the standbys.
+    LoseSite,
 }
 
 impl Step {
@@ -145,6 +151,20 @@ impl Plan {
             &[Security::Plain, Security::Plain, Security::Tls, Security::TlsAndAuth, Security::TlsAndAuth],
         );
         Plan { beginning, topology, security, members, is_held, is_strict: random.random_ratio(1, 5), steps }
+    }
+
+    /// Inserts the addition of standbys, a few steps beside them, and the loss of the site. They follow any
+    /// upgrade, since the last release has no standbys.
+    pub(super) fn draw_standby(&mut self, random: &mut StdRng) {
+        use Step::*;
+        let mut kinds = vec![StandbyFault, Replace];
+        kinds.extend((0..2).map(|_| pick(random, &[Add, Remove, Restart, Backup, Defragment, StandbyFault])));
+        kinds.shuffle(random);
+        let first = self.steps.iter().position(|planned| planned.step == Upgrade).map_or(0, |at| at + 1);
+        let at = random.random_range(first..=self.steps.len());
+        let mut fault = || random.random_ratio(1, 3).then(|| pick(random, &FAULTS));
+        let kinds = [AddStandby].into_iter().chain(kinds).chain([LoseSite]);
+        self.steps.splice(at..at, kinds.map(|step| Planned { step, during: fault(), after: fault() }));
     }
 }
 

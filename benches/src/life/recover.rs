@@ -1,4 +1,4 @@
-//! `keelson recover` after the loss of a quorum or of a set, and the checks of its promises.
+//! `keelson recover` after the loss of a quorum, a set or the site, and the checks of its promises.
 //!
 //! It keeps every revision that the survivors have served, the lease, the groups and the cluster version. No
 //! watch resumes across it, and backups go on to the same location. A run that is killed can be repeated.
@@ -12,7 +12,7 @@ use rand::Rng;
 use super::checks::{self, Listing, MEMBER_BOUND};
 use super::cluster::path_flag;
 use super::loss::{Loss, Remedy};
-use super::plan::pick;
+use super::plan::{Step, pick};
 use super::restore::BUMP;
 use super::run::Life;
 use super::tools::{number_after, unexpected};
@@ -30,15 +30,19 @@ struct Metadata {
 }
 
 impl Life {
-    pub(super) async fn recover(&mut self) -> Result {
+    pub(super) async fn recover(&mut self, step: Step) -> Result {
         let fault = self.faults.take_planned();
         if self.backup.is_none() {
             self.back_up().await?;
         }
         let bump = pick(&mut self.random, &[None, None, Some(100_000)]);
-        self.report("step", format!("Recover: bump {}", bump.unwrap_or(BUMP)));
+        self.report("step", format!("{step:?}: bump {}", bump.unwrap_or(BUMP)));
         let metadata = self.metadata().await?;
-        let loss = self.lose_quorum(Remedy::Recover).await?;
+        let loss = if step == Step::LoseSite {
+            self.lose_site().await?
+        } else {
+            self.lose_quorum(Remedy::Recover).await?
+        };
         let survivor = loss.survivors[0];
         let printed = self.run_recover(&loss, bump).await?;
 

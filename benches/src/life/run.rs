@@ -32,6 +32,8 @@ pub(crate) struct Options {
     pub(crate) seed: u64,
     /// Steps after the beginning, besides an upgrade.
     pub(crate) steps: usize,
+    /// Whether further steps add standbys, and lose the site.
+    pub(crate) has_standby: bool,
     /// The binary under test.
     pub(crate) server: PathBuf,
     pub(crate) last_release: PathBuf,
@@ -65,7 +67,10 @@ pub(super) struct Life {
 /// Runs one life. After a finding, each member's files are copied to `mN.kept` in the directory.
 pub(crate) async fn run(options: Options) -> Result {
     let mut random = slot_random(options.seed, 0);
-    let plan = Plan::draw(&mut random, options.steps);
+    let mut plan = Plan::draw(&mut random, options.steps);
+    if options.has_standby {
+        plan.draw_standby(&mut slot_random(options.seed, 2));
+    }
     let directory = options.directory.clone();
     std::fs::create_dir_all(&directory).map_err(|error| setup_failed(directory.display(), error))?;
     let has_tls = plan.security != Security::Plain;
@@ -79,6 +84,7 @@ pub(crate) async fn run(options: Options) -> Result {
         is_strict: plan.is_strict,
         security: plan.security,
         members: BTreeMap::new(),
+        standbys: BTreeMap::new(),
         abandoned: BTreeMap::new(),
         outage: None,
     };
@@ -99,7 +105,9 @@ pub(crate) async fn run(options: Options) -> Result {
     if result.is_err() {
         life.stop_clients();
         let old = life.cluster.abandoned.values_mut().map(|old| &mut old.member);
-        let mut members = Vec::from_iter(life.cluster.members.values_mut().chain(old));
+        let mut members = Vec::from_iter(
+            life.cluster.members.values_mut().chain(life.cluster.standbys.values_mut()).chain(old),
+        );
         members.iter_mut().for_each(|member| member.process = None);
         let errors = Vec::from_iter(members.iter().filter_map(|member| member.disk.keep().err()));
         for error in errors {
@@ -142,11 +150,13 @@ impl Life {
         Software { binary: server.clone(), kind, hold: None }
     }
 
-    /// Waits for the end of any fault. Then every member must serve reads and writes.
+    /// Waits for the end of any fault. Then every member must serve reads and writes, and every standby
+    /// must follow.
     pub(super) async fn settle(&mut self) -> Result {
         self.recover_from_fault().await?;
         checks::all_serve(&mut self.cluster, &self.workload).await?;
-        checks::intact_members_serve(&mut self.cluster, &self.workload, MEMBER_BOUND).await
+        checks::intact_members_serve(&mut self.cluster, &self.workload, MEMBER_BOUND).await?;
+        checks::standbys_follow(&mut self.cluster, &self.workload).await.map(drop)
     }
 
     async fn live(&mut self, plan: &Plan) -> Result {

@@ -55,7 +55,9 @@ impl Life {
             }
             Step::LoseQuorum if second_set.is_some() => self.restore_after_lost_set().await,
             Step::LoseQuorum => self.force_new_cluster().await,
-            Step::Recover => self.recover().await,
+            Step::Recover | Step::LoseSite => self.recover(step).await,
+            Step::AddStandby => self.add_standbys().await,
+            Step::StandbyFault => self.fault_on_standby().await,
             Step::Defragment => {
                 self.report("step", "Defragment");
                 self.compact().await?;
@@ -136,7 +138,7 @@ impl Life {
         Ok(number)
     }
 
-    fn start_joining(&mut self, number: u16) -> Result {
+    pub(super) fn start_joining(&mut self, number: u16) -> Result {
         let flags = vec![self.cluster.initial_cluster(), "--initial-cluster-state=existing".to_owned()];
         self.cluster.member(number).flags = flags;
         self.update_endpoints();
@@ -188,7 +190,8 @@ impl Life {
         self.keelson(&["sets", "drain", &set.to_string(), "--wait"], &[]).await?;
         self.settle().await?;
         self.compact().await?;
-        let numbers = self.cluster.in_set(set);
+        let mut numbers = self.cluster.in_set(set);
+        numbers.extend(self.cluster.standby_of(set));
         numbers.iter().for_each(|number| self.cluster.member(*number).state = State::Leaving);
         self.workload.endpoints.replace(self.cluster.endpoints(&self.cluster.in_set(0)));
         self.keelson(&["sets", "remove", &set.to_string()], &["there is no replica set"]).await?;

@@ -3,11 +3,12 @@
 #
 #   scripts/tests/faults/lives.sh [FIRST_SEED [COUNT [OPTION OF `keelson-load life`...]]]
 #   scripts/tests/faults/lives.sh 1000 60
+#   scripts/tests/faults/lives.sh 1000 20 --standby
 #
 # The default is 20 lives from seed 1. A failed life prints its seed and steps, and keeps its logs and data directories; the exit code is then 1.
 # Needs root or user namespaces, to mount a tmpfs for each member, and etcd and etcdctl in PATH or $PEERS/bin.
 # env: SERVER (default target/release/keelson), LOAD (default target/release/keelson-load), OLD (the last release's binary; by default
-#      RELEASE=d0553f03 is built from git), JOBS (lives at a time; default two for each core), PORT=21000 (20 ports for each job),
+#      RELEASE=d0553f03 is built from git), JOBS (lives at a time; default two for each core), PORT=21000 (24 ports for each job),
 #      KEEP=1 (also keeps the logs of clean lives). OLD=none needs neither the last release nor etcd, and suits seeds that begin on neither.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -33,7 +34,7 @@ fi
 DIR=$(mktemp -d "${TMPDIR:-/tmp}/keelson-lives.XXXXXX")
 # By process ID: the seed of each running life, and its first port.
 declare -A SEED_OF=() PORT_OF=()
-mapfile -t FREE_PORTS < <(seq "$PORT" 20 $((PORT + 20 * (JOBS - 1))))
+mapfile -t FREE_PORTS < <(seq "$PORT" 24 $((PORT + 24 * (JOBS - 1))))
 FAILED=()
 trap 'stop_processes TERM "${!SEED_OF[@]}"' EXIT
 trap 'exit 130' INT TERM
