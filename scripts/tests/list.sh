@@ -104,6 +104,7 @@ define kube/charts helm 'The charts lint, and render as in charts/golden'
 define kube/check "$kube kwok go" 'Kubernetes on a member that is killed'
 define kube/kubeadm "$containers kubeadm" "kubeadm's manifests and runbooks, as local processes"
 define kube/lost-set "$kube" 'Recovery from a lost replica set under kube-apiserver, with TLS and authentication'
+define kube/lost-site "$kube python3" 'The loss of a site under kube-apiserver, and the promotion of a standby 60 ms away'
 define kube/migrate "$kube kwok go" 'Migration of a running Kubernetes cluster from etcd'
 define kube/quorum-alert "$member prometheus" 'Prometheus fires the quorum alert when two of three members are killed'
 define kube/quota "$kube kwok go" 'Leader election survives a store at its quota, and a cleanup clears the alarm'

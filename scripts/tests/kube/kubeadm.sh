@@ -19,7 +19,7 @@ NET=10.99.0
 PATCHES=/etc/kubernetes/patches
 MEMBERS=node1=https://$NET.1:2380,node2=https://$NET.2:2380,node3=https://$NET.3:2380
 PKI=$DIR/node1/etc/kubernetes/pki
-MARKS=0
+MARKS=0 STANDBY=none
 
 make_image keelson "$SERVER" /keelson
 make_image etcd "$(command -v etcd)" /bin/etcd
@@ -133,7 +133,7 @@ check() {
   ready 1 2 3
   for n in 1 2 3; do
     [ "$(binary "$n")" = "$1" ] || fail "node $n runs $(binary "$n")"
-    [ "$(ctl "$n" member list | awk -F', ' '{print $3, $6}' | sort | xargs)" = "node1 false node2 false node3 false" ] ||
+    [ "$(ctl "$n" member list | awk -F', ' -v standby="$STANDBY" '$1 != standby {print $3, $6}' | sort | xargs)" = "node1 false node2 false node3 false" ] ||
       fail "members on node $n: $(ctl "$n" member list)"
   done
   MARKS=$((MARKS + 1))
@@ -396,6 +396,10 @@ upgrade_fails "rolled the state back"
 rm -r "$DIR"/node1/var/lib/etcd/kubeadm-backup-etcd-*
 check_writes
 
+say "a standby is added; it stays down while node 3 is replaced"
+wait_until "$SERVER" sets add-member 0 standby=https://127.0.0.9:2380 --standby --endpoints "https://$NET.1:2379" \
+  --cacert "$PKI/etcd/ca.crt" --cert "$PKI/etcd/healthcheck-client.crt" --key "$PKI/etcd/healthcheck-client.key"
+STANDBY=$(ctl 1 member list | awk -F', ' '$6 == "true" {print $1}')
 for layout in with without; do
   say "an older copy overwrites node 3, $layout keelson-store; it rebuilds its store"
   overwrite_node3
@@ -405,6 +409,7 @@ for layout in with without; do
   check_writes
 done
 stop TERM writer
+ctl 1 member remove "$STANDBY" >/dev/null
 
 say "without the patches, etcd refuses to start; with them, the node returns"
 stop TERM etcd-2
