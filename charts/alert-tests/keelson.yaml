@@ -420,3 +420,82 @@ tests:
   - {alertname: KeelsonMemberFarBehind, eval_time: 20m, exp_alerts: []}
   - {alertname: KeelsonMemberFarBehind, eval_time: 25m, exp_alerts: [{exp_labels: {severity: warning},
       exp_annotations: {summary: "A member is down or lagging, and its peers retain log for it. Check `etcdctl endpoint status --cluster`."}}]}
+
+- name: a standby is cut off, and then goes down
+  interval: 1m
+  input_series:
+  - {series: 'up{instance="a"}', values: 1x50}
+  - {series: 'keelson_set_id{instance="a"}', values: 0x50}
+  - {series: 'etcd_server_has_leader{instance="a"}', values: 1x50}
+  - {series: 'etcd_server_is_learner{instance="a"}', values: 0x50}
+  - {series: 'keelson_is_standby{instance="a"}', values: 0x50}
+  - {series: 'keelson_set_has_leaders{instance="a"}', values: 1x50}
+  - {series: 'keelson_set_members{instance="a", set="0"}', values: 3x50}
+  - {series: 'up{instance="b"}', values: 1x50}
+  - {series: 'keelson_set_id{instance="b"}', values: 0x50}
+  - {series: 'etcd_server_has_leader{instance="b"}', values: 1x50}
+  - {series: 'etcd_server_is_learner{instance="b"}', values: 0x50}
+  - {series: 'keelson_is_standby{instance="b"}', values: 0x50}
+  - {series: 'keelson_set_has_leaders{instance="b"}', values: 1x50}
+  - {series: 'keelson_set_members{instance="b", set="0"}', values: 3x50}
+  - {series: 'up{instance="c"}', values: 1x50}
+  - {series: 'keelson_set_id{instance="c"}', values: 0x50}
+  - {series: 'etcd_server_has_leader{instance="c"}', values: 1x50}
+  - {series: 'etcd_server_is_learner{instance="c"}', values: 0x50}
+  - {series: 'keelson_is_standby{instance="c"}', values: 0x50}
+  - {series: 'keelson_set_has_leaders{instance="c"}', values: 1x50}
+  - {series: 'keelson_set_members{instance="c", set="0"}', values: 3x50}
+  - {series: 'up{instance="s"}', values: 1x30 stale}
+  - {series: 'keelson_set_id{instance="s"}', values: 0x30 stale}
+  - {series: 'etcd_server_has_leader{instance="s"}', values: 1x10 0x19 stale}
+  - {series: 'etcd_server_is_learner{instance="s"}', values: 1x30 stale}
+  - {series: 'keelson_is_standby{instance="s"}', values: 1x30 stale}
+  - {series: 'keelson_set_has_leaders{instance="s"}', values: 1x10 0x19 stale}
+  - {series: 'keelson_set_members{instance="s", set="0"}', values: 3x30 stale}
+  - {series: 'keelson_set_unavailable{instance="s", set="1"}', values: 0x10 1x19 stale}
+  - {series: 'keelson_standby_lag_seconds{instance="a", standby="5b"}', values: 0.2x10 60+60x39}
+  alert_rule_test:
+  - {alertname: KeelsonStandbyBehind, eval_time: 15m, exp_alerts: []}
+  - {alertname: KeelsonStandbyBehind, eval_time: 17m, exp_alerts: [{exp_labels: {severity: warning, standby: 5b},
+      exp_annotations: {summary: "The standby 5b is down or over 30 s behind. The loss of the site would lose the writes that it lacks."}}]}
+  - {alertname: KeelsonNoLeader, eval_time: 25m, exp_alerts: []}
+  - {alertname: KeelsonSetWithoutLeader, eval_time: 25m, exp_alerts: []}
+  - {alertname: KeelsonSetUnavailable, eval_time: 25m, exp_alerts: []}
+  - {alertname: KeelsonQuorumLost, eval_time: 25m, exp_alerts: []}
+  - {alertname: KeelsonQuorumAtRisk, eval_time: 25m, exp_alerts: []}
+  - {alertname: KeelsonMemberDown, eval_time: 25m, exp_alerts: []}
+  - {alertname: KeelsonQuorumLost, eval_time: 50m, exp_alerts: []}
+  - {alertname: KeelsonQuorumAtRisk, eval_time: 50m, exp_alerts: []}
+  - {alertname: KeelsonMemberDown, eval_time: 50m, exp_alerts: []}
+
+- name: a standby hides neither a missing voter nor the loss of the site
+  interval: 1m
+  input_series:
+  - {series: 'up{instance="a"}', values: 1x20 stale}
+  - {series: 'keelson_set_id{instance="a"}', values: 0x20 stale}
+  - {series: 'etcd_server_has_leader{instance="a"}', values: 1x20 stale}
+  - {series: 'etcd_server_is_learner{instance="a"}', values: 0x20 stale}
+  - {series: 'keelson_is_standby{instance="a"}', values: 0x20 stale}
+  - {series: 'keelson_set_has_leaders{instance="a"}', values: 1x20 stale}
+  - {series: 'keelson_set_members{instance="a", set="0"}', values: 3x20 stale}
+  - {series: 'up{instance="b"}', values: 1x20 stale}
+  - {series: 'keelson_set_id{instance="b"}', values: 0x20 stale}
+  - {series: 'etcd_server_has_leader{instance="b"}', values: 1x20 stale}
+  - {series: 'etcd_server_is_learner{instance="b"}', values: 0x20 stale}
+  - {series: 'keelson_is_standby{instance="b"}', values: 0x20 stale}
+  - {series: 'keelson_set_has_leaders{instance="b"}', values: 1x20 stale}
+  - {series: 'keelson_set_members{instance="b", set="0"}', values: 3x20 stale}
+  - {series: 'up{instance="s"}', values: 1x30}
+  - {series: 'keelson_set_id{instance="s"}', values: 0x30}
+  - {series: 'etcd_server_has_leader{instance="s"}', values: 1x20 0x10}
+  - {series: 'etcd_server_is_learner{instance="s"}', values: 1x30}
+  - {series: 'keelson_is_standby{instance="s"}', values: 1x30}
+  - {series: 'keelson_set_has_leaders{instance="s"}', values: 1x20 0x10}
+  - {series: 'keelson_set_members{instance="s", set="0"}', values: 3x30}
+  alert_rule_test:
+  - {alertname: KeelsonMemberDown, eval_time: 15m, exp_alerts: [{exp_labels: {severity: warning, set: '0'},
+      exp_annotations: {summary: "Replica set 0 has members that are down or not scraped: 1."}}]}
+  - {alertname: KeelsonQuorumAtRisk, eval_time: 15m, exp_alerts: [{exp_labels: {severity: critical, set: '0'},
+      exp_annotations: {summary: "One more failure loses the quorum of replica set 0. Do not restart a healthy member."}}]}
+  - {alertname: KeelsonQuorumLost, eval_time: 30m, exp_alerts: [{exp_labels: {severity: critical, set: '0'},
+      exp_annotations: {summary: "No member of replica set 0 reports a leader. Writes fail until a majority is back."}}]}

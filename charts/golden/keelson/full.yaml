@@ -471,17 +471,21 @@ metadata:
 spec:
   groups:
   # A cluster is the targets of one job in one namespace. keelson_set_id tells its members from etcd's, whatever the job's name.
+  # Standbys count toward no quorum, and their view of the cluster fires no alert.
   - name: keelson-availability
     rules:
     # The size of each replica set that the job scrapes. It comes from the membership, because a Pending pod is not a target.
     # While no target reports, the last value is kept.
     - record: keelson:members
       expr: >-
-        (max by (namespace, job, set) (keelson_set_members)
-        and (count_values by (namespace, job) ("set", keelson_set_id) or last_over_time(keelson:members[1d])))
-        or (last_over_time(keelson:members[1d]) and on (namespace, job) up unless on (namespace, job) etcd_server_has_leader)
+        (max by (namespace, job, set) (keelson_set_members unless ignoring (set) keelson_is_standby == 1)
+        and (count_values by (namespace, job) ("set", keelson_set_id unless keelson_is_standby == 1) or last_over_time(keelson:members[1d])))
+        or (last_over_time(keelson:members[1d]) and on (namespace, job) up
+        unless on (namespace, job) (etcd_server_has_leader unless keelson_is_standby == 1))
     - record: keelson:learners
-      expr: count_values by (namespace, job) ("set", keelson_set_id and etcd_server_is_learner == 1) or 0 * keelson:members
+      expr: >-
+        count_values by (namespace, job) ("set", keelson_set_id and etcd_server_is_learner == 1 unless keelson_is_standby == 1)
+        or 0 * keelson:members
     - record: keelson:voters_with_leader
       expr: >-
         count_values by (namespace, job)
@@ -500,18 +504,20 @@ spec:
       labels: {severity: critical}
       annotations: {summary: "One more failure loses the quorum of replica set {{ $labels.set }}. Do not restart a healthy member."}
     - alert: KeelsonMemberDown
-      expr: keelson:members - (count_values by (namespace, job) ("set", keelson_set_id) or 0 * keelson:members) > 0
+      expr: >-
+        keelson:members
+        - (count_values by (namespace, job) ("set", keelson_set_id unless keelson_is_standby == 1) or 0 * keelson:members) > 0
       for: 5m
       labels: {severity: warning}
       annotations: {summary: "Replica set {{ $labels.set }} has members that are down or not scraped: {{ $value }}."}
     - alert: KeelsonNoLeader
-      expr: etcd_server_has_leader == 0 and keelson_set_id
+      expr: etcd_server_has_leader == 0 and keelson_set_id unless keelson_is_standby == 1
       for: 1m
       labels: {severity: critical}
       annotations: {summary: "The member has no leader. Check its connections to the other members."}
     - alert: KeelsonFrequentElections
       # A rolling restart of five members can change the leader five times.
-      expr: max by (namespace, job) (increase(etcd_server_leader_changes_seen_total[15m]) and keelson_set_id) >= 6
+      expr: max by (namespace, job) (increase(etcd_server_leader_changes_seen_total[15m]) and keelson_set_id unless keelson_is_standby == 1) >= 6
       for: 5m
       labels: {severity: warning}
       annotations: {summary: "The leader changes often. Check the disks, the network and CPU throttling."}
@@ -561,12 +567,12 @@ spec:
   - name: keelson-sets
     rules:
     - alert: KeelsonSetWithoutLeader
-      expr: keelson_set_has_leaders == 0
+      expr: keelson_set_has_leaders == 0 unless keelson_is_standby == 1
       for: 1m
       labels: {severity: critical}
       annotations: {summary: "A raft group of this member's replica set has no leader, so its keys cannot be written. `keelson sets` lists the set's members."}
     - alert: KeelsonSetUnavailable
-      expr: max without (instance, pod) (keelson_set_unavailable) == 1
+      expr: max without (instance, pod) (keelson_set_unavailable unless ignoring (set) keelson_is_standby == 1) == 1
       for: 1m
       labels: {severity: critical}
       annotations: {summary: "Replica set {{ $labels.set }} is unavailable, and the other members retain log for it without limit. Restore it before their disks fill."}
@@ -626,6 +632,11 @@ spec:
       for: 10m
       labels: {severity: warning}
       annotations: {summary: "A member is down or lagging, and its peers retain log for it. Check `etcdctl endpoint status --cluster`."}
+    - alert: KeelsonStandbyBehind
+      expr: max by (namespace, job, standby) (keelson_standby_lag_seconds) > 30
+      for: 5m
+      labels: {severity: warning}
+      annotations: {summary: "The standby {{ $labels.standby }} is down or over 30 s behind. The loss of the site would lose the writes that it lacks."}
 ---
 # Source: keelson/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1
