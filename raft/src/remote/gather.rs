@@ -186,9 +186,9 @@ impl Remote {
             for key in left.drain(..left.len().min(Page::KEYS_MAX)) {
                 by_set.entry(placement.holder(&key, revision)).or_default().push(key);
             }
-            let asked = by_set.iter().map(|(set, keys)| {
-                self.query(*set, revision, placement.sets.epoch, Subject::Keys(keys.clone()))
-            });
+            let asked = by_set
+                .iter()
+                .map(|(set, keys)| self.query_keys(*set, (revision, placement.sets.epoch), keys));
             for (found, keys) in try_join_all(asked).await?.into_iter().zip(by_set.into_values()) {
                 let found = if let Some(Found::Keys(found)) = found { found } else { Vec::new() };
                 left.extend(keys.iter().skip(found.len()).cloned());

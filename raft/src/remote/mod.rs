@@ -4,6 +4,7 @@
 //! * `calls` sends a request to any member of a set, or to the leader of one of its groups.
 //! * `query` defines the read requests between sets, and `holder` serves them.
 //! * `gather` reads arbitrary keys by combining the responses of their holders. `attached` reads a lease's keys.
+//! * `gets` combines concurrent gets into one query.
 //! * `outages` records which groups and sets do not respond.
 //! * `member_state` fetches a member's applied index and disk usage. `room` computes a set's free capacity.
 //! * `shares` fetches the other sets' usage of prefix quotas.
@@ -13,6 +14,7 @@
 mod attached;
 mod calls;
 mod gather;
+mod gets;
 mod holder;
 mod member_state;
 mod outages;
@@ -50,6 +52,8 @@ pub(crate) struct Remote {
     /// Whether the reads are on behalf of clients. Client reads hold no locks, so the serving member may
     /// delay them.
     is_for_clients: bool,
+    /// Each shard has its own.
+    open_queries: Arc<gets::OpenQueries>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) disk: DiskReads,
@@ -83,6 +87,7 @@ impl Remote {
         Remote {
             shard: 0,
             is_for_clients: false,
+            open_queries: Arc::default(),
             engine,
             applied,
             disk: DiskReads::default(),
@@ -102,6 +107,6 @@ impl Remote {
 
     /// A copy of this client for the reads that clients make on `shard`; 0 is the home shard.
     pub(crate) fn for_clients(&self, shard: u32) -> Remote {
-        Remote { shard, is_for_clients: true, ..self.clone() }
+        Remote { shard, is_for_clients: true, open_queries: Arc::default(), ..self.clone() }
     }
 }

@@ -6,6 +6,7 @@ mod events;
 mod fetches;
 mod fit;
 mod founding;
+mod gets;
 mod growth;
 mod history;
 mod hot_key;
