@@ -78,7 +78,7 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
 
 /// Gives the value of `key` a wrong checksum in a stopped member's index. All files stay well-formed.
 fn falsify_checksum(place: &Place, key: &str) {
-    let disk = std::sync::Arc::new(engine::disk::DirDisk::open_unlocked(&place.path("data")).unwrap());
+    let disk = std::sync::Arc::new(engine::disk::DirDisk::open(&place.path("data")).unwrap());
     let engine::Opened { engine, state, applied } =
         engine::Engine::open(disk, engine::Options::default()).unwrap();
     let (space, newest) = (engine::Space::Kv, engine.revision());
