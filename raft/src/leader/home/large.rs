@@ -44,8 +44,7 @@ impl HomeEvaluator {
         self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt)
     }
 
-    /// Whether the next part of a large deletion is due: a deletion is in progress, and its previous part is
-    /// applied.
+    /// Whether a large deletion is in progress, and its next step is due.
     pub(super) fn is_part_due(&self) -> bool {
         // The batches in flight have the highest numbers.
         self.large

@@ -151,7 +151,12 @@ impl LargeDeletion {
 
     /// Whether the next step is due, with the batches up to `applied_seq` applied.
     pub(crate) fn is_due(&self, applied_seq: u64) -> bool {
-        self.seq <= applied_seq && !self.fetched.as_ref().is_some_and(|fetched| fetched.is_awaited)
+        match &self.fetched {
+            Some(fetched) if fetched.is_awaited => false,
+            // The next keys are fetched while the last part commits.
+            Some(fetched) if fetched.rows.is_empty() && !fetched.is_complete => true,
+            _ => self.seq <= applied_seq,
+        }
     }
 
     /// Returns the next step. A part has at most `keys_max` keys, which are read from `engine` unless they
