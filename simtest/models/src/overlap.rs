@@ -1,5 +1,6 @@
 //! A seeded model of cross-group transactions that overlap (`docs/internals/groups.md`): writes that hold locks
-//! on the same keys at once, and a large revocation that locks its lease instead of its keys.
+//! on the same keys at once or use the locks that another has kept, and a large revocation that locks its lease
+//! instead of its keys.
 //!
 //! The home leader evaluates on rows that it has fetched, at any time after the locks. A group evaluates a
 //! write, which takes effect at a later cut. Logs, elections and timeouts are in the model of ordering.
@@ -35,6 +36,12 @@ enum Omit {
     Reread,
     /// A proposed write is not cancelled.
     ProposedStay,
+    /// A write uses kept locks only if they cover the keys that it reads too.
+    KeptReads,
+    /// A transaction that keeps its locks keeps its claims too, so that its keys do not move.
+    KeptClaims,
+    /// Kept locks are released.
+    KeptEnd,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +84,8 @@ struct Transaction {
     locked: Set,
     /// The fetched rows, and their revision.
     fetched: Option<(Rows, u32)>,
+    /// Whether the transaction is decided, and only keeps its locks.
+    is_kept: bool,
 }
 
 /// An entry of a group's log that awaits its cut.
@@ -141,20 +150,22 @@ impl World {
     }
 
     fn queue(&mut self, id: usize, command: Command) {
-        self.txns.push(Transaction { id, command, groups: None, locked: Set::EMPTY, fetched: None });
+        self.txns.push(Transaction {
+            id,
+            command,
+            groups: None,
+            locked: Set::EMPTY,
+            fetched: None,
+            is_kept: false,
+        });
     }
 
-    /// Passes a queued write to the home leader, or has its group propose it unless it must wait.
-    fn route(&mut self, at: usize) -> Result<(), Violation> {
+    /// Passes a queued write to the home leader, or has its group propose it unless it must wait. A group may
+    /// `redirect` a write to the home leader instead of holding it.
+    fn route(&mut self, at: usize, redirect: bool) -> Result<(), Violation> {
         let write = self.queued[at];
         if self.owners_of(write.keys).len() > 1 {
-            // The write compares its key with the current row, so a linearizable read would route it again.
-            if self.applied[write.key] != self.rows[write.key] {
-                return if self.keeps(Omit::Reread) { Ok(()) } else { Err(Violation::WrongFailure) };
-            }
-            self.queued.remove(at);
-            self.queue(write.row.writer, Command::Write(write));
-            return Ok(());
+            return self.receive_at_home(at);
         }
         let (group, mut rows) = (self.owners[write.key], self.rows);
         for entry in &self.uncut[group] {
@@ -170,7 +181,39 @@ impl World {
         });
         if !is_held {
             self.uncut[group].push(Entry::Write(self.queued.remove(at), rows));
+        } else if redirect {
+            return self.receive_at_home(at);
         }
+        Ok(())
+    }
+
+    /// Evaluates a queued write under kept locks, or starts its transaction.
+    fn receive_at_home(&mut self, at: usize) -> Result<(), Violation> {
+        let write = self.queued[at];
+        let kept = self
+            .txns
+            .iter()
+            .filter(|txn| txn.is_kept)
+            .fold(Set::EMPTY, |keys, txn| keys | txn.command.keys());
+        let needed = if self.keeps(Omit::KeptReads) { write.keys } else { Set::of(write.key) };
+        if (needed - kept).is_empty() && !write.row.has_lease {
+            if self.deletion.is_some() && self.rows[write.key].has_lease {
+                return Ok(());
+            }
+            // The home leader has applied the cuts of the locks, but perhaps no later ones.
+            let rows =
+                std::array::from_fn(|key| if kept.has(key) { self.rows[key] } else { self.applied[key] });
+            self.queued.remove(at);
+            self.commit(write, &rows)?;
+            self.decided[write.key] = (write.row, self.revision);
+            return Ok(());
+        }
+        // The write compares its key with the current row, so a linearizable read would route it again.
+        if self.applied[write.key] != self.rows[write.key] {
+            return if self.keeps(Omit::Reread) { Ok(()) } else { Err(Violation::WrongFailure) };
+        }
+        self.queued.remove(at);
+        self.queue(write.row.writer, Command::Write(write));
         Ok(())
     }
 
@@ -212,11 +255,19 @@ impl World {
         }
     }
 
-    /// Takes a transaction one step further, if it need not wait.
-    fn advance(&mut self, at: usize) -> Result<(), Violation> {
-        let Transaction { id, command, groups, locked, .. } = self.txns[at];
+    /// Takes a transaction one step further, if it need not wait. A decided write keeps its locks until its
+    /// last step.
+    fn advance(&mut self, at: usize, is_last_step: bool) -> Result<(), Violation> {
+        let Transaction { id, command, groups, locked, is_kept, .. } = self.txns[at];
+        if is_kept {
+            if is_last_step && self.keeps(Omit::KeptEnd) {
+                self.txns.remove(at);
+            }
+            return Ok(());
+        }
         let Some(groups) = groups else {
-            if !self.txns[..at].iter().any(|earlier| self.conflict(earlier.command, command)) {
+            let claims = |txn: &&Transaction| !txn.is_kept || self.keeps(Omit::KeptClaims);
+            if !self.txns[..at].iter().filter(claims).any(|earlier| self.conflict(earlier.command, command)) {
                 let keys = if let Command::Revoke = command { (0..KEYS).collect() } else { command.keys() };
                 self.txns[at].groups = Some(self.owners_of(keys));
             }
@@ -255,10 +306,11 @@ impl World {
         if self.deletion.is_some() && rows[write.key].has_lease && self.keeps(Omit::Deferral) {
             return Ok(());
         }
-        self.txns.remove(at);
+        self.txns[at].is_kept = true;
         self.commit(write, &rows)?;
         self.decided[write.key] = (write.row, self.revision);
-        let overlaps = |txn: &Transaction| !txn.locked.is_empty() && txn.command.keys().has(write.key);
+        let overlaps =
+            |txn: &Transaction| !txn.is_kept && !txn.locked.is_empty() && txn.command.keys().has(write.key);
         self.overlaps += u32::from(self.txns.iter().any(overlaps));
         Ok(())
     }
@@ -292,8 +344,10 @@ fn run(seed: u64, omit: Option<Omit>) -> Result<u32, Violation> {
             1 if !ids.is_empty() => world.cancel(rng.usize(..REQUESTS)),
             2 | 3 => world.applied = world.rows,
             4..7 => world.cut(rng.usize(..GROUPS))?,
-            7..11 if !world.queued.is_empty() => world.route(rng.usize(..world.queued.len()))?,
-            _ if !world.txns.is_empty() => world.advance(rng.usize(..world.txns.len()))?,
+            7..11 if !world.queued.is_empty() => {
+                world.route(rng.usize(..world.queued.len()), rng.u32(..8) == 0)?
+            }
+            _ if !world.txns.is_empty() => world.advance(rng.usize(..world.txns.len()), rng.u32(..8) == 0)?,
             _ if ids.is_empty() && world.queued.is_empty() && world.uncut.iter().all(Vec::is_empty) => {
                 return Ok(world.overlaps);
             }
@@ -321,6 +375,9 @@ fn every_rule_is_needed() {
         (Omit::MovesWait, Violation::WrongKeysDeleted),
         (Omit::Reread, Violation::WrongFailure),
         (Omit::ProposedStay, Violation::StaleRead),
+        (Omit::KeptReads, Violation::StaleRead),
+        (Omit::KeptClaims, Violation::StaleRead),
+        (Omit::KeptEnd, Violation::Deadlock),
     ] {
         assert!((0..5_000).any(|seed| run(seed, Some(rule)) == Err(violation)), "{rule:?}");
     }
