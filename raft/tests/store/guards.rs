@@ -137,6 +137,26 @@ async fn a_failed_comparison_takes_no_locks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_loser_of_a_conflict_keeps_its_locks_briefly_for_retries_and_rivals() {
+    let [(cluster, key), _] = clusters().await;
+    let store = cluster.store(cluster.leader().await);
+    let swap = async |version, keys: &[&str]| {
+        let success = keys.iter().map(|key| TxnOp::Put(put(key, ""))).collect();
+        let start = Instant::now();
+        let response = store.txn(Txn { success, ..guarded(key, version) }).await.expect("it is served");
+        (response.answer.succeeded, start.elapsed())
+    };
+    let ((won, with_locks), (also_won, _)) = join(swap(1, &["b", key]), swap(1, &["b", key])).await;
+    assert!(won && !also_won);
+    let (retry, rival) = join(swap(2, &["b", key]), swap(3, &["b"])).await;
+    assert!(retry.0 && retry.1 < with_locks / 2, "{retry:?}, against {with_locks:?}");
+    assert!(rival.0 && store.metrics().across_decided == 4, "its group sends it to the home leader");
+
+    timeout(Duration::from_millis(100), cluster.server(1).put("b", "")).await.expect("the locks have ended");
+    assert!(swap(5, &["b"]).await.0 && store.metrics().across_decided == 4, "its group decides again");
+}
+
+#[tokio::test(start_paused = true)]
 async fn cancelled_writes_leave_the_queue_through_every_member() {
     for (cluster, key) in clusters().await {
         let mut before = 0;

@@ -5,6 +5,12 @@
 //! and so does every later request with overlapping keys. The only unknown revision in a response is
 //! therefore the write's own. Writes to keys that a cross-group transaction has locked wait until it ends,
 //! and so do puts with a locked lease. A large revocation locks its keys through their lease.
+//!
+//! A compare-and-swap of a locked key does not wait, because its comparison would probably fail afterwards. It
+//! goes to the home leader, which orders it among its rivals (see `home::machines::kept_locks`).
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use engine::Revision;
@@ -19,11 +25,11 @@ use crate::leader::inbox::{Queued, expected_stored_bytes, is_abandoned};
 use crate::leader::pipeline::BUSY_REQUESTS;
 use crate::leader::terms::BATCH_BYTES;
 use crate::replica::Unnumbered;
-use crate::state::{Latches, Note, Order};
+use crate::state::{Latches, Note, Order, is_single};
 use crate::types::Error;
 use crate::types::auth::Caller;
 use crate::types::request::At;
-use crate::types::{Command, FormatVersion, Frames, Lock, Reply, Request, Response, Result, Settled};
+use crate::types::{Command, FormatVersion, Frames, Lock, Reply, Request, Response, Result, Settled, Write};
 
 /// A batch being built.
 struct GroupBatch {
@@ -53,7 +59,7 @@ impl GroupEvaluator {
         let (fill, mut batch) =
             (self.io.admission.fill(), GroupBatch { encoder, replies, originals: Vec::new() });
         self.lock_queue.start_turn(&self.locks, &self.locked_leases);
-        let mut slices = Vec::new();
+        let (mut slices, contended) = (Vec::new(), OnceCell::new());
         let all = std::mem::take(&mut self.blocked)
             .into_iter()
             .chain(requests.drain(..).map(|queued| (queued, None)));
@@ -88,6 +94,11 @@ impl GroupEvaluator {
             let has_locked_lease = touched.leases.iter().any(is_locked);
             let Some(reply) = reply else { continue };
             let verdict = match self.pending.dependence(&write, &touched) {
+                _ if is_held
+                    && swaps_any(&write, &touched, contended.get_or_init(|| self.contended_keys())) =>
+                {
+                    Some(Ok(Verdict::Redirect(Response::Home)))
+                }
                 _ if is_held || has_locked_lease => None,
                 Dependence::Revisions => None,
                 Dependence::Contents => Some(self.evaluate(&caller, &write, &touched, fill))
@@ -127,6 +138,19 @@ impl GroupEvaluator {
             self.lock(lock, lease, &mut new_locks);
         }
         self.propose(new_locks).await
+    }
+
+    /// The single keys that cross-group writes have locked. Empty if the home leader cannot keep locks.
+    fn contended_keys(&self) -> BTreeSet<Bytes> {
+        if self.io.applied.is_divided() || self.io.applied.cluster_version() < FormatVersion::V8 {
+            return BTreeSet::new();
+        }
+        let of_writes = self.locks.values().filter(|lock| !self.locked_leases.contains_key(&lock.txn));
+        of_writes
+            .flat_map(|lock| &lock.keys)
+            .filter(|keys| is_single(keys))
+            .map(|key| key.start.clone())
+            .collect()
     }
 
     /// Proposes an empty batch if the retirement of a dictionary waits for this group, and the group is idle.
@@ -222,7 +246,7 @@ impl GroupEvaluator {
         });
         self.backlog_bytes += bytes;
         self.backlog.push_back(Backlogged { seq: self.order.seq, bytes });
-        if requests >= BUSY_REQUESTS {
+        if requests.max(self.locks.len()) >= BUSY_REQUESTS {
             self.pipeline.proposed_shared(Instant::now());
         } else {
             self.pipeline.proposed(Instant::now());
@@ -230,4 +254,13 @@ impl GroupEvaluator {
         self.in_flight.push_back(self.group.propose(self.order.term, body).await?);
         Ok(())
     }
+}
+
+/// Whether `write` both compares and changes one of `keys`, and needs neither a range nor a lease.
+fn swaps_any(write: &Write, touched: &Touched, keys: &BTreeSet<Bytes>) -> bool {
+    let Write::Txn(txn) = write else { return false };
+    let is_swapped = |key: &Bytes| keys.contains(key) && txn.compare.iter().any(|compare| compare.key == key);
+    touched.leases.is_empty()
+        && touched.keys.iter().all(is_single)
+        && Touched::written_by(write).iter().any(|key| is_swapped(&key.start))
 }

@@ -101,7 +101,9 @@ impl HomeEvaluator {
     pub(super) async fn propose_even_if_empty(&mut self, batch: Building) -> Result<()> {
         let order = self.batcher.next_order();
         let body = batch.encoder.finish(&self.header(order.seq, batch.lease_time_ms));
-        let (revision, requests) = (self.revision, batch.replies.len() + batch.cut.unwrap_or(0));
+        // A transaction needs two of these batches: one for the cut of its locks, and one for its decision.
+        let requests = batch.replies.len() + batch.cut.unwrap_or(0) + self.across.undecided() / 2;
+        let revision = self.revision;
         self.io.proposals.push(Pending {
             order,
             revision,

@@ -58,7 +58,8 @@ impl HomeEvaluator {
     }
 
     /// Ends a transaction, applying its effects if `is_locked`. If the transaction is a large deletion, only
-    /// starts that deletion. If it conflicts with one that is running, defers it.
+    /// starts that deletion. If it conflicts with one that is running, defers it. A write whose comparison fails
+    /// responds, but may keep its locks.
     async fn decide_one(&mut self, number: u64, is_locked: bool, batch: &mut Building) -> Result<()> {
         let running = self.across.get(number).expect("it runs");
         let failure = self.failure_of(number, is_locked);
@@ -102,7 +103,10 @@ impl HomeEvaluator {
             self.across.defer(number);
             return Ok(());
         }
-        self.end_across(number, batch);
+        let has_lost = is_accepted && !self.layout.sets.is_divided() && self.is_outdated(&command);
+        if !(has_lost && self.across.keep_locks(number, Instant::now())) {
+            self.end_across(number, batch);
+        }
         // After a timeout the reply is dropped, which tells the client that the request had no effect.
         if is_locked {
             Counters::add(&self.io.counters.across_decided, 1);

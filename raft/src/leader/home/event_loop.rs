@@ -106,6 +106,7 @@ impl HomeEvaluator {
         agenda.add_at(Work::Leases, leases.batch_at, now);
         agenda.add_if(Work::Maintenance, waiting.is_maintenance_due);
         agenda.change_at(leases.wake_at);
+        agenda.change_at(self.across.release_at(now));
         agenda.change_at(self.batcher.paused_until());
         if !has_room || !waiting.requests.is_empty() || self.batcher.is_cut_wanted() {
             agenda.change_at(self.batcher.pipeline.early_at(now).filter(|at| *at > now));

@@ -88,7 +88,7 @@ impl Evaluator for HomeEvaluator {
         self.overlay.clear();
         // These drop their replies, which tells the clients that their requests had no effect.
         self.large = None;
-        Counters::add(&self.io.counters.across_lost, self.across.running());
+        Counters::add(&self.io.counters.across_lost, self.across.undecided() as u64);
         self.across = Coordinator::default();
         self.lessor.reset();
         self.fetches = Fetches::default();

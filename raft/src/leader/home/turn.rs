@@ -9,7 +9,7 @@ use crate::leader::inbox::{Queued, expected_stored_bytes, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
 use crate::types::auth::Caller;
-use crate::types::{Command, Error, Frames, Internal, Reply, Request, Response, Result};
+use crate::types::{Command, Counters, Error, Frames, Internal, Reply, Request, Response, Result};
 
 /// Number of key changes after which a batch is full. The byte limit is not enough: a revocation takes a few
 /// bytes, but can delete thousands of keys.
@@ -75,12 +75,13 @@ impl HomeEvaluator {
         if let Command::LeaseRevoke(id) = command {
             self.settle_attachments(id, batch).await?;
         }
+        let needs_locks = is_across && !self.across.has_locks_for(&command, &self.layout);
         match self.authorize(&caller, &command).and_then(|()| self.keys_to_lock(&command)) {
-            Ok(_) if is_across && self.is_outdated(&command) => {
+            Ok(_) if needs_locks && self.is_outdated(&command) => {
                 self.record(batch, Ok((Response::Nothing, false)), &[], reply);
                 return Ok(());
             }
-            Ok(keys) if is_across || keys.is_some() => {
+            Ok(keys) if needs_locks || keys.is_some() => {
                 self.start_across(caller, command, keys.unwrap_or_default(), reply);
                 return Ok(());
             }
@@ -120,10 +121,14 @@ impl HomeEvaluator {
             (Err(error), _) => Err(error),
             (Ok(()), Command::Write(write)) => match self.outcome(&write) {
                 Ok(outcome) if self.is_blocked(&outcome.ops) => {
-                    self.blocked.push((Command::Write(write).by(caller).into(), reply));
+                    let command = if is_across { Command::Across(write) } else { Command::Write(write) };
+                    self.blocked.push((command.by(caller).into(), reply));
                     return Ok(());
                 }
                 outcome => {
+                    if is_across {
+                        Counters::add(&self.io.counters.across_decided, 1);
+                    }
                     reply = reply.map(|reply| reply.returning(write));
                     outcome.and_then(|outcome| self.add_write(&caller, outcome, frames, batch))
                 }

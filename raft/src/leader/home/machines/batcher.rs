@@ -71,7 +71,8 @@ pub(crate) struct InFlight<P> {
     pub(crate) proposed: P,
     /// Whether the batch assigns revisions to the entries of other groups.
     pub(crate) is_cut: bool,
-    /// Number of requests in the batch, including the other groups' requests that its cut covers.
+    /// Number of requests in the batch, including the other groups' requests that its cut covers, and its
+    /// share of the running cross-group transactions.
     pub(crate) requests: usize,
     pub(crate) revision: i64,
     pub(crate) lease_time_ms: u64,

@@ -7,7 +7,7 @@
 //!    earlier writes of these keys are applied here, and no later one can follow.
 //! 4. When that holds in all groups, the command is evaluated like any other, with the current values of the
 //!    home group's keys. Its batch ends the transaction and its locks, and has all its effects under one
-//!    revision (see `decide`).
+//!    revision (see `decide`). Locks on contended keys stay a little longer (see `kept_locks`).
 //!
 //! All this is in the memory of the home leader. If it loses leadership, the transaction has no effect, and
 //! the next leader's first batch (its fence) releases the locks. A group that does not lock in time also ends
@@ -38,12 +38,13 @@ use tokio::time::Instant;
 
 use super::Layout;
 use super::claims::{Claims, Shape};
+use super::kept_locks::KeptLocks;
 use super::transaction::{Supply, Transaction};
 use crate::eval::Touched;
 use crate::state::{Note, Order};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Error, FormatVersion, Lock, Reply, TxnId};
+use crate::types::{Command, Error, FormatVersion, HOME, Lock, Reply, TxnId};
 
 /// Pause before a lock is requested again.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
@@ -70,6 +71,7 @@ pub(crate) struct Coordinator {
     earlier_phases: BTreeSet<u64>,
     /// The running transactions that wait for the end of a large deletion, including the deletion's own.
     deferred: BTreeSet<u64>,
+    kept: KeptLocks,
     /// Leases that are being revoked.
     revoking: BTreeSet<i64>,
     retry_at: Option<Instant>,
@@ -111,6 +113,7 @@ impl Coordinator {
     pub(crate) fn fence(&mut self, fence: Order) {
         self.fence = fence;
         self.resume();
+        self.kept.invalidate();
         self.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
     }
 
@@ -248,14 +251,17 @@ impl Coordinator {
         requests
     }
 
-    /// The transactions that hold all their locks or are past their deadline, each with whether it holds
-    /// them.
+    /// The transactions that hold all their locks or are past their deadline, each with whether it is to
+    /// be evaluated.
     pub(crate) fn decidable(
         &self,
         is_held: impl Fn(GroupId, TxnId) -> bool,
         now: Instant,
     ) -> Vec<(u64, bool)> {
         let due = |(number, running): (&u64, &Transaction)| {
+            if let Some(until) = self.kept.until(*number) {
+                return (until <= now).then_some((*number, false));
+            }
             let is_locked = !matches!(running.supply, Supply::Awaited)
                 && running.missing_lock(self.txn_id(*number), &is_held).is_none();
             let is_expiry = running.revokes().is_some() && running.reply.is_none();
@@ -263,6 +269,31 @@ impl Coordinator {
             (is_locked || deadline <= now).then_some((*number, is_locked))
         };
         self.running.iter().filter(|(number, _)| !self.deferred.contains(number)).filter_map(due).collect()
+    }
+
+    /// Keeps the locks of a write that has lost a conflict. Returns `false` if the transaction must end instead.
+    pub(crate) fn keep_locks(&mut self, number: u64, now: Instant) -> bool {
+        let txn = &self.running[&number];
+        txn.shape == Shape::Points && self.kept.keep(number, txn, now)
+    }
+
+    /// The first time after `now` at which kept locks must be released.
+    pub(crate) fn release_at(&self, now: Instant) -> Option<Instant> {
+        self.kept.release_at(now)
+    }
+
+    /// Whether `command` is a write that needs no locks besides the kept ones. With several sets it never is,
+    /// since its rows would have to be fetched.
+    pub(crate) fn has_locks_for(&self, command: &Command, layout: &Layout) -> bool {
+        let Some(write) = command.as_write() else { return false };
+        if self.kept.count() == 0 || layout.sets.is_divided() || Shape::of(write) != Shape::Points {
+            return false;
+        }
+        let Touched { keys, leases, .. } = Touched::by(write);
+        let needs_lock = |key: &&KeyRange| layout.ranges.owner(&key.start) != HOME;
+        leases.is_empty()
+            && keys.iter().filter(needs_lock).all(|key| self.kept.may_read(&key.start))
+            && Touched::written_by(write).iter().filter(needs_lock).all(|key| self.kept.may_write(&key.start))
     }
 
     /// Keeps a running transaction from being decided until [`Coordinator::resume`].
@@ -420,9 +451,14 @@ impl Coordinator {
         self.retry_at
     }
 
-    /// Number of cross-group transactions that have started and are not decided yet.
-    pub(crate) fn running(&self) -> u64 {
-        self.running.len() as u64
+    /// Number of cross-group transactions that have started, and have not released their locks.
+    pub(crate) fn running(&self) -> usize {
+        self.running.len()
+    }
+
+    /// Number of running transactions that have not responded yet.
+    pub(crate) fn undecided(&self) -> usize {
+        self.running.len() - self.kept.count()
     }
 
     /// The running transaction with this number, if any.
@@ -468,6 +504,7 @@ impl Coordinator {
         let mut notes = Vec::new();
         for &number in txn.earlier_phases.iter().chain(&number) {
             self.earlier_phases.remove(&number);
+            self.kept.remove(number);
             let oldest = self.running.keys().next().into_iter().chain(self.earlier_phases.first()).min();
             notes.push(Note::Decide { number, live: oldest.copied().unwrap_or(self.next) });
         }
@@ -572,6 +609,43 @@ mod tests {
                 "{requests:?}"
             );
         }
+    }
+
+    #[test]
+    fn kept_locks_serve_the_writes_within_their_claims_until_they_expire() {
+        let write = |guard: &'static str, key: &'static str| {
+            let (result, target) = (CompareResult::Equal, CompareTarget::Version(1));
+            let compare = vec![Compare { key: guard.into(), range_end: "".into(), result, target }];
+            let delete = DeleteRange { key: key.into(), range_end: "".into(), prev_kv: false };
+            Command::Write(Write::Txn(Txn {
+                compare,
+                success: vec![TxnOp::DeleteRange(delete)],
+                failure: Vec::new(),
+            }))
+        };
+        let (mut across, (_, mut layout, now)) = (Coordinator::default(), two_conflicting(None));
+        layout.ranges.assign(&KeyRange::single(b"home"), HOME);
+        across.set_version(FormatVersion::V8);
+        across.submit(Caller::Member, write("g", "a"), Vec::new(), None, now + TIMEOUT);
+        across.start_waiting(&layout, now);
+        assert!(!across.has_locks_for(&write("g", "a"), &layout));
+        assert!(across.keep_locks(0, now) && across.undecided() == 0);
+        for (guard, key, want, why) in [
+            ("g", "a", true, "the retry"),
+            ("a", "home", true, "the home group needs no lock"),
+            ("b", "a", false, "it reads an unlocked key"),
+            ("a", "g", false, "other transactions may share the claim on g"),
+        ] {
+            assert_eq!(across.has_locks_for(&write(guard, key), &layout), want, "{why}");
+        }
+        across.fence(Order::default());
+        assert!(!across.has_locks_for(&write("g", "a"), &layout), "a fence releases all locks");
+
+        let until = now + Duration::from_millis(20);
+        assert_eq!(across.release_at(now), Some(until));
+        assert!(across.decidable(|_, _| true, until - Duration::from_millis(1)).is_empty());
+        assert_eq!(across.decidable(|_, _| true, until), [(0, false)]);
+        assert_eq!((across.end(0).notes.len(), across.release_at(now)), (1, None));
     }
 
     #[test]

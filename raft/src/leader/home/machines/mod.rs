@@ -4,8 +4,8 @@
 //! * `scheduler` chooses the next kind of work.
 //! * `batcher` tracks the batches in flight, and decides when to propose the next one.
 //! * `lessor` holds the leases, and schedules their expiry.
-//! * `coordinator` runs cross-group transactions. `transaction` holds the state of one of them, and `claims`
-//!   finds their conflicts.
+//! * `coordinator` runs cross-group transactions. `transaction` holds the state of one of them, `claims`
+//!   finds their conflicts, and `kept_locks` tracks the locks that stay on contended keys.
 //! * `mover` moves ranges between replica sets.
 //! * `deletion` runs a deletion that takes several batches.
 //! * `layout` holds the groups, replica sets and range owners, which the coordinator and the mover read.
@@ -16,6 +16,7 @@ mod batcher;
 mod claims;
 mod coordinator;
 mod deletion;
+mod kept_locks;
 mod layout;
 mod lessor;
 mod mover;
