@@ -33,6 +33,8 @@ expect 1 $'m3: address in use\nall members have exited' env TMPDIR="$work" timeo
 expect 0 'address in use' cat "$work"/keelson-cluster.*/m1.log
 
 cp --parents scripts/lib.sh scripts/tests/{run,needs.sh,results.sh} scripts/checks/ignored-tests.sh "$work"
+mkdir -p "$work/crate/src"
+echo 'version = "1.2.3"' | tee "$work/Cargo.toml" >"$work/Cargo.lock"
 cat >"$work/scripts/tests/list.sh" <<'LIST'
 define a/passes bash '' true
 define a/skipped no-such-command '' false
@@ -75,8 +77,13 @@ table_has '| seeded | seeded |  |  |'
 table_has '| a | passes |  | skipped (needs no-such-command) |'
 table_has '| only-quick | only-quick (quick) |'
 table_has '| hangs |  |  | hangs (not run) |'
-table_has 'seed 1, 7;'
+table_has 'Version 1.2.3; seed 1, 7;'
 table_has '3 passed, 0 failed, 1 skipped, 3 not run.'
+echo '// A fix.' >"$work/crate/src/lib.rs"
+expect 0 '1 passed' run --seed 7 seeded
+table_has '| seeded | seeded |'
+table_has '| a | passes† |'
+table_has '† Ran before'
 
 printf '#[test]\n#[ignore = "slow"]\nfn takes_long() {}\n' >"$work/slow.rs"
 expect 2 'nothing runs the ignored test takes_long' "$work/scripts/checks/ignored-tests.sh"
