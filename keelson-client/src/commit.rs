@@ -142,6 +142,9 @@ pub(crate) enum Check {
     EachKey,
     /// Checks the range with one comparison, which is false on a server that does not support it.
     WholeRange,
+    /// As `WholeRange`, and also checks each key that was read in the range. Only those keys reveal a restore
+    /// on Keelson 0.1.3, where a range counts as unchanged since a future revision.
+    RangeAndKeys,
 }
 
 /// The inputs of a commit request: the read set to check and the writes to apply.
@@ -182,7 +185,7 @@ impl<'a> Commit<'a> {
     }
 
     pub(crate) fn request(&self, check: Check) -> TxnRequest {
-        let keys = self.keys().filter(|(key, _)| check == Check::EachKey || !self.ranges.contains(key));
+        let keys = self.keys().filter(|(key, _)| check != Check::WholeRange || !self.ranges.contains(key));
         let same = keys.map(|(key, revision)| Compare {
             result: CompareResult::Equal as i32,
             target: CompareTarget::Mod as i32,
@@ -233,7 +236,7 @@ fn older(range: &KeyRange, target: i32, revision: i64) -> Compare {
 
 #[cfg(test)]
 mod tests {
-    use super::Check::{EachKey, WholeRange};
+    use super::Check::{EachKey, RangeAndKeys, WholeRange};
     use super::Isolation::{Serializable, Snapshot};
     use super::*;
 
@@ -258,6 +261,7 @@ mod tests {
             (Snapshot, EachKey, "b", "b=0", "it was missing"),
             (Snapshot, EachKey, "r1 r2", "r1=4 r2=0", "in a range that was read"),
             (Snapshot, EachKey, "r*", "r1=4 r<10", "a deleted range, and what was read in it"),
+            (Snapshot, RangeAndKeys, "r*", "r1=4 r<<10", "the same, without reading the range"),
             (Snapshot, EachKey, "x* x1", "x<10", "a deleted range that was not read"),
             (Snapshot, WholeRange, "a r*", "a=3 r<<10", "a deleted range as a whole"),
             (Serializable, EachKey, "a r2", "a=3 b=0 r1=4 r<10", "all that was read"),

@@ -170,9 +170,9 @@ impl Transaction {
                 return Ok(revision);
             }
         } else if commit.checks_deleted_range() {
-            // This check reads no keys. But it is stricter, needs the history, and is false on other servers, so
+            // This check scans no range. But it is stricter, needs the history, and is false on other servers, so
             // only its success is final.
-            match self.client.send(Kind::Write, commit.request(Check::WholeRange)).await {
+            match self.client.send(Kind::Write, commit.request(Check::RangeAndKeys)).await {
                 Ok(response) if response.succeeded => return Ok(revision_of(response.header)),
                 Ok(_) | Err(Error::Expired) => {}
                 Err(error) => return Err(error),
