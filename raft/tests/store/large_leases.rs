@@ -86,3 +86,20 @@ async fn a_large_lease_that_has_lost_its_keys_meanwhile_ends_without_a_revision(
         assert_eq!(store.lease_count(), 0);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_beside_a_large_deletion_deletes_no_key_a_second_time() {
+    let [(cluster, prefix), _] = clusters().await;
+    let store = cluster.store(cluster.leader().await);
+    let write = async |ops| store.txn(txn(vec![], ops, vec![])).await.expect("written").revision;
+    let leased = |key| TxnOp::Put(Put { lease: LEASE, ..put(key, "") });
+    cluster.server(1).grant(LEASE, 600).await;
+    write((1..100).map(|n| TxnOp::Put(put(&format!("a{n:02}"), ""))).collect()).await;
+    // Transactions over two groups open the lease for neither.
+    write(vec![leased("b"), TxnOp::Put(put(prefix, ""))]).await;
+    let to_home = vec![TxnOp::DeleteRange(delete("b", "")), TxnOp::Put(put(prefix, "")), leased("a00")];
+    let (moved, deleted, revoked) =
+        join3(write(to_home), store.delete_range(delete("a0", "b")), store.lease_revoke(LEASE)).await;
+    let revisions = (deleted.expect("deleted").revision, revoked.expect("revoked").revision);
+    assert_eq!(revisions, (moved + 1, moved + 1), "the deletion leaves the lease no key");
+}

@@ -40,14 +40,19 @@ impl HomeEvaluator {
         if self.layout.groups.is_empty() {
             return Ok(None);
         }
-        if self.attached_count(lease)? > self.io.config.part_keys as u64 {
-            return Ok(Some(vec![KeyRange::all()]));
-        }
-        let attached = self.attached_keys(lease)?;
+        let keys = self.attached_ranges(lease)?;
         let is_open = self.layout.open_leases.groups(lease).next().is_some();
-        let needs_locks = is_open || attached.iter().any(|key| self.layout.ranges.owner(key) != HOME);
+        let needs_locks = is_open || keys.iter().any(|keys| self.layout.ranges.owner_of(keys) != Some(HOME));
         // Lock the home group's keys too, so that they do not move meanwhile.
-        Ok(needs_locks.then(|| attached.iter().map(|key| KeyRange::single(key)).collect()))
+        Ok((needs_locks || keys == [KeyRange::all()]).then_some(keys))
+    }
+
+    /// The keys of a lease in order, or the whole key space if they are too many for one batch.
+    fn attached_ranges(&self, lease: i64) -> Result<Vec<KeyRange>> {
+        if self.attached_count(lease)? > self.io.config.part_keys as u64 {
+            return Ok(vec![KeyRange::all()]);
+        }
+        Ok(self.attached_keys(lease)?.iter().map(|key| KeyRange::single(key)).collect())
     }
 
     /// The keys that a revocation must lock in a further phase, if the lease has keys or open groups that are
@@ -66,6 +71,8 @@ impl HomeEvaluator {
         // A move may have opened it for another group.
         let is_closed =
             self.layout.open_leases.groups(lease).all(|group| running.lease_locks.contains(&group));
-        Ok(self.keys_of_revocation(lease)?.filter(|attached| !is_closed || !attached.iter().all(is_locked)))
+        // Even the home group's keys need a claim, since a large deletion may have taken them into a part.
+        let attached = self.attached_ranges(lease)?;
+        Ok((!is_closed || !attached.iter().all(is_locked)).then_some(attached))
     }
 }
