@@ -157,6 +157,16 @@ async fn the_loser_of_a_conflict_keeps_its_locks_briefly_for_retries_and_rivals(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_that_is_cancelled_while_it_takes_its_locks_has_no_effect() {
+    for (cluster, key) in clusters().await {
+        let store = cluster.store(cluster.leader().await);
+        assert!(timeout(Duration::from_millis(2), store.txn(guarded(key, 1))).await.is_err());
+        store.txn(guarded(key, 1)).await.expect("it commits");
+        assert_eq!(cluster.server(1).get(key, 0).await.expect("it exists").version, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn cancelled_writes_leave_the_queue_through_every_member() {
     for (cluster, key) in clusters().await {
         let mut before = 0;

@@ -219,7 +219,8 @@ impl World {
 
     fn cancel(&mut self, id: usize) {
         self.queued.retain(|write| write.row.writer != id);
-        self.txns.retain(|txn| txn.id != id || txn.groups.is_some());
+        self.txns
+            .retain(|txn| txn.id != id || txn.groups.is_some() && !matches!(txn.command, Command::Write(_)));
         if !self.keeps(Omit::ProposedStay) {
             for log in &mut self.uncut {
                 log.retain(|entry| !matches!(entry, Entry::Write(write, _) if write.row.writer == id));
@@ -255,6 +256,22 @@ impl World {
         }
     }
 
+    /// Whether a transaction must wait for the claims of started ones, or of those that wait ahead of it.
+    fn must_wait(&self, at: usize) -> bool {
+        let revokes = |txn: &Transaction| matches!(txn.command, Command::Revoke);
+        self.txns.iter().enumerate().any(|(place, other)| {
+            let claims = match other.command {
+                _ if other.groups.is_some() => !other.is_kept || self.keeps(Omit::KeptClaims),
+                // A move that waits for a revocation holds back no write.
+                Command::Move(_) if matches!(self.txns[at].command, Command::Write(_)) => {
+                    place < at && !self.txns[..place].iter().any(revokes)
+                }
+                _ => place < at,
+            };
+            claims && self.conflict(other.command, self.txns[at].command)
+        })
+    }
+
     /// Takes a transaction one step further, if it need not wait. A decided write keeps its locks until its
     /// last step.
     fn advance(&mut self, at: usize, is_last_step: bool) -> Result<(), Violation> {
@@ -266,8 +283,7 @@ impl World {
             return Ok(());
         }
         let Some(groups) = groups else {
-            let claims = |txn: &&Transaction| !txn.is_kept || self.keeps(Omit::KeptClaims);
-            if !self.txns[..at].iter().filter(claims).any(|earlier| self.conflict(earlier.command, command)) {
+            if !self.must_wait(at) {
                 let keys = if let Command::Revoke = command { (0..KEYS).collect() } else { command.keys() };
                 self.txns[at].groups = Some(self.owners_of(keys));
             }

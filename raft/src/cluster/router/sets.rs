@@ -104,9 +104,14 @@ impl Router {
         self.check_keys(caller, Access::Write, &keys)
     }
 
-    fn check_keys(&self, caller: &Caller, access: Access, keys: &[Bytes]) -> Result<()> {
+    /// Checks one of the sorted `keys` in each interval of the caller's permissions.
+    fn check_keys(&self, caller: &Caller, access: Access, mut keys: &[Bytes]) -> Result<()> {
         let auth = self.io.applied.auth().read().clone();
-        keys.iter().try_for_each(|key| auth.check_keys(caller, access, key, b""))
+        while let Some(key) = keys.first() {
+            let Some(end) = auth.permitted_until(caller, access, key)? else { break };
+            keys = &keys[keys.partition_point(|key| *key < end)..];
+        }
+        Ok(())
     }
 
     /// Checks that `set` has a quorum. The first set commits every membership change, which proves nothing

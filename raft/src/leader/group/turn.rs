@@ -107,7 +107,8 @@ impl GroupEvaluator {
             };
             match verdict {
                 None | Some(Ok(Verdict::Frozen)) => {
-                    touched.keys.iter().for_each(|keys| held.take(keys));
+                    // The other keys of a frozen write would have to wait for the whole revocation.
+                    touched.keys.iter().filter(|_| verdict.is_none()).for_each(|keys| held.take(keys));
                     let awaits_revocation = has_locked_lease || verdict.is_some();
                     let barrier = self.lock_queue.block(touched.keys, awaits_revocation, barrier);
                     let request = Request::Command(Command::Write(write).by(caller), frames);

@@ -1,6 +1,8 @@
 //! Commits or aborts cross-group transactions: evaluates those that hold all their locks, and aborts those
 //! whose deadline has passed.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
@@ -10,6 +12,10 @@ use crate::eval::Fetched;
 use crate::leader::terms::BATCH_BYTES;
 use crate::types::request::RangeChange;
 use crate::types::{Command, Counters, Error, Response, Result};
+
+/// Time after which a batch takes no more decisions. Its size is no bound for transactions that read many keys
+/// and write few.
+const DECIDING_MAX: Duration = Duration::from_millis(20);
 
 impl HomeEvaluator {
     /// The cross-group transactions that can end now, because they hold all their locks or are past their
@@ -39,7 +45,17 @@ impl HomeEvaluator {
             let Some(lease) = self.across.get(*number).expect("it runs").revokes() else { break };
             self.settle_attachments(lease, &mut batch).await?;
         }
+        let start = Instant::now();
         for (number, is_locked) in due {
+            if self.across.get(number).expect("it runs").is_abandoned() {
+                self.end_across(number, &mut batch);
+                continue;
+            }
+            if start.elapsed() >= DECIDING_MAX {
+                // Raft's heartbeats come from this thread.
+                tokio::task::yield_now().await;
+                break;
+            }
             if is_locked && !self.supply(number) {
                 continue;
             }

@@ -96,6 +96,16 @@ impl Claims {
         }
     }
 
+    /// Adds the claims of a transaction that must wait, so that later ones cannot starve it. Behind a large
+    /// revocation, a move or a change of users claims no keys yet: their writes would wait just as long.
+    pub(super) fn add_waiting(&mut self, txn: &Transaction) {
+        if self.has_large_revocation && is_reconfiguration(txn) {
+            self.has_reconfiguration = true;
+        } else {
+            self.add(txn);
+        }
+    }
+
     pub(super) fn conflict_with(&self, txn: &Transaction) -> bool {
         let revokes = txn.revokes().is_some();
         let is_claimed =

@@ -14,7 +14,7 @@
 //! the transaction without effect.
 //!
 //! A write that cannot start in time is SHED: it is rejected without effect, and its router retries it. One
-//! whose client no longer waits is dropped.
+//! whose client no longer waits is dropped, at the latest before it would be evaluated.
 //!
 //! With several sets, a transaction that needs an unresponsive group is WITHDRAWN: it ends without effect,
 //! and its request is parked until the group responds or its deadline passes (see `remote::outages`). A
@@ -181,13 +181,13 @@ impl Coordinator {
                 self.waiting.push(next);
                 continue;
             }
-            let must_wait = claims.conflict_with(&next);
-            if may_conflict {
-                claims.add(&next);
-            }
-            if must_wait {
+            if claims.conflict_with(&next) {
+                claims.add_waiting(&next);
                 self.waiting.push(next);
                 continue;
+            }
+            if may_conflict {
+                claims.add(&next);
             }
             // Below version 8 a lease's lock does not cover its keys, so the groups lock all of theirs.
             let lists_keys = !next.is_large_revocation() || self.version < FormatVersion::V8;
@@ -608,6 +608,16 @@ mod tests {
                 matches!(&requests[..], [(1, lock, Some(7))] if lock.keys.len() == ranges),
                 "{requests:?}"
             );
+            let delete = DeleteRange { key: "a".into(), range_end: "".into(), prev_kv: false };
+            across.submit(
+                Caller::Member,
+                Command::Write(Write::DeleteRange(delete)),
+                Vec::new(),
+                None,
+                now + TIMEOUT,
+            );
+            across.start_waiting(&layout, now);
+            assert_eq!(across.running(), 2, "a write overtakes the move");
         }
     }
 

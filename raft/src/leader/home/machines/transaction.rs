@@ -67,6 +67,11 @@ impl Transaction {
         if let Command::LeaseRevoke(id) = self.command { Some(id) } else { None }
     }
 
+    /// Whether this is a write whose client no longer waits.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.command.as_write().is_some() && self.reply.as_ref().is_some_and(Reply::is_abandoned)
+    }
+
     /// Whether the transaction revokes a lease with too many keys to list.
     pub(crate) fn is_large_revocation(&self) -> bool {
         self.revokes().is_some() && self.keys == [KeyRange::all()]
