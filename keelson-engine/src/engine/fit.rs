@@ -14,7 +14,9 @@ pub(super) fn fit(options: &mut Options, total: u64) {
     let files = (total / 16 / segment_bytes.max(1)).max(2);
     options.log.pool_files = options.log.pool_files.min(usize::try_from(files).unwrap_or(usize::MAX));
     at_most(&mut options.log.reserve_bytes, total / 10);
-    at_most(&mut options.log.prepare_after_bytes, total / 16);
+    if options.log.prepare_after_bytes != u64::MAX {
+        at_most(&mut options.log.prepare_after_bytes, total / 16);
+    }
     at_most(&mut options.memtable_bytes_max, total / 16);
     at_most(&mut options.log_bytes_max_since_flush, total / 8);
 }
@@ -22,6 +24,16 @@ pub(super) fn fit(options: &mut Options, total: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn preallocation_starts_earlier_unless_it_is_disabled() {
+        for (given, want) in [(32 << 20, 25 << 20), (u64::MAX, u64::MAX)] {
+            let mut options = Options::default();
+            options.log.prepare_after_bytes = given;
+            fit(&mut options, 400 << 20);
+            assert_eq!(options.log.prepare_after_bytes, want);
+        }
+    }
 
     #[test]
     fn what_a_store_takes_in_advance_is_at_most_a_quarter() {

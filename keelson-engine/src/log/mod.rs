@@ -179,7 +179,7 @@ pub struct LogOptions {
     pub tail_bytes: u64,
     /// Bytes of records in one frame; a longer record makes a frame of its own.
     pub frame_bytes_max: u64,
-    /// Live bytes from which on the next files are written ahead: a small store stays small.
+    /// Live bytes from which the next files are preallocated, so that a small store stays small. `u64::MAX` disables that.
     pub prepare_after_bytes: u64,
     /// Files that wait for reuse at most, unless a tenth of the live segments is more.
     pub pool_files: usize,

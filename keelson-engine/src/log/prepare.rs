@@ -171,9 +171,11 @@ impl Log {
             && (!self.wants_files() || self.pool.ready() >= READY || self.has_room_ahead(free + filled))
     }
 
-    /// Whether the next segments should get preallocated files, which is the case while the log is busy with short frames.
+    /// Whether the next segments should get preallocated files, which is the case while the log is busy with short frames. A pool
+    /// without room would discard each such file as soon as it is filled.
     fn wants_files(&self) -> bool {
-        !self.is_small()
+        self.options.pool_files > 0
+            && !self.is_small()
             && self
                 .state
                 .lock()

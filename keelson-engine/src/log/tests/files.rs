@@ -49,6 +49,18 @@ fn files_of_released_segments_are_used_again_once_no_pin_holds_them() {
 }
 
 #[test]
+fn preallocation_ends_with_any_size_of_pool() {
+    for pool_files in [0, 1, 8] {
+        let disk = MemoryDisk::new();
+        Log::create(&disk).unwrap();
+        let log = Log::open(Arc::new(disk), LogOptions { pool_files, ..options(1) }, None).unwrap();
+        append_and_commit(&log, 1, 40, 1000);
+        assert!((0..1_000).any(|_| !log.prepare_step(4 << 10).unwrap()), "a pool of {pool_files}");
+        assert!(log.is_prepared(), "a pool of {pool_files}");
+    }
+}
+
+#[test]
 fn a_spare_file_that_was_deleted_replaced_or_truncated_never_becomes_a_segment() {
     let prepare = |log: &Log| while log.prepare_step(4 << 10).unwrap() {};
     for spare in ["free", "planned", "being filled"] {
