@@ -5,9 +5,9 @@ use client::{Client, Error, Isolation, KeyRange, Transaction};
 
 use crate::client_failover::{Fault, proxy};
 use crate::common::scrape::Scrape;
-use crate::common::{page, served, soon, until};
+use crate::common::{page, served, soon, topology, until};
 use crate::transaction_api::{change, conflicts, fill};
-use crate::transactions::everywhere;
+use crate::transactions::{at_every_url_with, empty, everywhere};
 
 /// Key `number` of `count`, which span all raft groups.
 fn key(number: usize, count: usize) -> String {
@@ -26,7 +26,8 @@ async fn summarize(client: &Client, writes: usize) -> Transaction {
 #[ignore = "takes half a minute without optimization"]
 fn a_prefix_of_100_000_keys_is_read_and_checked() {
     const KEYS: usize = 100_000;
-    everywhere(async |client| {
+    at_every_url_with(topology::allow_large_requests, async |url| {
+        let client = empty(url).await;
         fill(&client, (0..KEYS).map(|number| key(number, KEYS))).await;
         for concurrent in
             [None, Some(format!("+{}", key(KEYS - 1, KEYS))), Some(format!("-{}", key(KEYS / 2, KEYS)))]

@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::{Connection, served, served_with, settings, soon, topology};
+use crate::common::{Connection, served, served_with, settings, soon};
 
 fn put() -> PutRequest {
     PutRequest { key: Bytes::from("a"), ..PutRequest::default() }
@@ -80,7 +80,6 @@ fn limits_that_are_raised_are_raised_everywhere() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut settings = settings(dir.path());
     (settings.max_request_bytes, settings.max_txn_ops) = (8 << 20, 4000);
-    topology::allow_large_requests(&mut settings);
     served_with(settings, dir, async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone()).max_decoding_message_size(usize::MAX);

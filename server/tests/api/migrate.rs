@@ -20,7 +20,7 @@ use crate::common::bolt::{saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::{Connection, Running, served, served_with, settings, soon, topology};
+use crate::common::{Connection, Running, served, served_with, settings, soon};
 
 fn source(running: &Running) -> ClientOptions {
     // Nothing listens at the first endpoint.
@@ -374,10 +374,7 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
 
 #[test]
 fn two_revisions_are_compared_key_by_key() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut settings = settings(dir.path());
-    topology::allow_large_requests(&mut settings);
-    served_with(settings, dir, async |running| {
+    served(async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
         // More keys than fit in one page.

@@ -89,7 +89,9 @@ fn fragments_stay_within_the_limit_as_encoded() {
         let mut settings = settings(dir.path());
         (settings.max_request_bytes, settings.max_txn_ops, settings.part_keys) =
             (REQUEST_BYTES, 1000, part_keys);
-        topology::allow_large_requests(&mut settings);
+        if part_keys > KEYS {
+            topology::allow_large_requests(&mut settings);
+        }
         served_with(settings, dir, async |running| {
             let connection = Connection::new(running.client).await;
             let (mut kv, mut leases) =

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use client::{Client, Error, Isolation};
 use raft::Division;
 use server::pb::etcdserverpb::CompactionRequest;
+use server::serve::Settings;
 use tonic::transport::Channel;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::{served_with, settings, topology};
+use crate::common::{served_with, settings};
 
 /// Runs `test` against each kind of store.
 pub(crate) fn everywhere(test: impl AsyncFn(Client)) {
@@ -19,6 +20,11 @@ pub(crate) fn everywhere(test: impl AsyncFn(Client)) {
 }
 
 pub(crate) fn at_every_url(test: impl AsyncFn(String)) {
+    at_every_url_with(|_| (), test);
+}
+
+/// As [`at_every_url`], with settings that `adjust` has changed.
+pub(crate) fn at_every_url_with(adjust: fn(&mut Settings), test: impl AsyncFn(String)) {
     if let Ok(url) = std::env::var("ENDPOINT") {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         return runtime.block_on(test(url));
@@ -31,7 +37,7 @@ pub(crate) fn at_every_url(test: impl AsyncFn(String)) {
             1 => Division::default(),
             _ => Division { groups, boundaries: ["b", "c", "d"].map(str::to_owned).into() },
         };
-        topology::allow_large_requests(&mut settings);
+        adjust(&mut settings);
         served_with(settings, dir, async |running| test(format!("http://{}", running.client)).await);
     }
 }

@@ -58,8 +58,8 @@ pub fn deadline() -> Duration {
     Duration::from_secs(if topology() == Topology::Sets { 60 } else { 20 })
 }
 
-/// With sets, raises the request timeout from 7 s to 35 s, for requests with thousands of keys. An optimized
-/// build does not need this.
+/// With sets, raises the request timeout from 7 s to 35 s, for tens of thousands of changes in one log entry. An
+/// optimized build does not need this.
 pub fn allow_large_requests(settings: &mut Settings) {
     if topology() == Topology::Sets {
         // The request timeout is 5 s plus two election timeouts.
