@@ -82,7 +82,13 @@ async fn measure(
     let before = limited(args, fixture.groups()).await?;
     let probes = Probes::start(&fixture.cluster.connect().await?, &fixture.probe_keys);
     let mut start = clock::now();
-    row.record("operation", limited(args, operations::run(fixture, operation, &mut start)).await);
+    let outcome = limited(args, operations::run(fixture, operation, &mut start)).await;
+    let is_late = matches!(&outcome, Err(Failure::Status { message, .. }) if message.ends_with("timed out"));
+    row.record("operation", outcome);
+    // A deletion goes on after its request has timed out, and so must the puts.
+    if is_late && !operations::keeps_keys(operation) {
+        row.record("completion", limited(args, operations::until_deleted(fixture)).await);
+    }
     row.duration = Some(clock::now().saturating_duration_since(start));
     tokio::time::sleep(TAIL).await;
     let (longest, outcome) = probes.stop().await;

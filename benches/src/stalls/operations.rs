@@ -58,14 +58,18 @@ pub(super) async fn run(fixture: &Fixture, operation: Operation, start: &mut Ins
             fixture.renew().await?;
             *start = clock::now() + EXPIRY_TTL;
             clock::sleep_until(*start).await;
-            // A lease's keys are deleted in one revision, so one key stands for all.
-            let get = wire::RangeRequest { key: fixture.cluster.keys.key(0), ..Default::default() };
-            while fixture.call::<wire::RangeResponse>(path::RANGE, &get).await?.count > 0 {
-                tokio::time::sleep(POLL).await;
-            }
-            Ok(())
+            until_deleted(fixture).await
         }
     }
+}
+
+/// Waits until the keys are gone. They are deleted in one revision, so one key stands for all.
+pub(super) async fn until_deleted(fixture: &Fixture) -> Result<(), Failure> {
+    let get = wire::RangeRequest { key: fixture.cluster.keys.key(0), ..Default::default() };
+    while fixture.call::<wire::RangeResponse>(path::RANGE, &get).await?.count > 0 {
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
 }
 
 /// Checks the state after `operation`.
