@@ -161,8 +161,20 @@ impl DiskGuard {
             Need::Unknown if unknown_since.is_some_and(|since| since.elapsed() < 2 * self.election) => {}
             Need::Unknown | Need::Yes => {
                 self.take_part(Participation::Required);
-                self.space.raise_alarm().await;
+                // Without a leader the request can wait for seconds. It must not stop all writes after its cause
+                // has gone.
+                tokio::select! {
+                    biased;
+                    () = self.until_space_is_free() => {}
+                    () = self.space.raise_alarm() => {}
+                }
             }
+        }
+    }
+
+    async fn until_space_is_free(&self) {
+        while self.engine.is_short_of_space() {
+            self.availability.space_changed.notified().await;
         }
     }
 

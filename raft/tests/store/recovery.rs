@@ -304,6 +304,24 @@ async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_dele
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_was_full_only_during_a_partition_raises_no_alarm() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, full, _) = roles(&cluster).await;
+    write(&cluster, full, 1).await;
+    cluster.network.cut(full, true);
+    disk(&mut cluster, full).set_room(0);
+    // By then the member has given up on its peers' reports, and has requested the alarm.
+    sleep(Duration::from_secs(5)).await;
+    disk(&mut cluster, full).set_room(1 << 30);
+    eventually("it has space", || !cluster.store(full).engine().is_short_of_space()).await;
+    cluster.network.cut(full, false);
+    for _ in 0..10 {
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(cluster.store(leader).alarms(), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_needed_member_survives_a_backlog_beyond_its_reserve() {
     for groups in [1, 3] {
         let mut cluster = cluster_of(groups).await;
