@@ -209,8 +209,8 @@ impl Coordinator {
     /// their replies.
     pub(crate) fn shed(&mut self, deadline: Instant) -> Vec<Reply> {
         let is_shed = |txn: &mut Transaction| {
-            txn.command.as_write().is_some()
-                && txn.reply.as_ref().is_some_and(|reply| txn.deadline <= deadline || reply.is_abandoned())
+            let is_client_write = txn.command.as_write().is_some() && txn.reply.is_some();
+            txn.is_abandoned() || is_client_write && txn.deadline <= deadline
         };
         let replies = Vec::from_iter(self.waiting.extract_if(.., is_shed).filter_map(|txn| txn.reply));
         // Others may have waited for their claims.
