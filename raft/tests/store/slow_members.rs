@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft::request::LeaseGrant;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::cluster::Cluster;
@@ -157,6 +158,34 @@ async fn a_stalled_leader_hands_over_though_its_quorum_needs_its_disk() {
     _ = cluster.store(2).put(put("a", "v")).await;
     sleep(4 * SECOND).await;
     assert!(write_for(&cluster, 3, 1).await < SLOW);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_reach_a_new_leader_while_a_disk_is_stalled() {
+    // Members are counted from the leader.
+    for (stalled, renewing, why) in [
+        (0, 0, "the leader hands over, and cannot persist its successor's term"),
+        (0, 1, "a follower has forwarded the renewal to that leader"),
+        (1, 1, "a follower cannot persist the term of a new leader"),
+    ] {
+        let cluster = Cluster::start(3).await;
+        let leader = cluster.leader().await;
+        let member = |rank: u64| (leader - 1 + rank) % 3 + 1;
+        let store = cluster.store(member(renewing));
+        store.lease_grant(LeaseGrant { id: 7, ttl_seconds: 4 }).await.expect("granted");
+        cluster.server(member(stalled)).syncs.send_replace(false);
+        if stalled != 0 {
+            cluster.store(leader).move_leader(member(2)).await.expect("moved");
+        }
+        for _ in 0..8 {
+            let renewed = timeout(2 * SECOND, store.lease_keep_alive(7)).await.expect(why);
+            assert_eq!(renewed.expect(why).answer, 4, "{why}");
+            sleep(SECOND).await;
+        }
+        assert_ne!(cluster.store(member(2)).leader(), Some(leader), "{why}");
+        sleep(5 * SECOND).await;
+        assert_eq!(cluster.store(member(2)).lease_count(), 0, "it expires without renewals: {why}");
+    }
 }
 
 /// Stalls the syncs of member `id` for three seconds, during a write.

@@ -10,13 +10,13 @@
 //! here, still counting against the member's limit on bytes in flight, and is retried.
 //!
 //! * `owner` chooses the group for a write, in a cluster with several groups.
-//! * `lease_time` routes `LeaseTimeToLive` requests.
+//! * `leases` routes renewals and `LeaseTimeToLive` requests.
 //! * `sets` checks permissions and availability before routing, in a cluster with several replica sets.
 //! * `stalled` keeps requests that wait for an unresponsive group from blocking other requests.
 //! * `forwarded` serves, on the leader, the requests that other members have forwarded.
 
 mod forwarded;
-mod lease_time;
+mod leases;
 mod owner;
 mod sets;
 mod stalled;
@@ -214,13 +214,12 @@ impl Router {
 
     /// Makes one attempt to submit `command` to the home group's leader.
     async fn try_home(&self, command: &Command, shard: usize) -> Result<At<Response>> {
+        if matches!(command.without_caller(), Command::LeaseRenew(_)) {
+            return self.try_renewal(command, shard).await;
+        }
         match self.home().leader() {
             Some(leader) if leader == self.home().member() => {
                 self.evaluate_here(HOME, &self.io.home_queue, command.clone(), shard).await
-            }
-            // A renewal changes nothing that a read could show, so it need not wait for this member's disk.
-            Some(leader) if matches!(command.without_caller(), Command::LeaseRenew(_)) => {
-                self.call_leader(leader, kinds::ASK, command).await?.0
             }
             Some(leader) if matches!(command.without_caller(), Command::Write(_) | Command::Across(_)) => {
                 self.forward_write(self.home(), leader, (kinds::ASK, codec::encode(command)), shard).await

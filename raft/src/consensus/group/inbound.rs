@@ -10,7 +10,6 @@ use engine::log::{GroupId, Log};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
-use tokio::time::Instant;
 
 use super::Group;
 use crate::consensus::group_set::GroupSet;
@@ -211,16 +210,17 @@ async fn append(
     group: &Group,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Option<StreamAppendResult<TypeConfig>> {
-    let (term, previous) = (request.vote.leader_id.term, request.prev_log_id);
+    let (term, leader) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
+    let previous = request.prev_log_id;
     let last = request.entries.last().map(|entry| entry.log_id).or(previous);
     if term >= group.known_term() {
         // The response waits for this member's disk, which says nothing about the leader.
-        *group.heard.lock() = Some(Instant::now());
+        group.note_contact(term, leader);
     }
     let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
     // An election may have begun during the sync.
     if !matches!(response, Err(StreamAppendError::HigherVote(_))) && term >= group.known_term() {
-        *group.heard.lock() = Some(Instant::now());
+        group.note_contact(term, leader);
         group.clock.note_leader();
     }
     if response.is_ok() {

@@ -30,10 +30,45 @@ pub(crate) struct Standing {
     pub(crate) is_alone: bool,
 }
 
+/// This member's contact with leaders, recorded before raft persists anything of their requests.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Contact {
+    /// When the last append request arrived.
+    at: Instant,
+    /// The highest term of any append request.
+    term: u64,
+    /// The leader of `term`.
+    leader: u64,
+}
+
 impl Group {
     /// The leader, as far as this member knows.
     pub(crate) fn leader(&self) -> Option<u64> {
         self.server.borrow_watched().current_leader
+    }
+
+    /// Like [`Group::leader`], but includes a leader whose term this member has not persisted yet. Raft
+    /// reports no change of leader while the disk is stalled.
+    pub(crate) fn newest_leader(&self) -> Option<u64> {
+        let heard = *self.heard.lock();
+        let current = heard.filter(|heard| heard.term >= self.known_term());
+        current.map(|heard| heard.leader).or_else(|| self.leader())
+    }
+
+    /// Records an append request of the `leader` of `term`.
+    pub(super) fn note_contact(&self, term: u64, leader: u64) {
+        let mut heard = self.heard.lock();
+        let newer = heard.filter(|heard| heard.term > term);
+        let (term, leader) = newer.map_or((term, leader), |newer| (newer.term, newer.leader));
+        *heard = Some(Contact { at: Instant::now(), term, leader });
+    }
+
+    /// Waits until [`Group::newest_leader`] is another member than `leader`. It is polled, so that fast
+    /// requests share no channel.
+    pub(crate) async fn until_replaced(&self, leader: u64) {
+        while self.newest_leader().is_none_or(|newest| newest == leader) {
+            tokio::time::sleep(self.election / 4).await;
+        }
     }
 
     /// The term in which this member leads, if it does.
@@ -63,7 +98,7 @@ impl Group {
         let (leader, term) = (server.current_leader.unwrap_or(0), server.vote.leader_id.term);
         drop(server);
         let silence = if leader != self.member {
-            self.heard.lock().map(|heard| heard.elapsed())
+            self.heard.lock().map(|heard| heard.at.elapsed())
         } else if self.standing().decides_alone {
             Some(Duration::ZERO)
         } else {
@@ -117,7 +152,7 @@ impl Group {
     ) -> impl Future<Output = Result<T, Error>> {
         unless_deposed(
             self.election,
-            move || self.leader().is_some_and(|current| current != leader),
+            move || self.newest_leader().is_some_and(|current| current != leader),
             response,
         )
     }

@@ -57,8 +57,7 @@ pub(crate) struct Group {
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     data: WatchReceiverOf<TypeConfig, RaftDataMetrics<TypeConfig>>,
     member: u64,
-    /// When the last message from a leader arrived.
-    heard: Arc<Mutex<Option<Instant>>>,
+    heard: Arc<Mutex<Option<leadership::Contact>>>,
     /// The highest term in which an append request has matched this member's log since it started; 0 if none has.
     matched_term: Arc<AtomicU64>,
     /// The term whose heartbeats are paused; 0 if none.

@@ -1,12 +1,35 @@
-//! Routes `LeaseTimeToLive` requests, which return a lease's remaining TTL. Only the home leader knows the
-//! current lease time, so the request goes there.
+//! Routes lease renewals, and `LeaseTimeToLive` requests, which return a lease's remaining TTL. Only the home
+//! leader knows the current lease time, so both go there.
+//!
+//! A renewal does not depend on the disk of a member that no longer leads. Lease time runs on while the other
+//! members commit, so waiting for that disk would let the lease expire.
 
 use super::{RETRY_PAUSE, Router};
 use crate::transport::kinds;
 use crate::types::request::{At, LeaseStatus};
-use crate::types::{Error, Result};
+use crate::types::{Command, Error, HOME, Response, Result};
 
 impl Router {
+    /// Submits a renewal to the newest leader. If that leader is replaced before it responds, submits it to
+    /// the successor: unlike a write, a renewal may take effect twice.
+    pub(super) async fn try_renewal(&self, command: &Command, shard: usize) -> Result<At<Response>> {
+        loop {
+            let leader = self.home().newest_leader().ok_or(Error::NoLeader)?;
+            let attempt = async {
+                if leader == self.home().member() {
+                    return self.evaluate_here(HOME, &self.io.home_queue, command.clone(), shard).await;
+                }
+                // A renewal changes nothing that a read could show, so this member need not apply it first.
+                self.call_leader(leader, kinds::ASK, command).await?.0
+            };
+            tokio::select! {
+                biased;
+                result = attempt => return result,
+                () = self.home().until_replaced(leader) => {}
+            }
+        }
+    }
+
     /// Serves a lease's TimeToLive request.
     ///
     /// # Errors
