@@ -15,8 +15,9 @@ pub(crate) fn markdown(cases: &[Case], arguments: &str) -> Result<String> {
          This command measures the [embedded engine](../develop/engine.md) and its peers, and writes this page and the \
          [samples](engine.json):\n\n\
          ```sh\ncargo bench -p benches --features engines --bench engines -- {arguments}\n```\n\n\
-         Hardware: {} cores of {}, {:.0} GiB of memory, Linux {}.\n\n\
+         Keelson {}, on {} cores of {}, {:.0} GiB of memory, Linux {}.\n\n\
          Less is better in every row, and the best figure is bold.\n\n![The tables below as bars](engine.svg)\n",
+        env!("CARGO_PKG_VERSION"),
         std::thread::available_parallelism()?,
         proc_field("/proc/cpuinfo", "model name").unwrap_or_else(|_| std::env::consts::ARCH.to_owned()),
         proc_kib("/proc/meminfo", "MemTotal")? / f64::from(1 << 20),
