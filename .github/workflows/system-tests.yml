@@ -89,7 +89,7 @@ jobs:
       run: |
         sudo apt-get update
         sudo apt-get install --yes --no-install-recommends age btrfs-progs libnss-myhostname maven prometheus protobuf-compiler \
-          python3-venv python3-yaml xfsprogs
+          python3-venv python3-yaml valgrind xfsprogs
         needs() { scripts/tests/run --list "$TESTS" | grep -E "^ +needs (.* )?$1( |$)" >/dev/null; }
         if needs weed; then "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/weed" --override-channels --channel conda-forge seaweedfs; fi
         if needs cargo-fuzz; then rustup toolchain install nightly --profile minimal; cargo install --locked cargo-fuzz; fi

@@ -74,7 +74,8 @@ define faults/planted 'build cargo' 'Simulations catch the planted bugs'
 arguments --from "$FIRST_SEED"
 define faults/watch-limits 'build cargo' 'A million watches reach the limits of a stream and a connection' \
   cargo test --workspace --test api watches_are_limited_per_stream_and_per_connection -- --ignored
-define faults/worlds simtest 'Simulations of each topology, and of repair, noise and compression, from 20 seeds each'
+define faults/worlds 'build cargo' 'Simulations of each topology, and of repair, noise and compression, from 20 seeds each' \
+  env -u SIMTEST scripts/tests/faults/worlds.sh
 arguments "$(seeds 20)"
 
 define groups/absent-member "$loaded" 'Disk usage stays flat while a member of three raft groups is down, and it returns'
@@ -93,6 +94,9 @@ define hosts/delayed-syncs 'build cargo' "keelson-load delays a server's syncs, 
   cargo test --workspace --bin keelson-load both_kinds_of_sync_succeed_no_sooner_than_the_delay -- --ignored
 define hosts/memory-limit "$loaded root memory-cgroup" 'A member limited to 512 MiB survives bursts of large puts'
 define hosts/name-lookups 'static-binaries myhostname root ip curl jq readelf' "The released binaries survive the host's NSS modules"
+
+define instructions 'build cargo jq valgrind gungraun-runner' 'The hot paths stay within 2 % of their recorded instruction counts' \
+  scripts/instructions.sh
 
 define kube/alerts promtool "The charts' alerts under promtool"
 define kube/blackout "$kube" 'Kubernetes on three members that are all killed'

@@ -46,6 +46,7 @@ can_get() {
   kubelet | kube-proxy) has go ;;
   playwright | moto) has python3 ;;
   promtool | etcdctl) has apt-get ;;
+  gungraun-runner) has cargo ;;
   *) false ;;
   esac
 }
@@ -63,5 +64,7 @@ get() {
   playwright) python3 -m venv "$PLAYWRIGHT" && step "$PLAYWRIGHT/bin/pip" install --quiet playwright && export PYTHON=$PLAYWRIGHT/bin/python ;;
   moto) python3 -m venv "$MOTO" && step "$MOTO/bin/pip" install --quiet 'moto[ec2,autoscaling]==5.2.7' flask flask-cors ;;
   promtool | etcdctl) step scripts/checks/tools.sh "$1" ;;
+  # The runner's version must equal the library's.
+  gungraun-runner) step cargo install --locked --debug --root "$PEERS" "$1@$(cargo pkgid gungraun | sed 's/.*@//')" ;;
   esac >&2 && has "$1"
 }

@@ -4,15 +4,18 @@
 #
 #   scripts/tests/faults/worlds.sh [FIRST..END]
 #
-# env: SIMTEST (default target/release/simtest).
+# It builds simtest with the profile `sim`, in which openraft validates its state. env: SIMTEST is a binary to use instead.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
-: "${SIMTEST:=target/release/simtest}"
 seeds=${1:-1..21}
 [[ $# -le 1 && $seeds == [0-9]*..*[0-9] ]] || usage
-need "cargo build --release" "$SIMTEST"
+if [ -z "${SIMTEST:-}" ]; then
+  step cargo build --locked --profile sim -p simtest
+  SIMTEST=${CARGO_TARGET_DIR:-target}/sim/simtest
+fi
+need "unset SIMTEST to build it" "$SIMTEST"
 
 failed=()
 worlds() { step "$SIMTEST" seeds "$seeds" "$@" || failed+=("simtest seeds $seeds $*"); }
