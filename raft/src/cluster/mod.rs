@@ -9,7 +9,8 @@
 //! * `space` raises and clears the NOSPACE alarm. `reclaim` flushes and defragments on request. `disk_guard`
 //!   handles a full disk.
 //! * `compare` checks that all members have the same data. `dictionaries` proposes compression dictionaries.
-//! * `catch_up` brings this member up to date before a snapshot or a backup.
+//! * `catch_up` brings this member up to date before a snapshot or a backup. `barrier` waits for other members
+//!   to apply an entry.
 //! * `lag` detects that this member has fallen behind the majority. `outages` finds unresponsive replica
 //!   sets. `standby_lag` measures how far the standbys are behind.
 //! * `activity` gathers client request statistics from all members.
@@ -19,6 +20,7 @@
 //! This layer does not depend on the public API: `store` validates requests before they get here.
 
 mod activity;
+mod barrier;
 mod catch_up;
 mod compare;
 mod dictionaries;
@@ -41,6 +43,7 @@ mod version;
 
 pub use crate::remote::{MemberState, MemberStateError};
 pub(crate) use activity::Activity;
+pub(crate) use barrier::until_applied_by;
 pub(crate) use catch_up::CatchUp;
 pub(crate) use compare::Comparer;
 pub(crate) use dictionaries::DictionaryKeeper;

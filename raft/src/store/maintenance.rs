@@ -2,7 +2,7 @@
 //! hashes and snapshots.
 
 use super::{Parts, Store};
-use crate::cluster::{CatchUp, Reclaimer};
+use crate::cluster::{CatchUp, Reclaimer, until_applied_by};
 use crate::read::{HistoryRead, WholeRead};
 use crate::types::policy::Method;
 use crate::types::request::Alarm;
@@ -164,11 +164,19 @@ impl Store {
         }
     }
 
+    /// Raises or clears an alarm. The leader of a group other than home checks writes against its own applied
+    /// alarms, so the response waits for the members that could lead one.
     async fn change_alarm(&self, command: Command) -> Result<Vec<Alarm>> {
         self.check_root()?;
         let Response::Alarms(alarms) = self.submit(command).await?.answer else {
             unreachable!("the response lists alarms")
         };
+        let Parts { applied, groups, peer_service, .. } = &*self.parts;
+        if applied.is_divided() || !groups.others.all().is_empty() {
+            let voters = self.members().into_iter().filter(|member| !member.is_learner);
+            let others = voters.map(|member| member.id).filter(|id| *id != self.member_id());
+            until_applied_by(&peer_service.probe, others.collect(), applied.index()).await;
+        }
         Ok(alarms)
     }
 

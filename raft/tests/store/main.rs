@@ -5,6 +5,7 @@
 mod harness;
 
 mod absent;
+mod alarms;
 mod availability;
 mod catch_up;
 mod cluster;

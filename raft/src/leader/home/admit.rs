@@ -2,6 +2,7 @@
 //! (alarms, quota and back-pressure). Both checks include the effects of the batches in flight.
 
 use super::HomeEvaluator;
+use super::batch::Building;
 use super::machines::Supply;
 use crate::admission::{Profile, is_first_class};
 use crate::eval::Permit;
@@ -71,5 +72,21 @@ impl HomeEvaluator {
             notes.push(Note::Short { member });
         }
         decision.result
+    }
+
+    /// Applies admission to a large deletion, before its first part. As in etcd, a transaction needs space
+    /// for its puts even if it takes a branch that only deletes.
+    pub(super) fn admit_large(
+        &mut self,
+        caller: &Caller,
+        command: &Command,
+        batch: &mut Building,
+    ) -> Result<()> {
+        let mut notes = Vec::new();
+        let admitted = self.admit(caller, command, self.io.admission.fill(), &mut notes);
+        for note in notes {
+            batch.encoder.note(&note.encode());
+        }
+        admitted
     }
 }

@@ -112,6 +112,11 @@ impl HomeEvaluator {
         }
         let reply = self.across.take_reply(number);
         if let Some(keys) = deleted {
+            if let Err(error) = self.admit_large(&caller, &command, batch) {
+                self.end_across(number, batch);
+                self.record(batch, Err(error), &[], reply);
+                return Ok(());
+            }
             // Batches in flight may change the same keys.
             self.propose_and_drain(batch).await?;
             let large = LargeDeletion::new(keys, reply, Some(number), self.io.config.response_bytes_max());

@@ -97,6 +97,8 @@ impl HomeEvaluator {
             } else if !self.layout.groups.is_empty() {
                 // Its claims let other cross-group transactions run beside it.
                 self.start_across(caller, command, Vec::new(), reply);
+            } else if let Err(error) = self.admit_large(&caller, &command, batch) {
+                self.record(batch, Err(error), &[], reply);
             } else {
                 // Batches in flight may change the same keys.
                 self.propose_and_drain(batch).await?;
