@@ -3,7 +3,7 @@
 use server::pb::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::{Connection, page, served, until};
+use crate::common::{Connection, page, served};
 
 #[test]
 fn pages_answer_as_etcds() {
@@ -130,8 +130,7 @@ fn metrics_have_etcds_names() {
 #[test]
 fn alarms_show_in_health_and_only_corruption_in_readiness() {
     served(async |running| {
-        // A member of a replica set serves before its groups have leaders, and is unhealthy until then.
-        until(async || page(running.client, "GET", "/health").await.status == 200).await;
+        running.until_healthy().await;
         let mut maintenance = MaintenanceClient::new(Connection::new(running.client).await);
         let mut set = async |alarm: AlarmType, action: AlarmAction| {
             let request = AlarmRequest { action: action.into(), alarm: alarm.into(), member_id: 0xd2 };

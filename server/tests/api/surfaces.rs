@@ -16,6 +16,7 @@ fn a_port_for_pages_takes_them_away_from_the_grpc_port() {
     settings.listen.client_http =
         std::mem::replace(&mut settings.listen.client, vec![ListenUrl::unix(&socket)]);
     served_with(settings, dir, async |running| {
+        running.until_healthy().await;
         // The first TCP address is now the HTTP listener's.
         let pages = running.client;
         let stream = tokio::net::UnixStream::connect(&socket).await.expect("the socket is there");
@@ -43,6 +44,7 @@ fn only_known_hosts_and_origins_are_answered() {
         origins: Allowed::Only(vec!["http://here".to_owned()]),
     };
     served_with(settings, dir, async |running| {
+        running.until_healthy().await;
         let ask = async |method: &'static str, host: &'static str, origin: &'static str| -> Page {
             let stream = tokio::net::TcpStream::connect(running.client).await.expect("it listens");
             page_with(stream, method, "/health", &[("host", host), ("origin", origin)]).await

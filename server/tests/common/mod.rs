@@ -133,6 +133,12 @@ fn end(server: Server) {
 }
 
 impl Running {
+    /// Waits until `/health` succeeds. A member of a replica set serves before its groups have leaders, and
+    /// is unhealthy until then.
+    pub async fn until_healthy(&self) {
+        until(async || page(self.metrics, "GET", "/health").await.status == 200).await;
+    }
+
     /// Stops the server cleanly, and restarts it on the same data and client port.
     pub async fn restart(&mut self) {
         self.end().await;
