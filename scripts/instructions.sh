@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Instructions of the hot paths, counted by valgrind, beside those in benches/instructions.txt. Fails if one has changed by more than 2 %.
+# Instructions of the hot paths, counted by valgrind, beside those in benches/instructions.txt. Fails if one has changed by more than 2 %,
+# or is on only one side.
 #
 #   scripts/instructions.sh [--save]     --save writes what was counted there: commit it with what changed it
 #
@@ -17,9 +18,11 @@ if [ "${1:-}" = --save ]; then
 fi
 awk '
   FNR == NR { if ($1 != "#") before[$1] = $2; next }
-  !($1 in before) { printf "%-30s %12d  new\n", $1, $2; next }
+  !($1 in before) { printf "%-30s %12d  new\n", $1, $2; others++; next }
   { change = ($2 / before[$1] - 1) * 100
     is_other = change > 2 || change < -2
     others += is_other
+    delete before[$1]
     printf "%-30s %12d  %+6.2f %%%s\n", $1, $2, change, is_other ? "  changed" : "" }
-  END { exit others > 0 }' "$file" - <<<"$counted"
+  END { for (name in before) { printf "%-30s %12s  missing\n", name, ""; others++ }
+    exit others > 0 }' "$file" - <<<"$counted"
