@@ -6,7 +6,7 @@ use raft::Error;
 use raft::request::{Alarm, AlarmKind, TxnOp};
 use tokio::time::{sleep, timeout};
 
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{Cluster, slot};
 use crate::harness::division::settled;
 use crate::harness::{config, delete, put, txn};
 use crate::sets::six;
@@ -74,4 +74,15 @@ async fn a_member_that_stays_behind_delays_an_alarm_by_an_election_timeout_at_mo
     assert_eq!(timeout(limit, cluster.store(2).alarm_raise(NO_SPACE)).await, Ok(Ok(vec![NO_SPACE])));
     cluster.kill(3).await;
     assert_eq!(timeout(limit, cluster.store(2).alarm_clear(NO_SPACE)).await, Ok(Ok(vec![NO_SPACE])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_with_a_full_disk_does_not_delay_an_alarm() {
+    let cluster = settled().await;
+    cluster.disks[slot(3)].set_room(0);
+    timeout(30 * election(), cluster.store(3).until_available(false)).await.expect("it withdraws");
+    // It replicates until it has handed over its group.
+    sleep(5 * election()).await;
+    assert_eq!(timeout(election() / 4, cluster.store(2).alarm_raise(NO_SPACE)).await, Ok(Ok(vec![NO_SPACE])));
+    assert_eq!(cluster.store(3).alarms(), [], "it no longer replicates");
 }
