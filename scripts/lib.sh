@@ -193,13 +193,15 @@ restart_member() {
   "${CLUSTER_COMMAND[@]}" --start "$1" -- "${FLAGS[@]}" "${@:2}"
 }
 
+# is_alive PID: unlike `kill -0`, fails for a zombie. A restarted member is not this shell's child, so init reaps it, possibly late.
+is_alive() { grep -qs '^State:[[:space:]]*[^Z[:space:]]' "/proc/$1"/task/*/status; }
+
 # kill_member N [SIGNAL, default KILL]: returns once its directory and ports are free.
 kill_member() {
   local pid
   pid=$(pid_of "$1")
   kill "-${2:-KILL}" "$pid"
-  # A restarted member is not this shell's child, and may stay a zombie.
-  while grep -qs '^State:[[:space:]]*[^Z[:space:]]' "/proc/$pid"/task/*/status; do sleep 0.05; done
+  while is_alive "$pid"; do sleep 0.05; done
 }
 
 # leader_number: the member that leads according to `etcdctl endpoint status` on stdin; nothing if none does.

@@ -53,22 +53,29 @@ id_of() { # N: the id of member N; nothing if it is none; fails if nobody knows
   awk -F', ' -v url="//10.77.0.$1:" 'index($4, url) {print $1}' <<<"$all"
 }
 replace() { # N LOST: member N is removed, and comes back with an empty disk; with LOST=1 it has lost that before
-  local id until=$((SECONDS + 60)) peer="http://10.77.0.$1:$((PORT + 10 * ($1 - 1) + 1))" served
+  local id until=$((SECONDS + 60)) peer="http://10.77.0.$1:$((PORT + 10 * ($1 - 1) + 1))" served logged log
   late() { [ $SECONDS -ge $until ] && echo "m$1 $2 for 60 s" >>"$DIR/findings"; }
   if [ "$2" = 1 ]; then
     kill_member "$1"
     rm -rf "${DIR:?}/m$1"/*
-    # Whoever starts it again does not know that; it has to be refused.
+    # A supervisor would restart it with the same flags, and the member must reject that.
+    logged=$(wc -l <"$DIR/m$1.log")
     restart_member "$1"
-    pause 2000
-    kill -0 "$(pid_of "$1")" 2>/dev/null && echo "m$1 came back without its data" >>"$DIR/findings"
+    while is_alive "$(pid_of "$1")"; do
+      ! late "$1" 'runs without its data' || return 0
+      pause 100
+    done
+    log=$(tail -n "+$((logged + 1))" "$DIR/m$1.log")
+    # After an earlier replacement, the flags give the ID of a removed member.
+    [[ $log =~ 'has already been bootstrapped'|'was removed from the cluster' && $log != *'serving peer traffic'* ]] ||
+      echo "m$1 was not rejected without its data" >>"$DIR/findings"
   fi
   until id=$(id_of "$1") && [ -z "$id" ]; do
     [ -z "$id" ] || etcdctl member remove "$id" >/dev/null || true
     ! late "$1" 'cannot be removed' || return 0
     pause 300
   done
-  while kill -0 "$(pid_of "$1")" 2>/dev/null; do
+  while is_alive "$(pid_of "$1")"; do
     ! late "$1" 'was removed and goes on' || return 0
     pause 300
   done
