@@ -7,4 +7,4 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
-KEELSON_CRASH_IMAGES=${1:-10000} cargo test -p keelson-engine --lib images -- --nocapture
+KEELSON_CRASH_IMAGES=${1:-10000} cargo test --workspace --lib images -- --nocapture
