@@ -10,7 +10,7 @@ set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 file=benches/instructions.txt
-counted=$(cargo bench --quiet -p benches --features instructions --bench instructions -- --output-format=json |
+counted=$(cargo bench --quiet --workspace --features benches/instructions --bench instructions -- --output-format=json |
   jq -r '"\(.function_name).\(.id) \(.profiles[0].data.total.metrics.Ir.values.new)"')
 if [ "${1:-}" = --save ]; then
   { echo "# Instructions by scripts/instructions.sh, $(rustc --version)"; echo "$counted"; } >"$file"

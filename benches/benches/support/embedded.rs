@@ -30,6 +30,10 @@ fn store() -> Db {
     while !matches!(db.upkeep_step(1 << 20).expect("the disk works"), Work::Idle) {}
     commit(&db, KEYS / 2..KEYS);
     assert_eq!((db.stats().tables, db.snapshot().range(..).flatten().count() as u64), (1, KEYS));
+    // A scan reads most values past the cache, so gets fill it.
+    for number in 0..KEYS {
+        db.get(key(number)).expect("the disk works").expect("it was put");
+    }
     db
 }
 
