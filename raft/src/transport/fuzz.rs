@@ -1,7 +1,8 @@
 //! Feeds arbitrary bytes to either end of a connection, for [`crate::fuzz`].
 //!
 //! PROPERTY: however the bytes are split into reads, exactly the frames before the first invalid one are
-//! delivered, none without a valid hello, and the connection ends with its input.
+//! delivered, none without a valid hello, and the connection ends with its input. The accepting end consumes
+//! cancellations instead of delivering them, and a malformed one is an invalid frame.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use super::Lane;
 use super::frame::Outgoing;
 use super::hello::{Hello, Known, Us};
 use super::link::{Keeper, Link};
-use super::port::{ALIVE, HELLO, serve};
-use crate::types::{Connection, Dialer, HOME};
+use super::port::{ALIVE, CANCEL, HELLO, serve};
+use crate::types::{Connection, Dialer, HOME, codec};
 
 const HEADER_BYTES: usize = 17;
 const SILENCE: Duration = Duration::from_secs(1);
@@ -61,7 +62,12 @@ pub(crate) async fn accept(bytes: &[u8], chunk_bytes: usize) -> Vec<Message> {
     served.expect("it ends with its input").expect_err("the end of the input is an error");
     let sent = after_hello(bytes, |hello| us.judge(hello).0.is_ok());
     let delivered = delivered.into_inner();
-    assert!(delivered.iter().eq(sent.iter().map(|(_, message)| message)), "{delivered:?} of {sent:?}");
+    let expected = sent
+        .iter()
+        .map(|(_, message)| message)
+        .take_while(|(kind, body)| *kind != CANCEL || codec::decode::<Vec<u64>>(body).is_some())
+        .filter(|(kind, _)| *kind != CANCEL);
+    assert!(delivered.iter().eq(expected), "{delivered:?} of {sent:?}");
     delivered
 }
 
@@ -156,4 +162,15 @@ fn after_hello(mut bytes: &[u8], admits: impl FnOnce(&[u8]) -> bool) -> Vec<(u64
 fn frame_bytes(bytes: &[u8]) -> Option<usize> {
     let len = HEADER_BYTES + u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     (len <= bytes.len()).then_some(len)
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn a_cancellation_is_consumed_and_a_malformed_one_ends_the_connection() {
+    let request = |body: &'static str| (1, Bytes::from(body));
+    let (valid, malformed) = ((CANCEL, codec::encode(&vec![1u64, 9])), (CANCEL, Bytes::new()));
+    let bytes = requests(&[request("a"), valid, request("b"), malformed, request("c")]);
+    for chunk_bytes in [1, bytes.len()] {
+        assert_eq!(accept(&bytes, chunk_bytes).await, [request("a"), request("b")]);
+    }
 }
