@@ -2,7 +2,8 @@
 # The table of results that `run` writes. LOGS keeps each test's latest result in a file, so a rerun replaces only its own.
 
 TESTED_VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-# A checksum of the crates' sources, which tells the results from before a fix. No tested binary contains a fuzz.rs.
+# A checksum of the crates' sources, which tells the results from before a fix.
+# It omits the fuzz modules, which are test code.
 TESTED_SOURCES=$(find Cargo.lock ./*/src -type f ! -name fuzz.rs -print0 | LC_ALL=C sort -z | xargs -0 cat | cksum)
 result_file() { echo "$LOGS/${1//\//-}.result"; }
 
