@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 spec:
   maxUnavailable: 1
   selector:
@@ -28,9 +28,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 ---
 # Source: keelson-operator/templates/config.yaml
 apiVersion: v1
@@ -41,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 data:
   config.yaml: |
     maxUnavailable: 10%
@@ -60,9 +60,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -100,9 +100,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -117,9 +117,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -138,9 +138,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -155,9 +155,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.4"
+    app.kubernetes.io/version: "0.1.5"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.4
+    helm.sh/chart: keelson-operator-0.1.5
 spec:
   replicas: 2
   selector:
@@ -169,9 +169,9 @@ spec:
       labels:
         app.kubernetes.io/name: keelson-operator
         app.kubernetes.io/instance: keelson-operator
-        app.kubernetes.io/version: "0.1.4"
+        app.kubernetes.io/version: "0.1.5"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: keelson-operator-0.1.4
+        helm.sh/chart: keelson-operator-0.1.5
       annotations:
         # A change of its configuration starts it anew.
         checksum/config: 377296107b0a7e83ec5e9eb43bfd21ed934c0d469c218d07d8e7288a0b18e72a
@@ -196,7 +196,7 @@ spec:
                   app.kubernetes.io/instance: keelson-operator
       containers:
       - name: keelson-operator
-        image: "keelson-operator:0.1.4"
+        image: "keelson-operator:0.1.5"
         imagePullPolicy: IfNotPresent
         args:
         - run
