@@ -255,7 +255,7 @@ spec:
         helm.sh/chart: keelson-operator-0.1.5
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 22567b3a84ff94d065bfdb4a93ed7031647ec45ddf97a0b877d0a971809fa39d
+        checksum/config: e57baa78e67bd75243230475e5944d0162baaa7dc9c47e8e8c86625b9b9249d8
         example.com/team: platform
     spec:
       serviceAccountName: keelson-operator

@@ -174,7 +174,7 @@ spec:
         helm.sh/chart: keelson-operator-0.1.5
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 377296107b0a7e83ec5e9eb43bfd21ed934c0d469c218d07d8e7288a0b18e72a
+        checksum/config: 89191ecaab7fb12c14dc5c6d4dce8487b1351b5c0d8d1450ca16546a180de4be
     spec:
       serviceAccountName: keelson-operator
       securityContext:
