@@ -6,14 +6,15 @@
 //! not only the newest.
 //!
 //! A request arrives in the step that sends it, at any time or never. Votes and acknowledgements count for as
-//! long as their receiver runs. Copy and swap are one step. Changes of membership, purges and the parsing of
-//! corrupt files are left out.
+//! long as their receiver runs. Copy and swap are one step; `copy` is a separate model of the copy. Changes of
+//! membership, purges and the parsing of corrupt files are left out.
 //!
 //! READING ORDER: `world`: the state and the faults. `raft`: elections and replication. `rebuild`, `discard`:
 //! the rules. `checker`: the invariants. `run`: seeded histories. `tests`: those, and scripts of the races
 //! that seeds seldom draw.
 
 mod checker;
+mod copy;
 mod discard;
 mod raft;
 mod rebuild;
