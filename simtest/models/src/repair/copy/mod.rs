@@ -37,6 +37,8 @@ enum Bug {
     /// A value that was fetched by key and revision is not verified.
     FallbackUnverified,
     NoFallback,
+    /// A member looks a value up by key and revision in its current index alone.
+    FallbackIgnoresPin,
     /// Every location is sent to the base, whichever holder has listed it, and nothing is verified.
     LocationSentToBase,
     WholeFiles,
@@ -234,7 +236,8 @@ impl World {
         let mut value = source.value_at(location).filter(|value| *value == row.value || is_trusted);
         if value.is_none() && !self.has(Bug::NoFallback) {
             self.events.push("value by key");
-            let mut values = self.sources.iter().filter_map(|source| source.value_of(key, row.revision));
+            let mut values =
+                self.sources.iter().filter_map(|source| source.value_of(key, row.revision, self.bug));
             value = values.find(|value| *value == row.value || self.has(Bug::FallbackUnverified));
         }
         let Some(value) = value else { return false };

@@ -112,8 +112,9 @@ impl Source {
     }
 
     /// Looks in the pinned index too, since the value may have been compacted since.
-    pub(super) fn value_of(&self, key: Key, revision: Revision) -> Option<Value> {
-        let mut indexes = self.pinned.iter().map(|(_, index)| index).chain([&self.index]);
+    pub(super) fn value_of(&self, key: Key, revision: Revision, bug: Option<Bug>) -> Option<Value> {
+        let pinned = self.pinned.iter().filter(|_| bug != Some(Bug::FallbackIgnoresPin));
+        let mut indexes = pinned.map(|(_, index)| index).chain([&self.index]);
         let location = indexes.find_map(|index| index.get(&revision))?;
         let is_found = self.history[revision - 1].0 == key && !self.corrupt_keys.contains(&key);
         self.value_at(*location).filter(|_| is_found)

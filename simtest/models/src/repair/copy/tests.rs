@@ -40,6 +40,7 @@ fn every_rule_is_needed() {
         (Bug::ChecksumIgnored, WrongImage),
         (Bug::FallbackUnverified, WrongImage),
         (Bug::NoFallback, NeedlessFailure),
+        (Bug::FallbackIgnoresPin, NeedlessFailure),
         (Bug::LocationSentToBase, WrongImage),
         (Bug::WholeFiles, CompactedValue),
         (Bug::ResumeByKey, WrongImage),
