@@ -56,6 +56,11 @@ mod release_d0553f03 {
     include!("../releases/d0553f03/api.rs");
 }
 
+#[cfg(test)]
+mod release_30f283f4 {
+    include!("../releases/30f283f4/api.rs");
+}
+
 #[warn(unused, clippy::all)]
 pub mod archive;
 #[warn(unused, clippy::all)]

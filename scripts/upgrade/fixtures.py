@@ -63,16 +63,19 @@ class Cluster:
         self.temporary.cleanup()
 
     def start(self, *flags: str) -> None:
-        peers = ",".join(f"{name}=unix://{name}:2380" for name in self.ports)
         for name, port in self.ports.items():
-            command = [
-                self.binary, f"--name={name}", f"--data-dir={name}", f"--initial-cluster={peers}",
-                f"--listen-peer-urls=unix://{name}:2380", f"--initial-advertise-peer-urls=unix://{name}:2380",
-                f"--listen-client-urls=http://127.0.0.1:{port}", f"--advertise-client-urls=unix://{name}:2379",
-                "--log-segment-bytes=1048576", "--log-level=error", *flags,
-            ]
-            self.processes.append(subprocess.Popen(command, cwd=self.directory))
+            self.start_member(name, port, *flags)
         wait_for(self.is_ready, "the members")
+
+    def start_member(self, name: str, port: int, *flags: str) -> None:
+        peers = ",".join(f"{peer}=unix://{peer}:2380" for peer in self.ports | {name: port})
+        command = [
+            self.binary, f"--name={name}", f"--data-dir={name}", f"--initial-cluster={peers}",
+            f"--listen-peer-urls=unix://{name}:2380", f"--initial-advertise-peer-urls=unix://{name}:2380",
+            f"--listen-client-urls=http://127.0.0.1:{port}", f"--advertise-client-urls=unix://{name}:2379",
+            "--log-segment-bytes=1048576", "--log-level=error", *flags,
+        ]
+        self.processes.append(subprocess.Popen(command, cwd=self.directory))
 
     def is_ready(self) -> bool:
         if any(process.poll() is not None for process in self.processes):
@@ -215,7 +218,7 @@ def record(cluster: Cluster, compacted: int) -> None:
     header = cluster.get("get", "none")["header"]
     lines = [f"identity cluster={header['cluster_id']} member={header['member_id']}"]
     for member in sorted(cluster.get("member", "list")["members"], key=lambda member: member["ID"]):
-        lines.append(f"member {member['ID']} {member['name']} {','.join(member['peerURLs'])} {','.join(member['clientURLs'])}")
+        lines.append(f"member {member['ID']} {member['name']} {','.join(member['peerURLs'])} {','.join(member.get('clientURLs', []))}")
     lines.append(f"revision {header['revision']} compacted={compacted}")
     lines += [f"alarm {alarm['memberID']} {alarm['alarm']}" for alarm in cluster.get("alarm", "list").get("alarms", [])]
     for lease in sorted(lease["id"] for lease in cluster.get("lease", "list")["leases"]):
@@ -427,6 +430,26 @@ def fill_two_sets(cluster: Cluster) -> int:
     return compacted
 
 
+def save_with_standby(cluster: Cluster, out: Path) -> set[str]:
+    """Adds the standby m2 to a cluster of one. It copies the compacted store, and then follows the log. Returns the voter's metrics."""
+    def has_caught_up() -> bool:
+        return f"\netcd_debugging_mvcc_current_revision {cluster.revision()}\n" in cluster.page("/metrics", cluster.port + 1)[1]
+
+    compacted = fill(cluster)
+    cluster.keelson("sets", "add-member", "0", "m2=unix://m2:2380", "--standby")
+    cluster.start_member("m2", cluster.port + 1, "--initial-cluster-state=existing")
+    wait_for(has_caught_up, "the standby's copy")
+    wait_for(lambda: all(member.get("name") for member in cluster.get("member", "list")["members"]), "the standby's name")
+    change_keys(cluster, "latest")
+    wait_for(has_caught_up, "the standby")
+    record(cluster, compacted)
+    record_state(cluster)
+    lines = metrics(cluster, "standby-metric")
+    cluster.kill()
+    cluster.archive(out / "standby.tar.gz", "state.json", "m1", "m2")
+    return lines
+
+
 def unreleased_format(binary: str, port: int) -> None:
     def version(name: str) -> str:
         return str(re.findall(rf"^keelson_{name} (\d+)$", cluster.page("/metrics")[1], re.MULTILINE)[0])
@@ -468,6 +491,9 @@ def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
         compacted = fill_two_sets(cluster)
         lines |= further_metrics(cluster, "sets-metric")
         save(cluster, out, "two-sets", compacted)
+    if "flag keelson sets add-member --standby" in lines:
+        with Cluster(binary, port, 1) as cluster:
+            lines |= {line for line in save_with_standby(cluster, out) if line.removeprefix("standby-") not in lines}
     with Cluster(binary, port, 3) as cluster:
         compacted = fill(cluster, "--raft-groups=3", "--raft-boundaries=/g,/p")
         lines |= further_metrics(cluster, "cluster-metric")

@@ -130,8 +130,8 @@ impl Plan {
         kinds.shuffle(random);
         kinds.truncate(steps);
         if is_held || beginning == Beginning::LastRelease {
-            // Upgrade before a quorum is lost: the last release has no `recover`, and does not shut out old
-            // members for good.
+            // Upgrade before a quorum is lost: releases before 0.1.4 have no `recover`, and do not shut out
+            // old members for good.
             let loss = kinds.iter().position(|step| step.loses_quorum()).filter(|_| !is_held);
             let latest = loss.unwrap_or(steps).min(STEPS_BEFORE_UPGRADE_MAX);
             kinds.insert(random.random_range(0..=latest), Step::Upgrade);
@@ -154,7 +154,7 @@ impl Plan {
     }
 
     /// Inserts the addition of standbys, a few steps beside them, and the loss of the site. They follow any
-    /// upgrade, since the last release has no standbys.
+    /// upgrade, since releases before 0.1.4 have no standbys.
     pub(super) fn draw_standby(&mut self, random: &mut StdRng) {
         use Step::*;
         let mut kinds = vec![StandbyFault, Replace];

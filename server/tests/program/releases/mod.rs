@@ -7,6 +7,7 @@
 mod data_dirs;
 mod format3;
 mod format4;
+mod format8;
 mod record;
 mod surface;
 
