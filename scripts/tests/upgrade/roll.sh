@@ -2,15 +2,17 @@
 # Rolls three members from a release to this build and back under write load, and checks that no acknowledged write is lost.
 # Then rolls forward and removes the hold. If that raises the cluster version, the old binary must neither start on a directory nor join;
 # otherwise a rollback must still work. It does so for each number of raft groups, and then for six members in two replica sets.
+# On the way, learners copy the compacted store and must serve the voters' data: a new binary from old members, an old binary from
+# new members under the hold, and a new binary from new members without it.
 #
-#   [RELEASE=d0553f03 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
+#   [RELEASE=30f283f4 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
 #
 # Without OLD the release is built from git, and without NEW this checkout is. Uses 70 ports from PORT on, on 127.0.0.1.
 # RAFT_GROUPS="" runs only the sets. TWO_SETS=0 skips them, and is needed if OLD is release 1068678.
 # Needs curl and jq. After a failure the data directories and logs are kept.
 set -euo pipefail
 export LC_ALL=C
-RELEASE=${RELEASE:-d0553f03}
+RELEASE=${RELEASE:-30f283f4}
 PORT=${PORT:-15000} RAFT_GROUPS=${RAFT_GROUPS-1 3}
 LAYOUTS=$RAFT_GROUPS
 if [ "${TWO_SETS:-1}" = 1 ] && [ "$RELEASE" != 1068678 ]; then LAYOUTS+=" sets"; fi
@@ -135,6 +137,43 @@ remove_learner() {
   post 1 cluster/member/remove "{\"ID\":\"$LEARNER\"}" >/dev/null || fail "the learner was not removed"
 }
 has_learned() { get 7 /metrics | grep -E '^etcd_debugging_mvcc_keys_total [1-9]'; }
+write_large_values() { # random, so that they stay too large for the index when compressed; each call overwrites the last one's
+  local prefix bytes key
+  for prefix in "${PREFIXES[@]}"; do
+    for bytes in 65 300 5000 70000; do
+      printf -v key '%sbig%05d' "$prefix" "$bytes"
+      await "a put of $bytes bytes" post 1 kv/put "{\"key\":\"$key\",\"value\":\"$(head -c "$bytes" /dev/urandom | base64 -w 0)\"}"
+    done
+    await "a deletion" post 1 kv/deleterange "{\"key\":\"${prefix}big00300\"}"
+  done
+}
+last_revision() { awk '$3 > last { last = $3 } END { print last }' "$1"; }
+range_at() { echo "{\"key\":\"AA==\",\"range_end\":\"AA==\",\"revision\":$1,\"serializable\":true}"; }
+read_at() { post "$1" kv/range "$(range_at "$2")" | jq -ce '.kvs[]' >"$DIR/m$1.keys"; } # MEMBER REVISION
+has_compacted() { # MEMBER REVISION
+  [[ $(curl -s --noproxy '*' -m 10 "$(client "$1")/v3/kv/range" -d "$(range_at $(($2 - 1)))") = *"has been compacted"* ]]
+}
+join_learner() { # WHO BINARY HOLD: compacts, starts a learner, and compares its keys, values and revisions with a voter's
+  local member compacted revision
+  write_large_values
+  progress
+  verify "before $1 joins"
+  # `verify` has waited for the watch of the sets to reach this revision, so the watch can still resume.
+  compacted=$(last_revision "$DIR/expected")
+  post 1 kv/compaction "{\"revision\":$compacted}" >/dev/null || fail "the compaction at revision $compacted failed"
+  for member in "${VOTERS[@]}"; do await "member $member to compact" has_compacted "$member" "$compacted"; done
+  write_large_values
+  add_learner
+  start 7 "$2" "$3"
+  await "$1 to copy the store" has_learned
+  progress
+  for revision in "$compacted" "$(last_revision "$DIR/acknowledged")"; do
+    for member in 1 7; do await "member $member to serve revision $revision" read_at "$member" "$revision"; done
+    cmp -s "$DIR/m1.keys" "$DIR/m7.keys" || fail "$1 differs from member 1 at revision $revision; see $DIR/m1.keys and m7.keys"
+  done
+  await "$1 to reject a compacted revision" has_compacted 7 "$compacted"
+  echo "  $1 has the same $(wc -l <"$DIR/m7.keys") keys as member 1"
+}
 has_ended() { ! kill -0 "$1" 2>/dev/null; }
 identity_and_sizes() { cat "$1/IDENTITY"; find "$1" -type f ! -name LOCK -printf '%P %s %T@\n' | sort; }
 old_version() { # the newest cluster version of the old binary; release 1068678 reports none
@@ -181,13 +220,14 @@ for LAYOUT in $LAYOUTS; do
   if has_sets; then start_sets_load; fi
   for writer in 1 2; do write "$writer" & WRITERS+=($!); done
   progress
+  # Without a hold: only the old members keep the learner from using newer messages.
+  join_learner "a new learner of old members" "$NEW" 0
+  remove_learner
 
   roll "$NEW" "$OLD_VERSION"
   all_at "$OLD_VERSION"
   verify "upgraded, held at version $OLD_VERSION"
-  add_learner
-  start 7 "$OLD" "$OLD_VERSION"
-  await "an old learner to copy the store from new members" has_learned
+  join_learner "an old learner of new members" "$OLD" "$OLD_VERSION"
   "$NEW" versions --endpoints "$(client 1)" | sed 's/^/    /'
   remove_learner
   if has_sets; then old_restores_backup; fi
@@ -200,6 +240,8 @@ for LAYOUT in $LAYOUTS; do
   newest=$("$NEW" versions --json --endpoints "$(client 1)" | jq '.members[0].newest_cluster_version')
   all_at "$newest"
   verify "at version $newest without a hold"
+  join_learner "a new learner at version $newest" "$NEW" 0
+  remove_learner
 
   if [ "$newest" -gt "$OLD_VERSION" ]; then
     old_is_rejected
