@@ -223,7 +223,7 @@ async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_versio
     server.kill().await;
     let disk = disk.crash(1);
     let error = rejection(&disk).await;
-    assert!(error.contains("(IDENTITY) has format version 8, above --max-cluster-version=2"), "{error}");
+    assert!(error.contains("(IDENTITY) has format version 9, above --max-cluster-version=2"), "{error}");
 
     let server = Server::open(&disk).await;
     server.store.flush().await.unwrap();

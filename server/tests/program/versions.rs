@@ -16,12 +16,13 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
     for (flag, version, column) in [
-        ("2", 2, "2 (held; supports 8)"),
-        ("3", 3, "3 (held; supports 8)"),
-        ("4", 4, "4 (held; supports 8)"),
-        ("6", 6, "6 (held; supports 8)"),
-        ("7", 7, "7 (held; supports 8)"),
-        ("0", 8, "8"),
+        ("2", 2, "2 (held; supports 9)"),
+        ("3", 3, "3 (held; supports 9)"),
+        ("4", 4, "4 (held; supports 9)"),
+        ("6", 6, "6 (held; supports 9)"),
+        ("7", 7, "7 (held; supports 9)"),
+        ("8", 8, "8 (held; supports 9)"),
+        ("0", 9, "9"),
     ] {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
@@ -50,9 +51,9 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         running.end("TERM");
     }
     for (flag, want) in [
-        ("3", "(IDENTITY) has format version 8, above --max-cluster-version=3"),
-        ("1", "--max-cluster-version must be 0, or from 2 to 8"),
-        ("9", "--max-cluster-version must be 0, or from 2 to 8"),
+        ("3", "(IDENTITY) has format version 9, above --max-cluster-version=3"),
+        ("1", "--max-cluster-version must be 0, or from 2 to 9"),
+        ("10", "--max-cluster-version must be 0, or from 2 to 9"),
     ] {
         let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);
