@@ -30,6 +30,7 @@ mod open;
 mod readers;
 mod scavenged;
 mod scavenged_index;
+mod scavenged_values;
 mod scrub;
 mod survey;
 mod tombstones;
@@ -37,19 +38,19 @@ mod transfer;
 mod value_batch;
 mod value_cache;
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use crate::bulk::Scratch;
 use crate::damages::Damages;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::log::{GroupId, Log, LogOptions};
 use crate::manifest::Edit;
 use crate::mvcc::live::LiveKeys;
-use crate::mvcc::sort::{self, Scratch};
 use crate::mvcc::view::View;
 use crate::mvcc::{Digest, Direction, HistoryPages, KeyMeta, KeyRange, Write};
 use crate::table::Applied;
@@ -60,7 +61,6 @@ use crate::table::visible::Question;
 use crate::types::{FileId, Space, Value};
 use crate::values::{Pin, Values};
 pub use checkpoint::HeldCheckpoint;
-pub use extents::Extent;
 use image::History;
 pub use image::Image;
 pub use maintenance::{Erasure, Holder};
@@ -70,6 +70,8 @@ pub(crate) use readers::Reader;
 pub use scavenged::Scavenged;
 #[doc(hidden)]
 pub use scavenged_index::{IndexHole, ScavengedIndex};
+#[doc(hidden)]
+pub use scavenged_values::ScavengedValues;
 use scrub::Scrub;
 pub use scrub::{ReadBack, ScrubStep};
 pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
@@ -94,7 +96,8 @@ pub struct Options {
     pub block_cache_bytes: u64,
     /// Target size of a table below level 0, bytes. This is the least that one merge rewrites.
     pub table_bytes: u64,
-    /// Memory for sorting the history by revision, bytes. The excess is sorted in a file, at about 70 bytes per version.
+    /// Memory for sorting the history by revision, bytes. The excess is sorted in a file, at about 70 bytes per version. Also the least
+    /// memory for reordering values that are not in the page cache.
     pub sort_bytes: usize,
 }
 
@@ -267,6 +270,7 @@ struct Counters {
     moved_bytes: AtomicU64,
     segments_released: AtomicU64,
     sorts: AtomicU64,
+    staging_readers: Arc<AtomicUsize>,
     page_misses: AtomicU64,
     warmed_bytes: AtomicU64,
 }
@@ -689,19 +693,20 @@ impl Engine {
     /// # Errors
     /// [`Error::Compacted`] if `to` is below the compaction revision; [`Error::Corrupt`] and [`Error::Io`] from a table.
     pub fn history_pages(&self, to: i64) -> Result<HistoryPages> {
+        self.history_pages_in(to, self.scratch())
+    }
+
+    /// As [`Engine::history_pages`], with its temporary files in `scratch`.
+    ///
+    /// # Errors
+    /// As [`Engine::history_pages`].
+    pub fn history_pages_in(&self, to: i64, scratch: Scratch) -> Result<HistoryPages> {
         let view = self.view();
         // Read after the view, so that no merge in the view has applied a later compaction.
         let compacted = self.compacted();
         if to < compacted {
             return Err(Error::Compacted { oldest: compacted });
         }
-        let number = self.counters.sorts.fetch_add(1, Ordering::Relaxed);
-        let scratch = Scratch {
-            disk: Arc::clone(&self.disk),
-            name: format!("{number:08}{}", sort::FILE_END),
-            memory_bytes: self.options.sort_bytes,
-            free_bytes_min: 2 * self.options.log.reserve_bytes,
-        };
         self.damages.noted(HistoryPages::new(&view, compacted, to, scratch))
     }
 
@@ -792,6 +797,11 @@ impl Engine {
     #[must_use]
     pub fn is_reclaiming(&self) -> bool {
         self.reclaimed_upto.load(Ordering::Relaxed) < self.compacted()
+    }
+
+    /// Free bytes that optional work leaves, so that it causes no NOSPACE alarm: the next two segments and one run.
+    fn margin_bytes(&self) -> u64 {
+        2 * self.options.log.low_bytes() + 3 * u64::from(self.options.log.segment_bytes)
     }
 
     fn log_and_table_bytes(&self) -> u64 {

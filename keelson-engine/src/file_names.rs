@@ -1,8 +1,8 @@
 //! Recognizes the engine's files by their names. The engine never changes or removes any other file in its
 //! directory.
 
+use crate::bulk::FILE_END;
 use crate::manifest::{self, CURRENT, CURRENT_NEW};
-use crate::mvcc::sort;
 
 /// Whether the engine gives this name to one of its files, permanent or temporary.
 #[must_use]
@@ -10,7 +10,7 @@ pub fn is_store_file(name: &str) -> bool {
     [CURRENT, CURRENT_NEW, crate::log::LOG_END, crate::log::RESERVE].contains(&name)
         || manifest::is_file_name(name)
         || is_data_file(name)
-        || number_of(name, sort::FILE_END).is_some()
+        || number_of(name, FILE_END).is_some()
 }
 
 /// Whether this is the name of a log segment, a table or a value run.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// The crate's top-level modules, lowest layer first.
-const LAYERS: [&str; 22] = [
+const LAYERS: [&str; 23] = [
     "error",
     "types",
     "keep",
@@ -16,6 +16,7 @@ const LAYERS: [&str; 22] = [
     "compression",
     "run",
     "values",
+    "bulk",
     "table",
     "mvcc",
     "merge",

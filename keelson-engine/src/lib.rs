@@ -35,7 +35,8 @@
 // 1. `disk`: the one seam to storage; real files, and a memory disk that gives crash images.
 // 2. `log`: segments of checksummed frames, group commit, recovery.
 // 3. `batch`: an entry of the log: transactions of effects. `compression`: values as zstd frames, and their dictionaries.
-// 4. `run`: values that left the log. `values`: reading them, wherever they are. `table`: the sorted index.
+// 4. `run`: values that left the log. `values`: reading them, wherever they are. `bulk`: reading those of a whole store.
+//    `table`: the sorted index.
 // 5. `mvcc`: reads at a revision, counts, history, etcd's compaction rule. `merge`: writing tables. `space`: which files to empty.
 // 6. `check`: offline verification. `engine`: opens all of it, applies batches, flushes, merges, releases segments.
 // 7. `db`: the embedded API.
@@ -45,6 +46,7 @@
 
 #[doc(hidden)]
 pub mod batch;
+mod bulk;
 mod cached;
 pub mod check;
 #[doc(hidden)]
@@ -75,12 +77,13 @@ mod values;
 
 #[doc(hidden)]
 pub use self::{
+    bulk::{Extent, Scratch, SortKey, Sorted, Sorter},
     cached::cached_only,
     disk::sharing::CheckpointFile,
     engine::{
-        BlockId, BlockSummary, Engine, Erasure, Extent, HeldCheckpoint, Holder, Image, IndexHole,
-        KeptVersion, LostValue, LostValues, MemtableCursor, Opened, Place, ReadBack, Remains, Saving,
-        Scavenged, ScavengedIndex, ScrubStep, Survey,
+        BlockId, BlockSummary, Engine, Erasure, HeldCheckpoint, Holder, Image, IndexHole, KeptVersion,
+        LostValue, LostValues, MemtableCursor, Opened, Place, ReadBack, Remains, Saving, Scavenged,
+        ScavengedIndex, ScavengedValues, ScrubStep, Survey,
     },
     file_names::is_store_file,
     mvcc::{Digest, HistoryPages, PageStep, PastVersion},

@@ -193,6 +193,18 @@ impl Pointer {
         Pointer { file, offset, ..self }.with_compression(self.compression())
     }
 
+    /// The file and the offset as one number. The values of a file have ascending locations.
+    #[must_use]
+    pub fn location(&self) -> u64 {
+        u64::from(self.file.encode()) << 32 | u64::from(self.offset)
+    }
+
+    /// A pointer to the `len` stored bytes at a [location](Pointer::location), without their compression.
+    #[must_use]
+    pub fn at(location: u64, len: u32, crc: u32) -> Self {
+        Pointer { file: FileId::decode((location >> 32) as u32), offset: location as u32, len, crc }
+    }
+
     /// Whether `value` matches the pointer's length and checksum.
     pub(crate) fn leads_to(&self, value: &[u8]) -> bool {
         value.len() == self.len as usize && crc32fast::hash(value) == self.crc

@@ -35,6 +35,12 @@ impl StoredValue {
         self.compression.is_none().then_some(&self.bytes)
     }
 
+    /// The bytes as they are stored.
+    #[must_use]
+    pub fn stored(&self) -> &Bytes {
+        &self.bytes
+    }
+
     /// Uncompressed length of the value, bytes.
     #[must_use]
     #[inline]

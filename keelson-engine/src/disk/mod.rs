@@ -14,6 +14,7 @@
 //! Calls block; whoever must not wait calls from a thread that may. All of them are safe from any thread,
 //! and a `read_at` sees every `write_at` that returned before it.
 
+pub(crate) mod ahead;
 #[cfg(test)]
 pub(crate) mod cut;
 mod descriptors;
@@ -33,6 +34,8 @@ use std::sync::Arc;
 pub use dir::DirDisk;
 pub use memory::MemoryDisk;
 pub use name::check_name;
+#[doc(hidden)]
+pub use os::read_cached_at;
 pub use permissions::PermissionWarning;
 pub use shadow::ShadowDisk;
 

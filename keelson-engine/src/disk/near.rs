@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 /// Ranges at most this many bytes apart share a read. A read from the page cache costs about as much as
 /// copying this many bytes, and a read from disk costs more.
-const GAP_MAX: u64 = 8 << 10;
+pub(crate) const GAP_MAX: u64 = 8 << 10;
 /// Maximum bytes of one read, unless a single range is longer.
 const READ_MAX: u64 = 256 << 10;
 

@@ -109,6 +109,12 @@ struct Written {
 }
 
 impl ShadowFile {
+    /// The underlying file, if it still has the current contents of `len` bytes at `offset`.
+    fn unchanged(&self, written: &Written, offset: u64, len: usize) -> Option<&Arc<dyn File>> {
+        let is_changed = pages(offset, len).any(|(number, ..)| written.pages.contains_key(&number));
+        self.below.as_ref().filter(|_| offset + len as u64 <= written.kept && !is_changed)
+    }
+
     /// The current contents of a page, padded with zeros beyond the end of the file.
     fn page(&self, written: &Written, number: u64) -> io::Result<Vec<u8>> {
         if let Some(page) = written.pages.get(&number) {
@@ -137,16 +143,20 @@ fn pages(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize)> {
 }
 
 impl File for ShadowFile {
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+        let below = self.unchanged(&self.written.lock(), offset, buf.len());
+        match below {
+            Some(below) => below.read_cached_at(offset, buf),
+            None => self.read_at(offset, buf).map(|()| true),
+        }
+    }
+
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         let written = self.written.lock();
-        let end = offset + buf.len() as u64;
-        if end > written.len {
+        if offset + buf.len() as u64 > written.len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let is_changed = |number| written.pages.contains_key(&number);
-        let is_below =
-            end <= written.kept && !pages(offset, buf.len()).any(|(number, ..)| is_changed(number));
-        if let Some(below) = self.below.as_ref().filter(|_| is_below) {
+        if let Some(below) = self.unchanged(&written, offset, buf.len()) {
             drop(written);
             return below.read_at(offset, buf);
         }

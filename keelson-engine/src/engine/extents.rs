@@ -1,62 +1,18 @@
-//! Reads many values that are not in the page cache with few requests to the disk.
-//!
-//! A cloud volume reaches its IOPS limit long before its throughput limit: one request costs as much as
-//! transferring 40 to 200 KiB. So the values are sorted by file and offset, and read in EXTENTS: byte ranges
-//! that cover several values and the gaps between them. These gaps may be far wider than would pay off in a
-//! read from the page cache.
-//!
-//! The caller chooses the threads that read, and holds a [`crate::Pin`] so that the files are not removed.
+//! The engine's reads of many values that may miss the page cache: for lists, for copies to a peer, and for
+//! the whole history. `bulk` has the mechanisms. The caller chooses the threads that read, and holds a
+//! [`crate::Pin`] so that the files are not removed.
 
-use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
 use super::Engine;
+use crate::bulk::{self, Extent, FILE_END, Scratch, ValueFiles};
 use crate::compression::StoredValue;
 use crate::error::Result;
-use crate::log::Location;
+use crate::mvcc::{HistoryPages, PastVersion};
 use crate::types::{Pointer, Value};
-
-/// Alignment of extents, bytes. It avoids small holes in the page cache, each of which would cost another
-/// disk read.
-const ALIGN: u64 = 64 << 10;
-/// Maximum gap between neighboring values in one extent, after alignment, bytes.
-const GAP_MAX: u64 = 64 << 10;
-/// Maximum length of an extent that covers several values, bytes.
-const EXTENT_MAX: u64 = 512 << 10;
-
-/// A byte range of a file that covers one or more values, and is fetched with one read.
-#[derive(Debug)]
-pub struct Extent {
-    bytes: Range<u64>,
-    /// The values in the extent, each with the caller's index for it. Never empty, and all in one file.
-    values: Vec<(usize, Pointer)>,
-}
-
-impl Extent {
-    /// Groups values, each tagged with the caller's index, into extents in file order.
-    #[must_use]
-    pub fn plan(mut values: Vec<(usize, Pointer)>) -> Vec<Extent> {
-        values.sort_unstable_by_key(|(_, pointer)| (pointer.file, pointer.offset));
-        let mut extents: Vec<Extent> = Vec::new();
-        for (number, pointer) in values {
-            let offset = u64::from(pointer.offset);
-            let bytes = offset / ALIGN * ALIGN..(offset + u64::from(pointer.len)).next_multiple_of(ALIGN);
-            let joins = |last: &&mut Extent| {
-                last.values[0].1.file == pointer.file
-                    && bytes.start <= last.bytes.end + GAP_MAX
-                    && bytes.end <= last.bytes.start + EXTENT_MAX
-            };
-            if let Some(last) = extents.last_mut().filter(joins) {
-                last.bytes.end = last.bytes.end.max(bytes.end);
-                last.values.push((number, pointer));
-            } else {
-                extents.push(Extent { bytes, values: vec![(number, pointer)] });
-            }
-        }
-        extents
-    }
-}
 
 impl Engine {
     /// Reads and verifies the values of an extent, and returns each with the caller's index for it. They are
@@ -65,58 +21,95 @@ impl Engine {
     /// # Errors
     /// As [`Engine::value`].
     pub fn read_extent(&self, extent: &Extent) -> Result<Vec<(usize, StoredValue)>> {
-        let (bytes, mut dictionary) = (self.extent_bytes(extent).unwrap_or_default(), None);
-        let value = |(number, pointer): &(usize, Pointer)| {
-            let from = (u64::from(pointer.offset) - extent.bytes.start) as usize;
-            let stored = match bytes.get(from..from + pointer.len as usize) {
-                Some(stored) if pointer.leads_to(stored) => Bytes::copy_from_slice(stored),
+        let (mut buffer, mut dictionary) = (Vec::new(), None);
+        let value = |(number, pointer, stored): (usize, &Pointer, Option<&[u8]>)| {
+            let stored = match stored {
+                Some(stored) => Bytes::copy_from_slice(stored),
                 // The value's own read finds it in the log's tail, passes a bad sector in a gap, or reports
                 // the corruption.
-                _ => self.values.stored(&Value::Pointer(*pointer))?,
+                None => self.values.stored(&Value::Pointer(*pointer))?,
             };
             let value = match pointer.compression() {
                 None => StoredValue::plain(stored),
                 Some(compression) => self.values.dictionaries.stored(stored, compression, &mut dictionary)?,
             };
-            Ok((*number, value))
+            Ok((number, value))
         };
-        self.noted(extent.values.iter().map(value).collect())
+        self.noted(extent.read(&self.values, &mut buffer).map(value).collect())
     }
 
-    /// Reads the synced part of an extent from its file; `None` if its first value is served from memory, or
-    /// the read fails.
-    fn extent_bytes(&self, extent: &Extent) -> Option<Vec<u8>> {
-        let Location::File { file, synced_len } = self.values.locate(&extent.values[0].1)? else {
-            return None;
+    /// Whether so many of these values miss the page cache that they should be read in file order. It tests
+    /// a sample, and does not wait for the disk.
+    #[must_use]
+    pub fn are_cold(&self, pointers: &[Pointer]) -> bool {
+        bulk::is_cold(&self.values, pointers)
+    }
+
+    /// The bytes at each of `pointers`, read in file order; `None` where there are none. If they `are_cold`,
+    /// reads span wide gaps. The pointers may be outdated and the bytes corrupt, so the caller must verify
+    /// them. Reports no corruption.
+    #[must_use]
+    pub fn bytes_at(&self, pointers: &[Pointer], are_cold: bool) -> Vec<Option<Bytes>> {
+        bytes_at(&self.values, pointers, are_cold)
+    }
+
+    /// The temporary files of one job, in this store's directory. The job leaves half of the free space to
+    /// the store.
+    #[must_use]
+    pub fn scratch(&self) -> Scratch {
+        let (number, log) = (self.counters.sorts.fetch_add(1, Ordering::Relaxed), &self.options.log);
+        Scratch {
+            disk: Arc::clone(&self.disk),
+            name: format!("{number:08}{FILE_END}"),
+            memory_bytes: self.options.sort_bytes,
+            free_bytes_min: 2 * log.reserve_bytes,
+            margin_bytes: self.margin_bytes(),
+            is_exclusive: false,
+            readers: Arc::clone(&self.counters.staging_readers),
+        }
+    }
+
+    /// Does a bounded part of the disk reads for the next values of `pages`. Returns whether
+    /// [`Engine::history_values`] can supply those without scattered reads. Call it until then before each
+    /// step of `pages` whose values are needed.
+    pub fn prepare_values(&self, pages: &mut HistoryPages) -> bool {
+        pages.prepare_values(&self.values)
+    }
+
+    /// The values of `versions`, which are the latest that `pages` has returned. A deletion has an empty value.
+    ///
+    /// # Errors
+    /// As [`Engine::value`].
+    pub fn history_values(&self, pages: &HistoryPages, versions: &[PastVersion]) -> Result<Vec<StoredValue>> {
+        let values = || versions.iter().map(|past| past.meta.value.as_ref());
+        let loaded: Vec<_> = values()
+            .map(|value| match value? {
+                Value::Pointer(pointer) => pages.loaded_value(pointer),
+                Value::Inline(_) => None,
+            })
+            .collect();
+        let others = values().zip(&loaded).filter_map(|(value, loaded)| value.filter(|_| loaded.is_none()));
+        let (mut others, mut dictionary) = (self.stored_values(others)?.into_iter(), None);
+        let stored = |(value, loaded): (Option<&Value>, Option<Bytes>)| match (value, loaded) {
+            (None, _) => Ok(StoredValue::default()),
+            (Some(_), None) => Ok(others.next().expect("one for each value that was not loaded")),
+            (Some(value), Some(bytes)) => match value.compression() {
+                None => Ok(StoredValue::plain(bytes)),
+                Some(compression) => self.values.dictionaries.stored(bytes, compression, &mut dictionary),
+            },
         };
-        let mut bytes = vec![0; extent.bytes.end.min(synced_len).checked_sub(extent.bytes.start)? as usize];
-        file.read_at(extent.bytes.start, &mut bytes).ok()?;
-        Some(bytes)
+        self.noted(values().zip(loaded).map(stored).collect())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::FileId;
-
-    #[test]
-    fn extents_are_sorted_merged_and_bounded() {
-        for (values, want, why) in [
-            (&[(1, 130, 5), (1, 1, 5)][..], &[(0, 192)][..], "a narrow gap"),
-            (&[(1, 200, 5), (1, 1, 5)], &[(0, 64), (192, 256)], "a wide gap"),
-            (&[(2, 1, 5), (1, 70, 5)], &[(64, 128), (0, 64)], "two files"),
-            (&[(1, 0, 500), (1, 500, 900)], &[(0, 512), (448, 1408)], "too long for one read"),
-        ] {
-            let pointer = |&(uid, offset_kib, len_kib): &(u32, u32, u32)| Pointer {
-                file: FileId::segment(uid),
-                offset: offset_kib << 10,
-                len: len_kib << 10,
-                crc: 0,
-            };
-            let extents = Extent::plan(values.iter().map(pointer).enumerate().collect());
-            let kib: Vec<_> = extents.iter().map(|it| (it.bytes.start >> 10, it.bytes.end >> 10)).collect();
-            assert_eq!(kib, want, "{why}");
+/// Implements [`Engine::bytes_at`].
+pub(super) fn bytes_at(files: &dyn ValueFiles, pointers: &[Pointer], are_cold: bool) -> Vec<Option<Bytes>> {
+    let (numbered, mut found) = (pointers.iter().copied().enumerate().collect(), vec![None; pointers.len()]);
+    let mut buffer = Vec::new();
+    for extent in if are_cold { Extent::plan(numbered) } else { Extent::plan_cached(numbered) } {
+        for (at, pointer, stored) in extent.read(files, &mut buffer) {
+            found[at] = stored.map(Bytes::copy_from_slice).or_else(|| bulk::unverified(files, pointer));
         }
     }
+    found
 }

@@ -15,7 +15,6 @@ use crate::error::{Error, Result};
 use crate::file_names::{is_data_file, number_of, table_or_run_uid};
 use crate::log::{GroupId, Log, LogCheckpoint, SegmentInfo};
 use crate::manifest::{self, CURRENT, CURRENT_NEW, Manifest};
-use crate::mvcc::sort;
 use crate::mvcc::view::View;
 use crate::run::{Run, Runs};
 use crate::table::Applied;
@@ -193,7 +192,7 @@ fn refuse_foreign(names: &[String]) -> Result<()> {
 fn remove_unborn(disk: &dyn Disk, next_uid: u64) -> Result<()> {
     for name in disk.list().map_err(|source| Error::io("data directory", &source))? {
         let is_unborn = table_or_run_uid(&name).is_some_and(|uid| uid >= next_uid);
-        if is_unborn || number_of(&name, sort::FILE_END).is_some() {
+        if is_unborn || number_of(&name, crate::bulk::FILE_END).is_some() {
             disk.remove(&name).map_err(|source| Error::io(&name, &source))?;
         }
     }

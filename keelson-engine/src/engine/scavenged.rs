@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, File};
 use crate::encoding::envelope::HEADER_LEN;
 use crate::error::{Error, Result};
 use crate::log::{EntryVisitor, GroupId, LogCheckpoint, Positions, ScavengedLog, unless_corrupt};
@@ -169,11 +169,14 @@ impl Scavenged {
     /// The bytes at a pointer, without verifying their checksum; `None` if they cannot be read.
     #[must_use]
     pub fn unverified_bytes(&self, pointer: &Pointer) -> Option<Bytes> {
-        let file = match pointer.file.as_run() {
-            Some(uid) => self.disk.open(&crate::run::file_name(uid)).ok()?,
-            None => self.log.file_of(pointer)?,
-        };
-        super::mend::read_unverified(&*file, pointer)
+        super::mend::read_unverified(&*self.file_of(pointer)?, pointer)
+    }
+
+    pub(super) fn file_of(&self, pointer: &Pointer) -> Option<Arc<dyn File>> {
+        match pointer.file.as_run() {
+            Some(uid) => self.disk.open(&crate::run::file_name(uid)).ok(),
+            None => self.log.file_of(pointer),
+        }
     }
 
     /// The store's data directory.

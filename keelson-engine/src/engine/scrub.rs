@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use super::Engine;
 use crate::check::Damage;
 use crate::check::sums::SumsWalk;
+use crate::disk::ahead::ReadAhead;
 use crate::error::{Error, Result};
 use crate::log::verify::LiveScan;
 use crate::run::{Run, RunRecord, RunScan};
@@ -174,7 +175,11 @@ fn open_run(engine: &Engine, record: RunRecord, done: &mut ScrubStep) -> Result<
     // Holding the run keeps its file from being removed.
     let Ok(_held) = engine.values.runs.get(record.uid) else { return Ok(None) };
     let name = crate::run::file_name(record.uid);
-    let opened = engine.disk.open_uncached(&name).map_err(|source| Error::io(&name, &source));
+    let opened = engine
+        .disk
+        .open_uncached(&name)
+        .and_then(ReadAhead::wrap)
+        .map_err(|source| Error::io(&name, &source));
     match opened.and_then(|file| RunScan::new(Run::of(file, record)?)) {
         Ok(scan) => Ok(Some(scan)),
         Err(error @ (Error::Corrupt { .. } | Error::Io { .. })) => {
@@ -226,7 +231,11 @@ fn open(engine: &Engine, record: TableRecord, done: &mut ScrubStep) -> Result<Op
         return Ok(None);
     }
     let name = crate::table::writer::file_name(record.uid);
-    let opened = engine.disk.open_uncached(&name).map_err(|source| Error::io(&name, &source));
+    let opened = engine
+        .disk
+        .open_uncached(&name)
+        .and_then(ReadAhead::wrap)
+        .map_err(|source| Error::io(&name, &source));
     match opened.and_then(|file| Table::of(file, record, new_cache(0))) {
         Ok(table) => Ok(Some(Verification::new(Arc::new(table)))),
         Err(error @ (Error::Corrupt { .. } | Error::Io { .. })) => {

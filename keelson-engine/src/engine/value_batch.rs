@@ -159,8 +159,7 @@ struct Wanted {
 
 impl Wanted {
     fn new(pointer: &Pointer, at: usize) -> Self {
-        let place = u64::from(pointer.file.encode()) << 32 | u64::from(pointer.offset);
-        Wanted { place, len: pointer.len, at: at as u32 }
+        Wanted { place: pointer.location(), len: pointer.len, at: at as u32 }
     }
 
     fn file(&self) -> u64 {

@@ -3,7 +3,8 @@
 //!
 //! The merge passes each surviving version to the [`Mover`]. If its value is in such a file, that version and
 //! the following ones are buffered until a batch is full. The values are then read in file order and written
-//! to a run in key order, and the versions' pointers are updated.
+//! to a run in key order, and the versions' pointers are updated. Values that were not in the page cache have
+//! been staged before the merge, and come from their table's windows.
 //!
 //! A corrupt value stays where it is, and so does its file. Any other read error fails the merge.
 
@@ -13,10 +14,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Output;
+use crate::bulk::Windows;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::run::{RunRecord, RunWriter};
 use crate::table::Version;
+use crate::table::reader::Table;
 use crate::types::{FileId, Pointer, Space, Value};
 use crate::values::Values;
 
@@ -27,6 +30,9 @@ const WAITING_MAX: usize = 64 << 10;
 
 /// A version with its key.
 pub(crate) type Keyed = (Space, Vec<u8>, Version);
+
+/// The label of a window of staged values: the uid of their table, and their first key.
+pub(crate) type WindowStart = (u64, Vec<u8>);
 
 /// Counts of the moved values, and the files whose values could not be moved.
 #[derive(Debug, Clone, Default)]
@@ -43,6 +49,8 @@ pub(crate) struct Mover {
     /// The segments and runs being garbage-collected, whose live values move to new runs.
     from: Arc<BTreeSet<FileId>>,
     run_bytes_max: u64,
+    /// The staged values of each input table that the merge has not passed.
+    staged: Vec<(Arc<Table>, Windows<WindowStart>)>,
     waiting: Vec<Keyed>,
     /// Bytes of the buffered versions' values that must move.
     waiting_bytes: u64,
@@ -58,12 +66,27 @@ impl Mover {
             values,
             from,
             run_bytes_max,
+            staged: Vec::new(),
             waiting: Vec::new(),
             waiting_bytes: 0,
             run: None,
             runs: Vec::new(),
             moved: Moved::default(),
         }
+    }
+
+    /// Takes the windows of the merge's input `tables` out of `staged`.
+    pub(crate) fn with_staged<'a>(
+        mut self,
+        tables: impl Iterator<Item = &'a Arc<Table>>,
+        staged: Option<&mut Windows<WindowStart>>,
+    ) -> Self {
+        if let Some(staged) = staged {
+            let own =
+                |table: &Arc<Table>| (Arc::clone(table), staged.take(|(of, _)| *of == table.record().uid));
+            self.staged = tables.map(own).collect();
+        }
+        self
     }
 
     /// Bytes to move for this version; 0 if its value stays in place.
@@ -103,8 +126,12 @@ impl Mover {
                 _ => None,
             })
             .collect();
-        for ((at, pointer), bytes) in moving.iter().zip(self.read(&moving)?) {
-            let Some(bytes) = bytes else { continue };
+        let staged: Vec<_> =
+            moving.iter().map(|(at, pointer)| self.staged(&waiting[*at].1, pointer)).collect();
+        let others = moving.iter().zip(&staged).filter(|(_, staged)| staged.is_none());
+        let mut others = self.read(&Vec::from_iter(others.map(|((_, pointer), _)| *pointer)))?.into_iter();
+        for ((at, pointer), staged) in moving.iter().zip(staged) {
+            let Some(bytes) = staged.or_else(|| others.next().flatten()) else { continue };
             let pointer = self.write(&bytes, *pointer, output)?;
             waiting[*at].2.value = Some(Value::Pointer(pointer));
             self.moved.values += 1;
@@ -113,12 +140,23 @@ impl Mover {
         Ok(waiting)
     }
 
-    /// Reads the stored bytes of the values in `moving`. A corrupt value yields `None`, and its file is
+    /// The stored bytes of a value of `key`, if it was staged. Must be called with ascending keys.
+    fn staged(&mut self, key: &[u8], pointer: &Pointer) -> Option<Bytes> {
+        self.staged.retain(|(table, _)| {
+            let (space, last) = &table.footer().last;
+            (*space, &last[..]) >= (Space::Kv, key)
+        });
+        self.staged.iter_mut().find_map(|(_, windows)| {
+            while !windows.load_step(&self.values, |(_, first)| &first[..] <= key) {}
+            windows.get(pointer)
+        })
+    }
+
+    /// Reads the stored bytes of the values at `pointers`. A corrupt value yields `None`, and its file is
     /// recorded as corrupt.
-    fn read(&mut self, moving: &[(usize, Pointer)]) -> Result<Vec<Option<Bytes>>> {
-        let pointers: Vec<Pointer> = moving.iter().map(|(_, pointer)| *pointer).collect();
+    fn read(&mut self, pointers: &[Pointer]) -> Result<Vec<Option<Bytes>>> {
         let mut found = Vec::with_capacity(pointers.len());
-        if self.values.many(&pointers, &mut found).is_ok() {
+        if self.values.many(pointers, &mut found).is_ok() {
             return Ok(found.into_iter().map(Some).collect());
         }
         // The batch read failed, so read the values one by one to isolate the corrupt ones.

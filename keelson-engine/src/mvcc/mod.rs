@@ -3,15 +3,17 @@
 //! READING ORDER
 //! 1. `rule`: which versions a compaction revision leaves.
 //! 2. `view`: the sources of one moment, and get, scan, count and history over them. `live`: how a scan skips tombstones.
-//! 3. `pages`: every version of a moment, oldest first, by way of `sort`. `digest`: a sum over all of them.
+//! 3. `pages`: every version of a moment, oldest first, by way of an external sort of `record`s; `prefetch` reads their
+//!    values. `digest`: a sum over all of them.
 //!
-//! WHAT IT DOES NOT KNOW: the log and values' bytes, how sources come to be, which revision is the latest.
+//! WHAT IT DOES NOT KNOW: the log, how sources come to be, which revision is the latest.
 
 mod digest;
 pub(crate) mod live;
 mod pages;
+mod prefetch;
+mod record;
 pub(crate) mod rule;
-pub(crate) mod sort;
 pub(crate) mod view;
 
 pub use digest::Digest;

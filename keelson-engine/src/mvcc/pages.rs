@@ -3,7 +3,7 @@
 //! key.
 //!
 //! The index is in key order, so it is scanned once and sorted by revision: in memory if it fits, and
-//! otherwise in a file ([`super::sort`]). The work is done in bounded steps, so that it does not block other
+//! otherwise in a file ([`crate::bulk::Sorter`]). The work is done in bounded steps, so that it does not block other
 //! tasks.
 //!
 //! Transfers of keys between stores (see `engine::transfer`) are not changes, and are omitted. But once
@@ -16,13 +16,17 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
+use super::prefetch::Prefetch;
+use super::record::{decode, encode, sort_key};
 use super::rule::Rule;
-use super::sort::{Merge, Scratch, Sorter};
 use super::view::View;
+use crate::bulk::{Scratch, Sorted, Sorter, ValueFiles};
 use crate::error::Result;
 use crate::table::versions::{MergedVersions, Versions};
 use crate::table::{KeyMeta, KeyRange, Version};
-use crate::types::Space;
+use crate::types::{Pointer, Space};
 
 /// One version of a key, as returned by a read of the whole history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +58,7 @@ pub struct HistoryPages {
 #[derive(Debug)]
 enum Stage {
     Sorting(Box<Walk>),
-    Sorted(Merge),
+    Sorted(Sorted, Box<Prefetch>),
 }
 
 /// The index scan that feeds versions to the sorter.
@@ -66,6 +70,7 @@ struct Walk {
     /// Whether a newer version of the current key has already survived compaction.
     newer_seen: bool,
     sorter: Sorter,
+    prefetch: Prefetch,
 }
 
 impl HistoryPages {
@@ -78,6 +83,7 @@ impl HistoryPages {
             key: Vec::new(),
             newer_seen: false,
             sorter: Sorter::new(scratch),
+            prefetch: Prefetch::default(),
         };
         Ok(HistoryPages { compacted, stage: Stage::Sorting(Box::new(walk)) })
     }
@@ -91,7 +97,7 @@ impl HistoryPages {
     /// Whether sorting is complete, so that steps return versions.
     #[must_use]
     pub fn is_sorted(&self) -> bool {
-        matches!(self.stage, Stage::Sorted(_))
+        matches!(self.stage, Stage::Sorted(..))
     }
 
     /// Rewinds to the first version, without sorting again.
@@ -99,10 +105,24 @@ impl HistoryPages {
     /// # Errors
     /// As [`HistoryPages::step`].
     pub fn restart(&mut self) -> Result<()> {
-        if let Stage::Sorted(merge) = &mut self.stage {
-            *merge = merge.again()?;
+        if let Stage::Sorted(sorted, prefetch) = &mut self.stage {
+            prefetch.restart();
+            sorted.restart()?;
         }
         Ok(())
+    }
+
+    /// Implements [`crate::Engine::prepare_values`].
+    pub(crate) fn prepare_values(&mut self, files: &dyn ValueFiles) -> bool {
+        match &mut self.stage {
+            Stage::Sorting(_) => true,
+            Stage::Sorted(sorted, prefetch) => prefetch.step(files, sorted),
+        }
+    }
+
+    /// The stored bytes of a value that [`HistoryPages::prepare_values`] has loaded.
+    pub(crate) fn loaded_value(&self, pointer: &Pointer) -> Option<Bytes> {
+        if let Stage::Sorted(_, prefetch) = &self.stage { prefetch.get(pointer) } else { None }
     }
 
     /// Sorts or returns about `versions` more versions. Blocks on disk I/O. Must not be called again after an
@@ -115,17 +135,23 @@ impl HistoryPages {
         match &mut self.stage {
             Stage::Sorting(walk) => {
                 if walk.step(versions)? {
-                    self.stage = Stage::Sorted(walk.sorter.finish()?);
+                    self.stage =
+                        Stage::Sorted(walk.sorter.finish()?, std::mem::take(&mut walk.prefetch).into());
                 }
                 Ok(PageStep::Sorting)
             }
-            Stage::Sorted(merge) => {
-                let mut page = Vec::new();
+            Stage::Sorted(sorted, prefetch) => {
+                let (mut page, loaded_until) = (Vec::new(), prefetch.loaded_until());
                 while page.len() < versions
-                    && let Some(version) = merge.next()?
+                    && let Some((position, record)) = sorted.pop()?
                 {
-                    page.push(version);
+                    assert!(sorted.peek() != Some(position), "two versions at {position:?}");
+                    page.push(decode(position, &record).map_err(|reason| sorted.scratch().corrupt(reason))?);
+                    if sorted.peek() == loaded_until {
+                        break;
+                    }
                 }
+                prefetch.advance(page.len());
                 Ok(if page.is_empty() { PageStep::End } else { PageStep::Page(page) })
             }
         }
@@ -162,17 +188,22 @@ impl Walk {
             }
             if let Some(kept) = self.rule.push(version).filter(|kept| !kept.is_transfer()) {
                 let newest = !std::mem::replace(&mut self.newer_seen, true);
-                self.sorter.push(&self.key, &kept, newest)?;
+                self.push(&kept, newest)?;
             }
             self.versions.advance()?;
         }
         Ok(false)
     }
 
+    fn push(&mut self, version: &Version, newest: bool) -> Result<()> {
+        self.prefetch.note(version);
+        self.sorter.push(sort_key(version.modified()), |out| encode(&self.key, version, newest, out))
+    }
+
     fn end_key(&mut self) -> Result<()> {
         let is_release = |kept: &Version| kept.is_transfer() && kept.is_tombstone();
         if let Some(kept) = self.rule.end_key(true).filter(|kept| !is_release(kept)) {
-            self.sorter.push(&self.key, &kept, !self.newer_seen)?;
+            self.push(&kept, !self.newer_seen)?;
         }
         self.newer_seen = false;
         Ok(())

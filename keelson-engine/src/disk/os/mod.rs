@@ -34,6 +34,17 @@ pub(super) const NATIVE: &dyn Os = &Portable;
 #[cfg(test)]
 pub(crate) const BOTH: [&dyn Os; 2] = [NATIVE, &Portable];
 
+/// Implements [`File::read_cached_at`] for a file of the standard library.
+///
+/// # Errors
+/// As [`File::read_at`].
+pub fn read_cached_at(file: &std::fs::File, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+    match NATIVE.read_cached(file, offset, buf) {
+        Some(is_cached) => Ok(is_cached),
+        None => std::os::unix::fs::FileExt::read_exact_at(file, buf, offset).map(|()| true),
+    }
+}
+
 /// The file operations that a [`DirDisk`](super::DirDisk) needs beyond the standard library. All errors come
 /// from the operating system.
 pub(crate) trait Os: Send + Sync + std::panic::RefUnwindSafe + std::fmt::Debug {

@@ -166,10 +166,8 @@ impl Progress {
     }
 }
 
-/// Free bytes beyond those needed for the next two segments and one run; `None` if space is short. This
-/// margin keeps an erasure from causing a NOSPACE alarm.
+/// Free bytes beyond [`Engine::margin_bytes`]; `None` if space is short.
 fn spare_bytes(engine: &Engine) -> Result<Option<u64>> {
     let free = engine.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
-    let needed = 2 * engine.options.log.low_bytes() + 3 * u64::from(engine.options.log.segment_bytes);
-    Ok(free.checked_sub(needed).filter(|_| !engine.is_short_of_space()))
+    Ok(free.checked_sub(engine.margin_bytes()).filter(|_| !engine.is_short_of_space()))
 }

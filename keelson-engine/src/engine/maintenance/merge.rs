@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use super::super::{Engine, Work};
 use super::flush::rows;
 use super::reclaim::{Marks, occupied};
+use super::staging::VictimStaging;
 use super::{Maintenance, commit, erase};
 use crate::error::{Error, Result};
 use crate::manifest::Edit;
@@ -32,10 +33,25 @@ pub(super) struct TableMerge {
 
 /// Does one bounded step of a table merge; `None` if there is nothing to merge.
 pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<Option<Work>> {
+    if let Some(mut staging) = maintenance.staging.take() {
+        match staging.step(engine) {
+            Ok(None) => maintenance.staging = Some(staging),
+            Ok(staged) => maintenance.staged = staged,
+            // The merges report a corrupt table.
+            Err(error) => {
+                ::log::warn!("failed to reorder values in temporary files; moving them one by one: {error}")
+            }
+        }
+        return Ok(Some(Work::More));
+    }
     let TableMerge { mut merge, inputs } = match maintenance.merge.take() {
         Some(merge) => merge,
         None => {
             let Some(job) = next_job(engine, maintenance)? else { return Ok(None) };
+            if maintenance.staging.is_some() {
+                // The job is chosen again afterwards.
+                return Ok(Some(Work::More));
+            }
             if job.is_descent() && !names_any(job.tables(), &maintenance.victims) {
                 return descend(engine, maintenance, &job).map(Some);
             }
@@ -158,6 +174,9 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
     }
     let job = emptying_job(&levels, &chosen, &is_usable);
     maintenance.victims = Arc::new(chosen);
+    maintenance.staged = None;
+    maintenance.staging =
+        job.as_ref().and_then(|_| VictimStaging::start(engine, &files, &maintenance.victims));
     if job.is_none() {
         maintenance.contented = Some(marks);
     }
@@ -207,7 +226,7 @@ fn names_any<'a>(
     tables.any(|table| table.footer().files.keys().any(|file| files.contains(file)))
 }
 
-fn plan(engine: &Engine, maintenance: &Maintenance, job: Job) -> MergePlan {
+fn plan(engine: &Engine, maintenance: &mut Maintenance, job: Job) -> MergePlan {
     let levels = engine.view().tables.clone();
     let inputs: Vec<u64> = job.tables().map(|table| table.record().uid).collect();
     let newest = levels.level(0);
@@ -226,7 +245,8 @@ fn plan(engine: &Engine, maintenance: &Maintenance, job: Job) -> MergePlan {
             engine.values.clone(),
             Arc::clone(&maintenance.victims),
             u64::from(engine.options.log.segment_bytes),
-        ),
+        )
+        .with_staged(job.tables(), maintenance.staged.as_mut()),
         applied: applied.expect("a job has tables").clone(),
         inputs: job.rows.into_iter().map(Input::Tables).collect(),
     }

@@ -2,7 +2,7 @@
 //! step at a time.
 //!
 //! READING ORDER: `dictionaries`, `flush`, `merge` (which also moves values out of files to be emptied),
-//! `reclaim`, `erase`.
+//! `staging`, `reclaim`, `erase`.
 //!
 //! A step does the first of these tasks that is due:
 //! 1. Release unused log segments and runs (value files): remove them from the manifest, then release their
@@ -28,14 +28,17 @@ mod erase;
 mod flush;
 mod merge;
 mod reclaim;
+mod staging;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Engine, Work};
+use crate::bulk::Windows;
 use crate::error::{Error, Result};
 use crate::manifest::{Edit, Manifest};
+use crate::merge::moving::WindowStart;
 use crate::merge::{Merge, Output};
 use crate::mvcc::view::View;
 use crate::run::{Run, RunRecord};
@@ -50,6 +53,7 @@ pub use erase::{Erasure, Holder};
 pub(super) use flush::Frozen;
 use merge::TableMerge;
 use reclaim::Marks;
+use staging::VictimStaging;
 
 /// The state of the maintenance thread.
 #[derive(Debug)]
@@ -61,6 +65,10 @@ pub(super) struct Maintenance {
     merge: Option<TableMerge>,
     /// The segments and runs that are being reclaimed: merges move their live values to new runs.
     victims: Arc<BTreeSet<FileId>>,
+    /// Set while the values of `victims` are being staged. No merge starts meanwhile.
+    staging: Option<VictimStaging>,
+    /// The staged values of the tables that no merge has taken yet.
+    staged: Option<Windows<WindowStart>>,
     /// Tables that are no longer in the current view. Their files are removed once no reader holds them and no manifest write has an
     /// unknown outcome.
     retired: Vec<Arc<Table>>,
@@ -97,6 +105,8 @@ impl Maintenance {
             flush: None,
             merge: None,
             victims: Arc::default(),
+            staging: None,
+            staged: None,
             retired: Vec::new(),
             descended: Vec::new(),
             retired_runs: Vec::new(),
@@ -127,6 +137,9 @@ pub(super) fn step(engine: &Engine, budget: u64) -> Result<Work> {
     let maintenance = &mut *guard;
     maintenance.retired_memtables.retain(|memtable| Arc::strong_count(memtable) > 1);
     watch_space(engine)?;
+    if engine.is_short_of_space() {
+        (maintenance.staging, maintenance.staged) = (None, None);
+    }
     // This comes first, because all other tasks consume space before they free any.
     if engine.is_short_of_space() && engine.log.give_up_file()? {
         return Ok(Work::More);
@@ -149,6 +162,7 @@ impl Engine {
     /// Aborts the flush and the merge in progress, and removes all tables and runs that the manifest no longer needs.
     pub(crate) fn stop_maintenance(&self) -> Result<()> {
         let maintenance = &mut *self.maintenance.lock();
+        (maintenance.staging, maintenance.staged) = (None, None);
         let merge = maintenance.merge.take().map(|it| it.merge);
         maintenance.flush.take().into_iter().chain(merge).for_each(|merge| merge.abort(&*self.disk));
         if maintenance.manifest.is_settled() { remove_files(self, maintenance) } else { Ok(()) }
