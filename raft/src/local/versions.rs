@@ -150,6 +150,11 @@ impl Versions {
         self.build_of(member).is_some_and(|build| build.newest_version() >= version)
     }
 
+    /// Whether a peer's cluster version was at least `version` at its last handshake.
+    pub(crate) fn peer_allows(&self, member: u64, version: FormatVersion) -> bool {
+        self.peers.lock().get(&member).is_some_and(|announced| range(announced.as_ref()).0 >= version)
+    }
+
     /// Describes the version conflict with `peer`, but only if this member's binary is the outdated side.
     pub(crate) fn outdated(&self, me: u64, peer: u64) -> Option<String> {
         let (needed, _) = range(self.peers.lock().get(&peer)?.as_ref());

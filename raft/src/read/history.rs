@@ -1,13 +1,13 @@
 //! Streams all uncompacted changes in revision order, for hashes and snapshots.
 //!
-//! The index entries are first sorted by revision, and the values are then read in batches. A reader pins the
+//! The index entries are first sorted by revision, and the values are then read in batches. If they are not
+//! in the page cache, the engine first reorders them in temporary files. A reader pins the
 //! log segments that existed when it was opened, until it is dropped. With several replica sets, each set
 //! reads its own part in this way ([`super::sets`]).
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::compression::StoredValue;
 use engine::{Engine, HistoryPages, KeyMeta, PageStep, PastVersion, Pin, Revision};
 
 use super::pieces::RowSize;
@@ -177,7 +177,9 @@ impl HistoryRead {
     pub async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
         match &mut self.changes {
             Changes::None => Ok(None),
-            Changes::Own(own) => own.next(changes).await,
+            Changes::Own(own) => {
+                own.next(|engine, rows| rows.into_iter().map(|row| past_change(engine, row)).collect()).await
+            }
             Changes::OfSets(merged) => merged.next().await,
         }
     }
@@ -189,11 +191,9 @@ impl HistoryRead {
     /// As [`HistoryRead::measure`].
     pub async fn next_stored(&mut self) -> Result<Option<(StoredRows, Vec<(Revision, bool)>)>> {
         let read: Option<(Vec<_>, Vec<_>)> = if let Changes::Own(own) = &mut self.changes {
-            let read = |engine: &Engine, page: Vec<PastVersion>| {
-                let revisions = page.iter().map(|past| (past.meta.modified, past.meta.value.is_none()));
-                Ok((stored_rows(engine, &page)?, revisions.collect()))
-            };
-            own.next(read).await?
+            let split =
+                |(past, row): (PastVersion, _)| (row, (past.meta.modified, past.meta.value.is_none()));
+            own.next(move |_, rows| Ok(rows.into_iter().map(split).unzip())).await?
         } else {
             let split =
                 |change: PastChange| (StoredRow::plain(change.pair), (change.revision, change.deleted));
@@ -222,15 +222,14 @@ impl OwnChanges {
         }
     }
 
-    async fn next<T>(&mut self, read: fn(&Engine, Vec<PastVersion>) -> Result<T>) -> Result<Option<T>> {
-        let pages = &mut self.pages;
+    async fn next<T>(
+        &mut self,
+        read: impl Fn(&Engine, Vec<(PastVersion, StoredRow)>) -> Result<T>,
+    ) -> Result<Option<T>> {
         loop {
             let turn = self.pacer.turn().await;
-            let read = match pages.step(if pages.is_sorted() { STEP_VALUES } else { STEP_VERSIONS })? {
-                PageStep::Sorting => None,
-                PageStep::Page(page) => Some(read(&self.engine, page)?),
-                PageStep::End => return Ok(None),
-            };
+            let Some(rows) = next_rows(&self.engine, &mut self.pages)? else { return Ok(None) };
+            let read = (!rows.is_empty()).then(|| read(&self.engine, rows)).transpose()?;
             drop(turn);
             tokio::task::yield_now().await;
             if read.is_some() {
@@ -240,49 +239,43 @@ impl OwnChanges {
     }
 }
 
-/// Calls `each` with the changes of a page, without yielding. For callers with exclusive use of the engine.
+/// Does one bounded step of reading a history with its values. Returns the next versions with their rows, which
+/// are none while it sorts or reads ahead; `None` at the end.
+///
+/// # Errors
+/// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes.
+pub(crate) fn next_rows(
+    engine: &Engine,
+    pages: &mut HistoryPages,
+) -> Result<Option<Vec<(PastVersion, StoredRow)>>> {
+    if !engine.prepare_values(pages) {
+        return Ok(Some(Vec::new()));
+    }
+    let versions = match pages.step(if pages.is_sorted() { STEP_VALUES } else { STEP_VERSIONS })? {
+        PageStep::Sorting => Vec::new(),
+        PageStep::Page(versions) => versions,
+        PageStep::End => return Ok(None),
+    };
+    let values = engine.history_values(pages, &versions)?;
+    let row = |(past, value): (PastVersion, _)| {
+        let row = StoredRow { key: past.meta.key.clone(), size: row_size(&past.meta), value };
+        (past, row)
+    };
+    Ok(Some(versions.into_iter().zip(values).map(row).collect()))
+}
+
+/// Converts a version and its row to a change, which decompresses its value.
 ///
 /// # Errors
 /// [`Error::Storage`].
-pub(crate) fn past_changes(
-    engine: &Engine,
-    page: Vec<PastVersion>,
-    each: &mut impl FnMut(PastChange),
-) -> Result<()> {
-    let mut page = page.into_iter().peekable();
-    while page.peek().is_some() {
-        let taken = page.by_ref().take(STEP_VALUES).collect();
-        changes(engine, taken)?.into_iter().for_each(&mut *each);
-    }
-    Ok(())
-}
-
-/// Converts versions to changes, reading their values.
-fn changes(engine: &Engine, versions: Vec<PastVersion>) -> Result<Vec<PastChange>> {
-    let change = |(row, PastVersion { meta, newest }): (StoredRow, PastVersion)| {
-        Ok(PastChange {
-            revision: meta.modified,
-            pair: row.into_pair(engine)?,
-            deleted: meta.value.is_none(),
-            newest,
-        })
-    };
-    stored_rows(engine, &versions)?.into_iter().zip(versions).map(change).collect()
-}
-
-/// Reads the values of versions. Values that were written together are adjacent on disk, and are read
-/// together.
-fn stored_rows(engine: &Engine, versions: &[PastVersion]) -> Result<Vec<StoredRow>> {
-    let values = versions.iter().filter_map(|past| past.meta.value.as_ref());
-    let mut values = engine.stored_values(values)?.into_iter();
-    let row = |PastVersion { meta, .. }: &PastVersion| {
-        let value = match meta.value {
-            Some(_) => values.next().expect("one for each that is not deleted"),
-            None => StoredValue::default(),
-        };
-        StoredRow { key: meta.key.clone(), size: row_size(meta), value }
-    };
-    Ok(versions.iter().map(row).collect())
+pub(crate) fn past_change(engine: &Engine, (past, row): (PastVersion, StoredRow)) -> Result<PastChange> {
+    let PastVersion { meta, newest } = past;
+    Ok(PastChange {
+        revision: meta.modified,
+        pair: row.into_pair(engine)?,
+        deleted: meta.value.is_none(),
+        newest,
+    })
 }
 
 /// The size fields of a change's row. A deletion has only its key.

@@ -28,7 +28,7 @@ mod whole;
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use chunks::{RangeChunk, RangeStream};
 pub use history::{HistoryRead, PastChange};
-pub(crate) use history::{STEP_VERSIONS, past_changes};
+pub(crate) use history::{STEP_VERSIONS, next_rows, past_change};
 pub(crate) use key_history::key_history;
 pub use pieces::{Piece, RangePieces, RangeRead, RowSize};
 #[cfg(test)]

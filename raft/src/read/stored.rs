@@ -74,15 +74,24 @@ impl StoredRow {
         StoredRow { key, size, value: StoredValue::plain(value) }
     }
 
+    /// The stored bytes of the value.
+    pub(crate) fn stored(&self) -> &Bytes {
+        self.value.stored()
+    }
+
     pub(super) fn into_pair(self, engine: &Engine) -> Result<KeyValue> {
-        let value = if let Some(value) = self.value.as_plain() {
-            value.clone()
-        } else {
-            let mut value = Vec::with_capacity(self.value.original_len());
-            engine.append_value(&self.value, &mut value)?;
-            value.into()
-        };
+        let value = original(engine, &self.value)?;
         let RowSize { create_revision, mod_revision, version, lease, .. } = self.size;
         Ok(KeyValue { key: self.key, create_revision, mod_revision, version, value, lease })
     }
+}
+
+/// The original of a stored value.
+pub(super) fn original(engine: &Engine, stored: &StoredValue) -> Result<Bytes> {
+    if let Some(value) = stored.as_plain() {
+        return Ok(value.clone());
+    }
+    let mut value = Vec::with_capacity(stored.original_len());
+    engine.append_value(stored, &mut value)?;
+    Ok(value.into())
 }

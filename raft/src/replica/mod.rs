@@ -64,7 +64,7 @@ pub(crate) use disk_reads::DiskReads;
 pub(crate) use event_holders::EventHolders;
 pub(crate) use flushes::Flushes;
 pub(crate) use groups::{GroupProgress, OtherGroups, Position, Unnumbered, position_of, unless_retired};
-pub(crate) use holds::{Holds, Indexes};
+pub(crate) use holds::{COPY_HOLD, HOLD, Holds, Indexes};
 pub(crate) use lazy_batch::LazyBatch;
 pub(crate) use leadership::Leadership;
 pub(crate) use lease_clock::{LEASE_TIME_EVERY, LeaseClock};

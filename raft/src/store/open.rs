@@ -428,6 +428,8 @@ impl Base {
                 versions: self.versions.clone(),
                 keeping: self.files.keeping.clone(),
                 verifying: Default::default(),
+                disk: paths.remote.disk.clone(),
+                reading: Default::default(),
             }),
             histories: HistorySessions::new(paths.remote.clone(), new_pacer.clone()),
             space: SpaceReader::new(paths.remote.clone(), new_pacer),

@@ -62,9 +62,15 @@ impl Links {
         self.for_group(member, Lane::Data, TRANSFERS)
     }
 
+    /// The link for a copy's request with this `number`. A copy uses three transfer connections in turn, since
+    /// Linux by default lets one have about 3 MB in flight: 30 MB/s over a round trip of 100 ms.
+    pub(crate) fn for_copy(&self, member: u64, number: usize) -> Link {
+        self.for_group(member, [Lane::Data, Lane::Requests, Lane::Reads][number % 3], TRANSFERS)
+    }
+
     /// Closes the transfer connections once their last link is dropped.
     pub(crate) fn close_transfers(&self) {
-        self.close_group(TRANSFERS);
+        self.made.lock().retain(|(_, _, group), _| *group != TRANSFERS);
     }
 
     fn among(&self, made: &mut Made, member: u64, lane: Lane, group: GroupId) -> Link {

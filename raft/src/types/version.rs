@@ -45,10 +45,12 @@ impl FormatVersion {
     /// Adds the peer message that cancels forwarded writes. A lock on a lease can cover all of the lease's keys.
     /// A learner can be a standby.
     pub const V8: FormatVersion = FormatVersion(8);
+    /// Adds the peer messages by which a member copies a store in the order of its files.
+    pub const V9: FormatVersion = FormatVersion(9);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
     /// The highest version that this binary supports.
-    pub const NEWEST: FormatVersion = FormatVersion::V8;
+    pub const NEWEST: FormatVersion = FormatVersion::V9;
 
     /// The version with this number, if this binary supports it.
     #[must_use]

@@ -191,7 +191,7 @@ async fn an_install_waits_for_space() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_starts_over_at_once_after_its_sources_were_silent() {
+async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
     let mut cluster = start(2).await;
     for n in 0..60 {
         cluster.server(1).put(&format!("/secrets/{n}"), &"v".repeat(300_000)).await;
@@ -210,10 +210,11 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent() {
     };
     let silence = async {
         while copied() < 9_000_000 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
         (1..=2).for_each(|peer| cluster.network.hold(peer, added, true));
-        tokio::time::sleep(Duration::from_secs(6)).await;
+        // Longer than a young copy waits for its base, and then tries the other source.
+        tokio::time::sleep(Duration::from_secs(14)).await;
         (1..=2).for_each(|peer| cluster.network.hold(peer, added, false));
     };
     let warnings = warnings_of(async {

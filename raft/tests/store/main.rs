@@ -56,3 +56,4 @@ mod unchanged;
 mod versions;
 mod watch;
 mod watch_steps;
+mod whole_store;

@@ -7,7 +7,7 @@
 //! when it returns (`transfer::install`). All groups share the log's segments, so the limit on the log
 //! retained for such a member counts the bytes of all groups together, and every group's leader checks that
 //! same total. A standby is abandoned at that limit even while it responds, since a slow one may never
-//! catch up.
+//! catch up. After a copy, the limit counts from the least that the standby has lacked since.
 //!
 //! INVARIANT: with several groups, the floor passes an abandoned member only up to a position that a majority
 //! has applied (see `majority`). Everything that the member has applied, in any group, precedes that
@@ -71,8 +71,8 @@ impl Retention {
         let is_only_group = self.other_groups.is_empty();
         let may_abandon = is_only_group || self.applied.cluster_version() >= FormatVersion::V3;
         let mut floor = replicated_to(group, &members);
+        members.retain(|member| !self.is_abandoned(group, *member));
         if may_abandon && self.engine.log_held_bytes() > self.kept_log_bytes {
-            members.retain(|member| !self.is_abandoned(group, *member));
             let without = replicated_to(group, &members);
             if without > floor {
                 let applied = if is_only_group { u64::MAX } else { self.majority.index(group.id()) };
@@ -86,13 +86,22 @@ impl Retention {
     }
 
     /// Whether `member` is a standby or an inactive peer in this group, and the sealed segments from its first
-    /// missing entry onward exceed `kept_log_bytes`.
+    /// missing entry onward exceed `kept_log_bytes`. A standby that responds may also lack the rest of the log
+    /// that was written during its copy.
     fn is_abandoned(&self, group: &Group, member: u64) -> bool {
         let progress = group.progress(member);
-        let has = progress.map_or(0, |progress| progress.has);
-        member != group.member
-            && (self.applied.is_standby(member) || !progress.is_some_and(|progress| progress.is_active))
-            && bytes_since(&self.engine.log().sealed(), group.id(), has) > self.kept_log_bytes
+        let is_active = progress.is_some_and(|progress| progress.is_active);
+        if member == group.member || is_active && !self.applied.is_standby(member) {
+            return false;
+        }
+        let (sealed, has) = (self.engine.log().sealed(), progress.map_or(0, |progress| progress.has));
+        let bytes_after = |index| bytes_since(&sealed, group.id(), index);
+        let lacked = if is_active {
+            self.holds.excess_backlog(member, (group.id(), has), bytes_after)
+        } else {
+            bytes_after(has)
+        };
+        lacked > self.kept_log_bytes
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::protocol::{LOOKUP_KEYS_MAX, Opening, Position, SentChange, Span, Step, Stepped};
 use crate::admission::Pacer;
 use crate::read::history::{STEP_VALUES, STEP_VERSIONS};
+use crate::read::stored::original;
 use crate::remote::Remote;
 use crate::types::sets::SentRow;
 use crate::types::{Error, Result};
@@ -113,6 +114,9 @@ impl Part {
 
     /// Appends a bounded number of the changes after `after` to `page`.
     fn fill(&mut self, page: &mut Page, after: Option<Position>, has_values: bool) -> Result<()> {
+        if has_values && self.position >= after && !self.engine.prepare_values(&mut self.pages) {
+            return Ok(());
+        }
         let mut taken = Vec::new();
         for _ in 0..if has_values { STEP_VALUES } else { STEP_VERSIONS } {
             let PageStep::Page(mut next) = self.pages.step(1)? else {
@@ -130,8 +134,9 @@ impl Part {
                 break;
             }
         }
-        let stored = taken.iter().filter_map(|past| past.meta.value.as_ref());
-        let mut values = if has_values { self.engine.values(stored)? } else { Vec::new() }.into_iter();
+        let stored = self.engine.history_values(&self.pages, if has_values { &taken } else { &[] })?;
+        let values: Result<Vec<_>> = stored.iter().map(|value| original(&self.engine, value)).collect();
+        let mut values = values?.into_iter();
         page.changes.extend(taken.into_iter().map(|PastVersion { meta, newest }| {
             SentChange {
                 is_deleted: meta.value.is_none(),
@@ -139,7 +144,7 @@ impl Part {
                 row: SentRow {
                     value_bytes: u32::try_from(meta.value.as_ref().map_or(0, Value::len))
                         .expect("a value lies in one batch"),
-                    value: meta.value.and_then(|_| values.next()).unwrap_or_default(),
+                    value: values.next().unwrap_or_default(),
                     key: meta.key,
                     create: meta.create,
                     modified: (meta.modified.main, meta.modified.sub),

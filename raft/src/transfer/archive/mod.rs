@@ -295,7 +295,7 @@ impl Archive {
         let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)?
             .compressing(self.compression.clone())
             .with_set_quota(self.set_quota_bytes);
-        self.history(revision, |change| {
+        sets::merge_histories(self.engines(), self.at(revision), &mut import, |import, _, change, _| {
             told();
             import.add(change)
         })?;

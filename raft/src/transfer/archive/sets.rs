@@ -11,21 +11,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use engine::compression::Compression;
 use engine::disk::Disk;
-use engine::{Engine, HistoryPages, KeyRange, Options, PageStep, Value};
+use engine::{Engine, HistoryPages, KeyRange, Options, PastVersion, Scratch, Value};
 
 use super::Archive;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
-use crate::read::{PastChange, STEP_VERSIONS, past_changes};
+use crate::read::{PastChange, STEP_VERSIONS, StoredRow, next_rows, past_change};
 use crate::state::HomeState;
-use crate::transfer::import::ImportedChange;
+use crate::transfer::import::{Import, ImportedChange};
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Error, Result};
-
-/// Maximum number of changes per store that are held in memory, with their values, while histories are
-/// merged.
-const PAGE_CHANGES: usize = 64;
 
 /// The replica set of a member whose directory has only that set's keys; `None` if it has all keys. `state`
 /// is the state that the engine stored at its last flush. If it does not decode, a state with a single set is
@@ -87,15 +85,6 @@ impl Archive {
         std::iter::once(&self.engine).chain(&self.others)
     }
 
-    /// Calls `each` with the changes up to `revision`, oldest first. Compacted changes may be missing.
-    pub(super) fn history(
-        &self,
-        revision: i64,
-        mut each: impl FnMut(ImportedChange) -> Result<()>,
-    ) -> Result<()> {
-        merge_histories(self.engines(), self.at(revision), |_, change, _| each(change))
-    }
-
     /// The IDs of the leases that had an attached key at `revision`, in any replica set. Scans all keys,
     /// since the lease index cannot be read at revisions before a move between sets.
     pub(super) fn holders_in_sets(&self, revision: i64) -> Result<BTreeSet<i64>> {
@@ -119,22 +108,31 @@ pub(super) fn holding_sets(home: &HomeState) -> impl Iterator<Item = SetId> {
     owners.chain(home.sets.moved.iter().flat_map(|moved| [moved.from, moved.to]))
 }
 
-/// Calls `each` with the changes of all `engines` up to `revision`, oldest first. It also passes the index of
-/// each change's engine, and the value as that engine stores it.
+/// A value as a store has compressed it.
+pub(super) type Frame = (Bytes, Compression);
+
+/// Adds the changes of all `engines` up to `revision` to `import`, oldest first, by calling `add`. That also
+/// receives the index of each change's engine, and its value if that engine has compressed it.
 pub(super) fn merge_histories<'a>(
     engines: impl Iterator<Item = &'a Engine>,
     revision: i64,
-    mut each: impl FnMut(usize, ImportedChange, Option<Value>) -> Result<()>,
+    import: &mut Import,
+    mut add: impl FnMut(&mut Import, usize, ImportedChange, Option<Frame>) -> Result<()>,
 ) -> Result<()> {
-    let mut stores: Vec<_> = engines.map(|engine| Changes::open(engine, revision)).collect::<Result<_>>()?;
+    import.expect_compacted_keys_once();
+    // An engine's own directory may be read-only, with an overlay in memory.
+    let open = |engine| Changes::open(engine, revision, import.scratch());
+    let mut stores: Vec<_> = engines.map(open).collect::<Result<_>>()?;
     loop {
         let unfinished = stores.iter_mut().enumerate().filter(|(_, store)| !store.page.is_empty());
-        let Some((source, store)) = unfinished.min_by_key(|(_, store)| store.page[0].0.revision) else {
+        let Some((source, store)) = unfinished.min_by_key(|(_, store)| store.page[0].0.meta.modified) else {
             return Ok(());
         };
-        let (PastChange { revision, pair, deleted, .. }, stored) =
-            store.page.pop_front().expect("it is not empty");
-        each(source, ImportedChange { revision, pair, deleted }, stored)?;
+        let (past, row) = store.page.pop_front().expect("it is not empty");
+        let frame =
+            past.meta.value.as_ref().and_then(Value::compression).map(|it| (row.stored().clone(), it));
+        let PastChange { revision, pair, deleted, .. } = past_change(store.engine, (past, row))?;
+        add(import, source, ImportedChange { revision, pair, deleted }, frame)?;
         store.fill()?;
     }
 }
@@ -144,28 +142,22 @@ struct Changes<'a> {
     engine: &'a Engine,
     pages: HistoryPages,
     /// The store's next changes; empty only at the end of its history.
-    page: VecDeque<(PastChange, Option<Value>)>,
+    page: VecDeque<(PastVersion, StoredRow)>,
 }
 
 impl<'a> Changes<'a> {
-    fn open(engine: &'a Engine, revision: i64) -> Result<Changes<'a>> {
-        let mut changes = Changes { engine, pages: engine.history_pages(revision)?, page: VecDeque::new() };
+    fn open(engine: &'a Engine, revision: i64, scratch: Scratch) -> Result<Changes<'a>> {
+        let pages = engine.history_pages_in(revision, scratch)?;
+        let mut changes = Changes { engine, pages, page: VecDeque::new() };
         changes.fill()?;
         Ok(changes)
     }
 
     fn fill(&mut self) -> Result<()> {
-        while self.page.is_empty() {
-            match self.pages.step(if self.pages.is_sorted() { PAGE_CHANGES } else { STEP_VERSIONS })? {
-                PageStep::Sorting => {}
-                PageStep::Page(page) => {
-                    let mut stored: VecDeque<_> = page.iter().map(|it| it.meta.value.clone()).collect();
-                    past_changes(self.engine, page, &mut |past| {
-                        self.page.push_back((past, stored.pop_front().flatten()))
-                    })?
-                }
-                PageStep::End => break,
-            }
+        while self.page.is_empty()
+            && let Some(rows) = next_rows(self.engine, &mut self.pages)?
+        {
+            self.page = rows.into();
         }
         Ok(())
     }

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use engine::{Engine, KeyRange, LostValues, PageStep, Place, Value};
+use engine::compression::Compression;
+use engine::{Engine, KeyMeta, KeyRange, LostValues, PageStep, Place, Pointer, Sorter, Value};
 
 use super::Archive;
 use crate::read::STEP_VERSIONS;
-use crate::types::{Error, Result};
+use crate::types::{Error, Result, codec};
 
 /// Number of keys, with their values, that a check reads from each archive at a time.
 const PAGE_KEYS: usize = 64;
@@ -50,25 +51,38 @@ impl Archive {
             .nth(store)
             .ok_or_else(|| Error::Storage(format!("the archive has no store {store}")))?;
         let verified = BTreeSet::from_iter(verified_files.iter().filter_map(|name| engine.values_in(name)));
-        let mut pages = engine.history_pages(self.at(self.revision()))?;
+        let (mut pages, mut sorter) =
+            (engine.history_pages(self.at(self.revision()))?, Sorter::new(engine.scratch()));
         loop {
             let page = match pages.step(STEP_VERSIONS)? {
                 PageStep::Sorting => continue,
                 PageStep::Page(page) => page,
-                PageStep::End => return Ok(()),
+                PageStep::End => break,
             };
-            let unverified = page.iter().filter_map(|change| match change.meta.value.as_ref()? {
-                Value::Pointer(pointer)
-                    if change.meta.modified.main <= verified_revision && verified.contains(&pointer.file) =>
+            for KeyMeta { modified, value, .. } in page.into_iter().map(|change| change.meta) {
+                if let Some(Value::Pointer(pointer)) = value
+                    && (modified.main > verified_revision || !verified.contains(&pointer.file))
                 {
-                    None
+                    let compression = pointer.compression().map(|it| (it.original_len(), it.dictionary()));
+                    let record = codec::encode(&(pointer.len, pointer.crc, compression));
+                    sorter.push((pointer.location(), 0), |out| out.extend_from_slice(&record))?;
                 }
-                value => Some(value),
-            });
-            for values in Vec::from_iter(unverified).chunks(PAGE_KEYS) {
-                engine.values(values.iter().copied())?;
             }
         }
+        drop(pages);
+        // In file order, so that the disk reads ahead.
+        let (mut sorted, mut values) = (sorter.finish()?, Vec::new());
+        while let Some(((location, _), record)) = sorted.pop()? {
+            let (len, crc, compression): (_, _, Option<(u32, u32)>) =
+                codec::decode(&record).expect("it was just encoded");
+            let compression =
+                compression.and_then(|(len, dictionary)| Compression::new(len.into(), dictionary));
+            values.push(Value::Pointer(Pointer::at(location, len, crc).with_compression(compression)));
+            if values.len() == PAGE_KEYS || sorted.peek().is_none() {
+                engine.values(std::mem::take(&mut values).iter())?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether both archives have the same users and roles, and the same keys and values at `revision`.

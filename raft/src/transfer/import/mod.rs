@@ -35,7 +35,7 @@ use crc32fast::Hasher;
 use engine::batch::{Change, Encoder, Header, Op};
 use engine::compression::{Compression, CompressionOptions, Compressor};
 use engine::disk::Disk;
-use engine::{Applied, Engine, Options, Revision, Space, Write};
+use engine::{Applied, Engine, Options, Revision, Scratch, Space, Write};
 
 use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps};
 use crate::consensus::{StoredState, founding};
@@ -81,6 +81,8 @@ pub struct Import {
     changes: u64,
     /// Whether a change above the compaction revision was added.
     has_history: bool,
+    /// The revision up to which the source has at most one change of each key; 0 if that is unknown.
+    unique_upto: i64,
     /// Buffers the changes at or below the compaction revision.
     loader: Loader,
     compressor: Compressor,
@@ -144,6 +146,7 @@ impl Import {
             last: Revision { main: 0, sub: 0 },
             changes: 0,
             has_history: false,
+            unique_upto: 0,
             loader: Loader::default(),
             compressor: Compressor::new(CompressionOptions::default()),
             batch: Encoder::new(LOAD_BYTES),
@@ -154,6 +157,17 @@ impl Import {
             frames: BTreeMap::new(),
             recent: BTreeMap::new(),
         }
+    }
+
+    /// Declares that the source has at most one change of each key up to the compaction revision. Those then
+    /// need no lookup in the new index, which would be a scattered read once that exceeds the page cache.
+    pub(super) fn expect_compacted_keys_once(&mut self) {
+        self.unique_upto = self.stored.home.compacted;
+    }
+
+    /// Temporary files in the new store's directory, for reading the source.
+    pub(super) fn scratch(&self) -> Scratch {
+        self.engine.scratch().exclusive()
     }
 
     /// Adds the next change. Changes must be in revision order.
@@ -458,6 +472,9 @@ impl Import {
     fn replace(&mut self, key: &Bytes, now: Option<i64>) -> Result<Option<i64>> {
         if let Some(before) = self.recent.insert(key.clone(), now) {
             return Ok(before);
+        }
+        if self.last.main <= self.unique_upto {
+            return Ok(None);
         }
         let before = self.engine.get(Space::Kv, key, self.engine.revision())?;
         Ok(before.map(|before| before.lease))

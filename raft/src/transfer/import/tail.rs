@@ -11,12 +11,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use engine::KeyRange;
 use engine::batch::{Change, Op};
-use engine::{KeyRange, PageStep};
 
 use super::Import;
 use crate::eval::{Context, EngineView, Layered, Overlay, Permit, View, attached_keys, evaluate};
-use crate::read::{GrantedLease, PastChange, STEP_VERSIONS, past_changes};
+use crate::read::{GrantedLease, PastChange, next_rows, past_change};
 use crate::state::{Auth, Leases, Note, TTL_SECONDS_MAX};
 use crate::transfer::loader::LOAD_BYTES;
 use crate::types::auth::{Access, AuthChange, Caller};
@@ -158,13 +158,12 @@ impl ImportTail {
         let all = KeyRange { start: Bytes::new(), end: None };
         let mut each = begin(self.compacted, view.count(&all, self.revision)? > 0);
         let mut pages = self.import.engine.history_pages(self.revision)?;
-        loop {
-            match pages.step(STEP_VERSIONS)? {
-                PageStep::Sorting => {}
-                PageStep::Page(page) => past_changes(&self.import.engine, page, &mut each)?,
-                PageStep::End => return Ok(()),
+        while let Some(rows) = next_rows(&self.import.engine, &mut pages)? {
+            for row in rows {
+                each(past_change(&self.import.engine, row)?);
             }
         }
+        Ok(())
     }
 
     /// Ends the replay of requests, and returns an import that accepts changes from the next revision on.

@@ -3,22 +3,26 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use engine::Options;
 use engine::disk::Disk;
 
 use super::io::Io;
+use super::keys::Holders;
 use super::plan::{Reach, has_reached};
+use super::progress::logging;
 use super::replay::Replay;
+use super::requests::Requests;
 use super::sources::Sources;
 use super::target::Target;
 use super::{Attempt, Failure, Piece, Want, ends, malformed};
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::replica::Indexes;
-use crate::types::Error;
 use crate::types::sets::FIRST_SET;
+use crate::types::{Error, FormatVersion};
 
 /// A member's replicated state, on which the new store's raft snapshot is based.
 pub(super) struct Base {
@@ -29,23 +33,34 @@ pub(super) struct Base {
     is_state_alone: bool,
 }
 
-/// The replicated states that the source members offer as the base of a new store, best first.
+/// The replicated states that the source members offer as the base of a new store, best first. A
+/// follower that keeps up comes before the leader.
 pub(super) struct Bases<'a> {
     sources: &'a Sources<'a>,
     identity: &'a Identity,
     /// Members that were already queried, or that a state has shown to be in another set.
     skipped: BTreeSet<u64>,
+    /// The members in the order in which they are tried; empty before the first.
+    order: Vec<u64>,
 }
 
 impl<'a> Bases<'a> {
     pub(super) fn new(sources: &'a Sources<'a>, identity: &'a Identity) -> Self {
         let stateless = sources.inventories.iter().filter(|(_, it)| it.applied.is_none());
-        Bases { sources, identity, skipped: stateless.map(|(member, _)| *member).collect() }
+        Bases {
+            sources,
+            identity,
+            skipped: stateless.map(|(member, _)| *member).collect(),
+            order: Vec::new(),
+        }
     }
 
     /// Fetches the replicated state of the next source member; `None` once all were tried.
     pub(super) async fn next(&mut self) -> Option<Attempt<Base>> {
-        let member = *self.sources.members.iter().find(|member| self.skipped.insert(**member))?;
+        if self.order.is_empty() {
+            self.order.extend(self.sources.follower().await.iter().chain(&self.sources.members));
+        }
+        let member = *self.order.iter().find(|member| self.skipped.insert(**member))?;
         // Hold the logs first, so that they continue from that state.
         self.sources.hold(&Indexes::new()).await;
         let (state, dictionaries) = match self.sources.ask(member, Want::State).await {
@@ -86,7 +101,8 @@ impl<'a> Bases<'a> {
 }
 
 impl Base {
-    /// Builds and flushes the raft snapshot, beside the store in `disk`.
+    /// Builds and flushes the raft snapshot, beside the store in `disk`. It continues with the keys of an
+    /// interrupted copy if it can.
     pub(super) async fn copy(
         self,
         sources: &Sources<'_>,
@@ -94,39 +110,52 @@ impl Base {
         options: &Options,
         io: Io,
     ) -> Attempt<()> {
-        let home = &self.stored.home;
+        let (home, requests) = (&self.stored.home, Requests::new(sources));
+        let (compacted, ends) = (home.compacted.max(0), ends(home));
+        let total_bytes = sources.status_of(self.member).await.map(|(_, bytes)| bytes);
+        tracing::info!(source = %format_args!("{:x}", self.member), total_bytes, "starting to copy the store");
+        let resumed_bytes = AtomicU64::new(0);
         let copying = async {
-            let mut target = Target::create(disk, options, io, home.compacted.max(0)).await?;
-            target.add_dictionaries(&self.dictionaries)?;
-            if home.compacted > 0 {
-                match sources.inventories.get(&self.member) {
-                    _ if self.is_state_alone => {}
-                    Some(_) => self.copy_rows(sources, &mut target).await?,
-                    None => self.copy_keys(sources, &mut target).await?,
+            let mut may_resume = self.has_locations() && self.has_keys();
+            let mut target = loop {
+                let mut target =
+                    Target::open(disk, options, io.clone(), (compacted, &self.dictionaries), may_resume)
+                        .await?;
+                resumed_bytes.store(target.resumed_bytes(), Ordering::Relaxed);
+                if self.copy_keys(&requests, &mut target).await? {
+                    break target;
                 }
+                tracing::warn!("the keys of an earlier copy differ from the source's; starting over");
+                may_resume = false;
+            };
+            if compacted > 0 {
                 target.end_keys().await?;
             }
             if let Some(first) = home.history.front() {
-                Replay::new((sources, self.member), &mut target, &first.point, home).run().await?;
+                Replay::new((&requests, self.member), &mut target, &first.point, home).run().await?;
             }
             target.finish(&self.stored).await
         };
-        sources.holding(&ends(home), copying).await
+        let left_bytes = || Some(total_bytes?.saturating_sub(resumed_bytes.load(Ordering::Relaxed)));
+        // Its future is too large for a task's stack.
+        let copying = Box::pin(logging("copying the store", &sources.received_bytes, left_bytes, copying));
+        if self.has_locations() {
+            sources.holding_copy(&ends, copying).await
+        } else {
+            sources.holding(&ends, copying).await
+        }
     }
 
-    /// Whether the values and log entries of the raft snapshot take at most `room_bytes`. Fetches them up to
-    /// that size, and stores nothing.
+    /// Whether the values and log entries of the raft snapshot take at most `room_bytes`. Fetches them or
+    /// their lengths up to that size, and stores nothing.
     pub(super) async fn fits_in(&self, room_bytes: u64, sources: &Sources<'_>) -> Attempt<bool> {
         let (home, ends) = (&self.stored.home, ends(&self.stored.home));
         let measuring = async {
-            let (mut bytes, mut after) = (0, None);
-            let mut has_rows = home.compacted > 0 && !self.is_state_alone;
-            while has_rows && bytes <= room_bytes {
-                let page = sources.rows(&[self.member], home.compacted, after).await?;
-                bytes += page.rows.iter().flat_map(|it| &it.row.value).map(|it| it.len() as u64).sum::<u64>();
-                after = page.rows.last().map(|last| last.row.key.clone());
-                has_rows = !page.is_last && after.is_some();
-            }
+            let requests = Requests::new(sources);
+            let holders =
+                Holders { requests: &requests, members: vec![self.member], revision: home.compacted };
+            let mut bytes =
+                if self.has_keys() { holders.measure(room_bytes, self.has_locations()).await? } else { 0 };
             for (&group, &last) in ends.iter().filter(|(_, last)| **last != u64::MAX) {
                 let mut from = home.history_floors().find(|it| it.0 == group).map_or(1, |it| it.1.max(1));
                 while from <= last && bytes <= room_bytes {
@@ -145,32 +174,54 @@ impl Base {
         sources.holding(&ends, measuring).await
     }
 
-    async fn copy_rows(&self, sources: &Sources<'_>, target: &mut Target) -> Attempt<()> {
-        let home = &self.stored.home;
-        let others =
-            sources.inventories.iter().filter(|(id, it)| **id != self.member && it.set == home.own_set);
-        let holders: Vec<u64> = std::iter::once(self.member).chain(others.map(|(id, _)| *id)).collect();
-        let mut after = None;
-        loop {
-            let page = sources.rows(&holders, home.compacted, after).await?;
-            after = page.rows.last().map(|last| last.row.key.clone());
-            for row in page.rows {
-                target.add(row.row, row.compression).await?;
+    /// Whether the snapshot has keys besides those of its log.
+    fn has_keys(&self) -> bool {
+        self.stored.home.compacted > 0 && !self.is_state_alone
+    }
+
+    /// Whether members list the locations of their values.
+    fn has_locations(&self) -> bool {
+        self.stored.home.cluster_version >= FormatVersion::V9
+    }
+
+    /// Copies the keys as of the compaction revision. Returns `false` if `target` has other keys.
+    async fn copy_keys(&self, requests: &Requests<'_>, target: &mut Target) -> Attempt<bool> {
+        let (home, sources) = (&self.stored.home, requests.sources);
+        // A member that has diverged may have other keys at the same revision.
+        let others = sources.inventories.iter().filter(|(id, it)| {
+            **id != self.member
+                && it.set == home.own_set
+                && !it.applied.is_some_and(|at| home.has_dropped(at))
+        });
+        let members = std::iter::once(self.member).chain(others.map(|(id, _)| *id)).collect();
+        let holders = Holders { requests, members, revision: home.compacted };
+        if !self.has_keys() {
+            Ok(true)
+        } else if self.has_locations() {
+            let copied = holders.copy(target).await;
+            if matches!(copied, Err(Failure::Interrupted)) {
+                target.save().await?;
             }
-            if page.is_last || after.is_none() {
-                return Ok(());
-            }
+            copied
+        } else if sources.inventories.contains_key(&self.member) {
+            holders.copy_in_key_order(target).await.map(|()| true)
+        } else {
+            self.copy_intact_keys(requests, target).await.map(|()| true)
         }
     }
 
     /// Copies the keys from a source member that predates format version 6. That member must have every key
     /// intact.
-    async fn copy_keys(&self, sources: &Sources<'_>, target: &mut Target) -> Attempt<()> {
+    async fn copy_intact_keys(&self, requests: &Requests<'_>, target: &mut Target) -> Attempt<()> {
         for deleted in [false, true] {
             let mut after = None;
             loop {
                 let want = Want::Keys { revision: self.stored.home.compacted, after, deleted };
-                let rows = match sources.ask(self.member, want).await.map_err(Failure::There)? {
+                let rows = match requests
+                    .receive(requests.send(self.member, want))
+                    .await?
+                    .map_err(Failure::There)?
+                {
                     Piece::Keys(rows) => rows.into_iter().map(|row| (row, None)).collect(),
                     Piece::CompressedKeys(rows) => rows,
                     _ => return Err(malformed("response has no keys")),

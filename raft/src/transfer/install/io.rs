@@ -2,6 +2,7 @@
 //! on the calling thread.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::check::Damage;
 use engine::{Engine, ReadBack};
@@ -48,10 +49,21 @@ impl Io {
         engine: &Arc<Engine>,
         round: ReadBack,
     ) -> Result<Option<Damage>> {
+        self.read_back_counting(engine, round, &AtomicU64::new(0)).await
+    }
+
+    /// As [`Io::read_back`], and adds the bytes that it reads to `read_bytes`.
+    pub(super) async fn read_back_counting(
+        &self,
+        engine: &Arc<Engine>,
+        round: ReadBack,
+        read_bytes: &AtomicU64,
+    ) -> Result<Option<Damage>> {
         let round = Arc::new(parking_lot::Mutex::new(round));
         loop {
             let (engine, round) = (Arc::clone(engine), Arc::clone(&round));
             let step = self.run(move || round.lock().step(&engine, STEP_BYTES)).await??;
+            read_bytes.fetch_add(step.bytes, Ordering::Relaxed);
             if step.round_ended || !step.damages.is_empty() {
                 return Ok(step.damages.into_iter().next());
             }

@@ -9,18 +9,19 @@
 //!
 //! Only members of the same replica set can supply the image. While a set has no raft group, its image is
 //! just the replicated state, which any member can supply. The supplying member keeps the image readable
-//! across compactions until the copy ends, the copy pauses for some seconds, or disk space runs low.
+//! across compactions until the copy ends, the copy pauses for a minute, or disk space runs low.
 //!
 //! READING ORDER
 //! 1. `inventory` defines each member's report on its logs. From those reports, `promises` derives the votes
 //!    and entries that the new store must preserve.
 //! 2. `source` supplies data from a running member, and `old_store` from one whose raft is stopped. `rows`
 //!    reads pages of keys, and `search` finds values without the index.
-//! 3. `sources` selects the members to fetch from, and `peers` tracks their addresses.
+//! 3. `sources` selects the members to fetch from, and `peers` tracks their addresses. `requests` keeps a copy's
+//!    requests in flight, across broken links.
 //! 4. `plan` records the progress in marker files, `files` swaps the old and new stores, `kept` reads entries
 //!    that older releases saved, and `io` runs the disk I/O.
-//! 5. `copy` fetches the image, `target` writes it, and `replay` applies its log entries. `tail` adds the
-//!    later entries and the votes.
+//! 5. `copy` fetches the image: its `keys`, and its log `entries`, which `replay` applies. `target` writes it,
+//!    and continues a `partial` one. `tail` adds the later entries and the votes. `progress` logs both steps.
 //! 6. `consent` requests permission to discard the old store first, if the disk has no room for both. `room`
 //!    decides when a copy that has filled the disk is worth repeating, and whether discarding would help.
 //! 7. `background` runs the steps before raft stops, and `rebuild` those after. `advice` tells the operator
@@ -36,18 +37,23 @@ mod background;
 mod combine;
 mod consent;
 mod copy;
+mod entries;
 mod files;
 mod forced;
 mod inventory;
 mod io;
 mod join;
 mod kept;
+mod keys;
 mod old_store;
+mod partial;
 mod peers;
 mod plan;
+mod progress;
 mod promises;
 mod rebuild;
 mod replay;
+mod requests;
 mod room;
 mod rows;
 mod search;
@@ -59,6 +65,7 @@ mod target;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::Pointer;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -200,6 +207,15 @@ pub(crate) enum Want {
     /// Consent as in [`Want::Renewal`], plus the receiver's durable promise to keep its own store until the
     /// requester runs again. Since format version 7.
     Keep { reach: Reach },
+    /// Requests the member's [`Piece::Status`]. This variant and all later variants need cluster version 9.
+    Status,
+    /// The next keys like [`Want::Rows`], but with the location of each value that is not in the index.
+    Index { revision: i64, after: Option<Bytes> },
+    /// The bytes at `locations`, which the member has listed in its index at the compaction revision `revision`.
+    /// The response is [`Piece::Values`], and may be corrupt. If they `are_cold`, the member reads wide gaps too.
+    ValuesAt { revision: i64, locations: Vec<Location>, are_cold: bool },
+    /// As [`Want::Hold`], but for long enough to outlast a broken link.
+    HoldCopy { behind: Indexes },
 }
 
 /// The response to a [`Want`].
@@ -232,6 +248,11 @@ pub(crate) enum Piece {
     Rows(Rows),
     /// The response to [`Want::UnverifiedEntry`]: a checksum and a body, which may not match.
     UnverifiedEntry(Option<(u32, Bytes)>),
+    /// The response to [`Want::Status`]: whether the member leads the home group, and about how many bytes of
+    /// values it stores.
+    Status { is_leader: bool, bytes: u64 },
+    /// The response to [`Want::Index`].
+    Index(IndexPage),
 }
 
 impl Piece {
@@ -275,6 +296,54 @@ struct StoredRow {
     compression: Option<(u32, u32)>,
     /// Set if the source could not read the value.
     corrupt: Option<Clue>,
+}
+
+/// A page of keys in order, with the locations of their values.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IndexPage {
+    rows: Vec<IndexRow>,
+    /// Whether the values miss the source's page cache.
+    are_cold: bool,
+    is_last: bool,
+}
+
+/// A [`Row`], and where its value is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct IndexRow {
+    /// It has no value if there is a `location`.
+    row: Row,
+    /// As in [`StoredRow`].
+    compression: Option<(u32, u32)>,
+    location: Option<Location>,
+}
+
+impl IndexRow {
+    fn value_bytes(&self) -> u64 {
+        self.location.map_or(self.row.value.as_ref().map_or(0, |it| it.len() as u64), |it| it.len.into())
+    }
+}
+
+/// The place of a value in one member's files, with the length and the checksum of its stored bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Location {
+    /// See [`Pointer::location`].
+    at: u64,
+    len: u32,
+    crc: u32,
+}
+
+impl Location {
+    fn of(pointer: &Pointer) -> Location {
+        Location { at: pointer.location(), len: pointer.len, crc: pointer.crc }
+    }
+
+    fn pointer(self) -> Pointer {
+        Pointer::at(self.at, self.len, self.crc)
+    }
+
+    fn matches(self, value: &[u8]) -> bool {
+        value.len() == self.len as usize && crc32fast::hash(value) == self.crc
+    }
 }
 
 /// A key as it was at the compaction revision.

@@ -23,6 +23,9 @@ use crate::state::{HomeState, Note, is_fork_id};
 use crate::types::request::Member;
 use crate::types::{Error, HOME, Result};
 
+/// Maximum number of keys in a page with values. Those are read one by one, which blocks the connections.
+const PAGE_KEYS: usize = 256;
+
 /// The intact parts of the store that is being replaced, served to peers while raft is stopped.
 pub(in crate::transfer) struct OldStore {
     /// The old store's files; `None` for a new member, and after the store was discarded.
@@ -167,7 +170,14 @@ impl OldStore {
                         .stored_value(&Value::Pointer(*at))
                         .ok_or_else(|| Clue::new(at, files.unverified_bytes(at)))
                 };
-                Ok(Piece::Rows(rows::page(after, keys, value).await?))
+                Ok(Piece::Rows(rows::page(after.as_ref(), PAGE_KEYS, &keys, value)?))
+            }
+            (Want::Index { revision, after }, Some(files)) => {
+                let keys = |range: &_, deleted, limit| files.keys(revision, range, deleted, limit);
+                Ok(Piece::Index(rows::index_page(after, &keys, |pointers| files.are_cold(pointers))?))
+            }
+            (Want::ValuesAt { locations, are_cold, .. }, Some(files)) => {
+                Ok(Piece::Values(files.bytes_at(&rows::pointers(&locations)?, are_cold)))
             }
             (Want::Values(wanted), Some(files)) => {
                 let value = |(key, (main, sub)): (Bytes, _)| {

@@ -137,18 +137,22 @@ impl RebuildPort {
     /// handshake, like [`crate::Store::serve_peer_with`].
     pub async fn serve_peer(&self, connection: impl Connection, admitted: impl FnOnce()) {
         let (us, silence) = (&self.links.us, self.links.silence);
+        let serving = tokio::sync::Mutex::new(());
         let respond = async |_, kind, request: Bytes| {
             let Some(want) = codec::decode(&request).filter(|_| kind == kinds::IMAGE) else {
                 return Vec::new();
             };
+            // Requests block this thread, so the responses to earlier ones are written first.
+            let _serving = serving.lock().await;
+            tokio::task::yield_now().await;
             vec![codec::encode(&self.old().give(want).await)]
         };
-        let serving = async {
+        let connected = async {
             let connection = admit_transfer(Box::new(connection), us, silence).await?;
             admitted();
             connection.serve(us, silence, respond, |_| std::future::pending()).await
         };
-        if let Some(Err(error)) = self.lifecycle.run(serving).await {
+        if let Some(Err(error)) = self.lifecycle.run(connected).await {
             tracing::debug!(%error, "peer connection closed");
         }
     }

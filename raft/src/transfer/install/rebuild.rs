@@ -159,7 +159,10 @@ impl Rebuild {
             }
             let failure = sources.explain(failure).await;
             log.report(&failure, &sources);
-            sources.release().await;
+            // A complete snapshot still needs the log that follows it.
+            if !(self.has_image && matches!(failure, Failure::Interrupted)) {
+                sources.release().await;
+            }
             match failure {
                 Failure::Missing(_) => sources.pause(PAUSE_WITHOUT_DATA).await,
                 // Members that both lack room must not keep splitting the consents.
@@ -180,7 +183,7 @@ impl Rebuild {
     }
 
     /// Makes one attempt to build the store. It tries the raft snapshot that is already on disk, then each
-    /// member's state, and last a replay of the whole log.
+    /// member's state, and last a replay of the whole log. An interrupted attempt leaves its copy for the next.
     async fn attempt(&mut self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
         let all = || sources.inventories.values();
         self.learn(
@@ -201,6 +204,9 @@ impl Rebuild {
             if sources.members.len() == 1 && !sources.silent.is_empty() {
                 return Err(failure);
             }
+            if sources.has_lost_contact().await {
+                return Err(Failure::Interrupted);
+            }
         }
         let identity = self.identity.clone();
         let mut bases = Bases::new(sources, &identity);
@@ -216,6 +222,13 @@ impl Rebuild {
             };
             let Err(next) = built.await else { return Ok(()) };
             failure = failure.or_next(next)?;
+            if self.has_image && sources.has_lost_contact().await {
+                return Err(Failure::Interrupted);
+            }
+        }
+        failure = sources.explain(failure).await;
+        if matches!(failure, Failure::Interrupted) {
+            return Err(failure);
         }
         if identity.origin.founds
             && matches!(&self.stage, Stage::Beside(it) if it.floor.is_empty() && !it.has_diverged)
@@ -224,7 +237,10 @@ impl Rebuild {
             let Err(next) = self.finish(sources, old).await else { return Ok(()) };
             failure = failure.or_next(next)?;
         }
-        self.remove_image().map_err(Failure::Here)?;
+        // While no source responds, a partial copy waits for one.
+        if self.has_image || !matches!(failure, Failure::There(Error::NoLeader)) {
+            self.remove_image().map_err(Failure::Here)?;
+        }
         Err(failure)
     }
 
@@ -251,7 +267,9 @@ impl Rebuild {
             .advance(disk, &self.identity, home.cluster_version)
             .map_err(Failure::Here)?;
         self.identity.record_set(disk, home.own_set).map_err(Failure::Here)?;
-        self.remove_image().map_err(Failure::Here)?;
+        if self.has_image {
+            self.remove_image().map_err(Failure::Here)?;
+        }
         base.copy(sources, &self.disk, &self.options(), Io::Inline).await?;
         self.has_image = true;
         // Its sources may be gone at the next start.

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use engine::batch::KIND_BATCH;
 use engine::log::{Entry, GroupId};
 
+use super::entries::EntryQueue;
 use super::inventory::EntryId;
-use super::sources::Sources;
+use super::requests::{IN_FLIGHT_MAX, Requests};
 use super::target::Target;
 use super::{Failure, malformed};
 use crate::state::{Effects, HistoryPoint, HomeState, Numbering, Place};
@@ -21,7 +22,7 @@ type Result<T> = std::result::Result<T, Failure>;
 
 /// Replays the fetched logs into a new store.
 pub(super) struct Replay<'a> {
-    sources: &'a Sources<'a>,
+    requests: &'a Requests<'a>,
     /// The member that has supplied `home`.
     base: u64,
     target: &'a mut Target,
@@ -31,23 +32,26 @@ pub(super) struct Replay<'a> {
     /// Entries of groups other than home that were fetched and appended to the new log, and that no cut has
     /// covered yet.
     ahead: BTreeMap<GroupId, VecDeque<Entry>>,
+    /// The entries of each group that are yet to be fetched.
+    queues: BTreeMap<GroupId, EntryQueue>,
 }
 
 impl<'a> Replay<'a> {
     /// A replay from `start` that must lead to `home`.
     pub(super) fn new(
-        (sources, base): (&'a Sources<'a>, u64),
+        (requests, base): (&'a Requests<'a>, u64),
         target: &'a mut Target,
         start: &HistoryPoint,
         home: &'a HomeState,
     ) -> Self {
         Replay {
-            sources,
+            requests,
             base,
             target,
             home,
             state: HomeState::at(start).leading_to(home),
             ahead: BTreeMap::new(),
+            queues: BTreeMap::new(),
         }
     }
 
@@ -68,10 +72,14 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Copies entries of `group` to the new log, from index `from` up to at most `to`. They must come from a
+    /// Copies the next entries of `group` to the new log, from index `from` up to at most its last one, `to`.
+    /// They must come from a
     /// log that contains the entry `last`. Returns them with their local positions.
     async fn fetch(&mut self, (group, last): (GroupId, EntryId), from: u64, to: u64) -> Result<Vec<Entry>> {
-        let entries = self.sources.applied_entries(self.base, (group, last), from..to + 1).await?;
+        let groups = 1 + self.home.groups.keys().filter(|group| self.home.is_local(**group)).count();
+        let new = || EntryQueue::new(group, from..to + 1, IN_FLIGHT_MAX.div_ceil(groups));
+        let entries =
+            self.queues.entry(group).or_insert_with(new).next(self.requests, self.base, last).await?;
         self.target.continue_log(group, from, entries).await
     }
 

@@ -1,76 +1,143 @@
-//! Reads one page of a raft snapshot's keys and values for a rebuild. It tolerates corruption in the index
-//! and in the values.
+//! Reads one page of a raft snapshot's keys for a rebuild, with their values or with the locations of those. It
+//! tolerates corruption in the index and in the values. Every function blocks on the disk.
 
 use bytes::Bytes;
 use engine::{Direction, KeyMeta, KeyRange, Pointer, Value};
 
-use super::{Clue, Row, Rows, StoredRow};
+use super::{Clue, IndexPage, IndexRow, Location, Row, Rows, StoredRow};
+use crate::types::{Error, Result};
 
-/// Maximum number of keys in a page.
+/// Maximum number of keys in a page with values, and in one read of the index.
 pub(super) const KEYS_MAX: usize = 4096;
-/// Bytes of keys and values after which a page ends.
+/// Bytes of keys and values after which a page with values ends.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Number of values read between yields.
-pub(super) const STEP_VALUES: usize = 64;
+/// Bytes after which a page of the index ends. Each page takes a round trip.
+const INDEX_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// About the bytes that a row of the index takes in a message, besides its key and an inline value.
+const ROW_BYTES: usize = 32;
+/// Maximum bytes of values in a request by location, unless it has a single value.
+const LOCATED_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// Lists a snapshot's keys. The arguments are a range, whether to list deleted keys, and a limit.
+pub(super) type Keys<'a> = &'a dyn Fn(&KeyRange, bool, usize) -> engine::Result<Vec<KeyMeta>>;
 
 pub(super) fn range_after(after: Option<&Bytes>) -> KeyRange {
     after.map_or_else(KeyRange::all, |after| KeyRange::all().after(after, Direction::Forward))
 }
 
-/// Reads a page of the live and deleted keys after `after`, and ends it early at a corrupt part of the index.
-/// The arguments of `keys` are a range, whether to list deleted keys, and a limit.
-pub(super) async fn page(
-    after: Option<Bytes>,
-    keys: impl Fn(&KeyRange, bool, usize) -> engine::Result<Vec<KeyMeta>>,
-    value: impl Fn(&Pointer) -> Result<Bytes, Clue>,
+/// Reads a page of at most `limit` live and deleted keys after `after`, with their values.
+pub(super) fn page(
+    after: Option<&Bytes>,
+    limit: usize,
+    keys: Keys<'_>,
+    value: impl Fn(&Pointer) -> std::result::Result<Bytes, Clue>,
 ) -> engine::Result<Rows> {
+    let (found, is_last) = next_keys(after, limit, keys)?;
+    let count = found.len();
+    let rows = with_values(found, value);
+    Ok(Rows { is_last: is_last && rows.len() == count, rows })
+}
+
+/// Reads a page of the live and deleted keys after `after`, with the locations of their values. `are_cold`
+/// tests whether values miss the page cache.
+pub(super) fn index_page(
+    mut after: Option<Bytes>,
+    keys: Keys<'_>,
+    are_cold: impl Fn(&[Pointer]) -> bool,
+) -> engine::Result<IndexPage> {
+    let (mut page, mut bytes) = (IndexPage { rows: Vec::new(), are_cold: false, is_last: false }, 0);
+    while !page.is_last && bytes < INDEX_BYTES_MAX {
+        let (found, is_last) = match next_keys(after.as_ref(), KEYS_MAX, keys) {
+            Err(error) if error.is_corruption() && !page.rows.is_empty() => break,
+            found => found?,
+        };
+        let mut found = found.into_iter();
+        while bytes < INDEX_BYTES_MAX
+            && let Some(meta) = found.next()
+        {
+            let (row, compression, pointer) = split(meta);
+            bytes += ROW_BYTES + row.key.len() + row.value.as_ref().map_or(0, Bytes::len);
+            page.rows.push(IndexRow { row, compression, location: pointer.as_ref().map(Location::of) });
+        }
+        page.is_last = is_last && found.len() == 0;
+        after = page.rows.last().map(|last| last.row.key.clone());
+    }
+    page.are_cold = are_cold(&Vec::from_iter(page.rows.iter().filter_map(|it| Some(it.location?.pointer()))));
+    Ok(page)
+}
+
+/// The pointers of a request for values by location.
+///
+/// # Errors
+/// [`Error::Malformed`] if the response would be too large.
+pub(super) fn pointers(locations: &[Location]) -> Result<Vec<Pointer>> {
+    if locations.len() > 1 && locations.iter().map(|it| u64::from(it.len)).sum::<u64>() > LOCATED_BYTES_MAX {
+        return Err(Error::Malformed("too many bytes of values in one request".to_owned()));
+    }
+    Ok(locations.iter().map(|it| it.pointer()).collect())
+}
+
+/// Reads the stored values of as many leading `keys` as fit into a page.
+pub(super) fn with_values(
+    keys: Vec<KeyMeta>,
+    read: impl Fn(&Pointer) -> std::result::Result<Bytes, Clue>,
+) -> Vec<StoredRow> {
+    let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+    for meta in keys {
+        let ((mut row, compression, pointer), mut corrupt) = (split(meta), None);
+        match pointer.as_ref().map(&read) {
+            Some(Ok(stored)) => row.value = Some(stored),
+            Some(Err(clue)) => corrupt = Some(clue),
+            None => {}
+        }
+        bytes +=
+            row.key.len() + pointer.map_or(row.value.as_ref().map_or(0, Bytes::len), |it| it.len as usize);
+        rows.push(StoredRow { row, compression, corrupt });
+        if bytes >= BYTES_MAX {
+            break;
+        }
+    }
+    rows
+}
+
+/// Splits a version into its row, which has an inline value, its value's compression, and its pointer.
+pub(super) fn split(meta: KeyMeta) -> (Row, Option<(u32, u32)>, Option<Pointer>) {
+    let KeyMeta { key, modified, create, version, lease, value } = meta;
+    let compression =
+        value.as_ref().and_then(Value::compression).map(|it| (it.original_len(), it.dictionary()));
+    let (value, pointer) = match value {
+        Some(Value::Inline(bytes)) => (Some(bytes), None),
+        Some(Value::Pointer(pointer)) => (None, Some(pointer)),
+        None => (None, None),
+    };
+    (
+        Row { key, revision: (modified.main, modified.sub), create, version, lease, value },
+        compression,
+        pointer,
+    )
+}
+
+/// At most `limit` live and deleted keys after `after`, and fewer before a corrupt part of the index. Also
+/// returns whether they are the last.
+fn next_keys(
+    after: Option<&Bytes>,
+    mut limit: usize,
+    keys: Keys<'_>,
+) -> engine::Result<(Vec<KeyMeta>, bool)> {
     let read = |limit: usize| {
-        let mut range = range_after(after.as_ref());
+        let mut range = range_after(after);
         let mut found = keys(&range, false, limit)?;
         range.end = found.get(limit - 1).map(|last| range_after(Some(&last.key)).start);
         found.extend(keys(&range, true, limit)?);
         found.sort_by(|a, b| a.key.cmp(&b.key));
         found.truncate(limit);
-        engine::Result::Ok(found)
+        let is_last = found.len() < limit;
+        engine::Result::Ok((found, is_last))
     };
-    let mut limit = KEYS_MAX;
-    let found = loop {
+    loop {
         match read(limit) {
-            Err(error) if error.is_corruption() && limit > 1 => limit /= 4,
-            found => break found?,
-        }
-    };
-    let count = found.len();
-    let rows = with_values(found, value).await;
-    Ok(Rows { is_last: count < limit && rows.len() == count, rows })
-}
-
-/// Reads the stored values of as many leading `keys` as fit into a page.
-pub(super) async fn with_values(
-    keys: Vec<KeyMeta>,
-    read: impl Fn(&Pointer) -> Result<Bytes, Clue>,
-) -> Vec<StoredRow> {
-    let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-    for KeyMeta { key, modified, create, version, lease, value } in keys {
-        let compression =
-            value.as_ref().and_then(Value::compression).map(|it| (it.original_len(), it.dictionary()));
-        let read = value.map(|value| match value {
-            Value::Inline(bytes) => Ok(bytes),
-            Value::Pointer(pointer) => read(&pointer),
-        });
-        let (stored, corrupt) =
-            read.transpose().map_or_else(|clue| (None, Some(clue)), |stored| (stored, None));
-        bytes += key.len()
-            + stored.as_ref().map_or(0, Bytes::len)
-            + corrupt.as_ref().map_or(0, |it| it.len as usize);
-        let row = Row { key, revision: (modified.main, modified.sub), create, version, lease, value: stored };
-        rows.push(StoredRow { row, compression, corrupt });
-        if bytes >= BYTES_MAX {
-            break;
-        }
-        if rows.len().is_multiple_of(STEP_VALUES) {
-            tokio::task::yield_now().await;
+            Err(error) if error.is_corruption() && limit > 1 => limit = limit.div_ceil(4),
+            found => return found,
         }
     }
-    rows
 }

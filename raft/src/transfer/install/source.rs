@@ -1,5 +1,5 @@
 //! Serves a running member's raft snapshot (image) to a peer that rebuilds its store. Each part is read on
-//! request.
+//! request, outside the shard.
 //!
 //! When the peer requests the replicated state, this member pins the snapshot, so that it stays readable
 //! across compactions. If a restart loses the pin, the remaining parts are read from the current store, which
@@ -9,16 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{Engine, Image, Place, Pointer, ReadBack, Revision, Value};
+use engine::{Engine, Image, KeyRange, Place, Pointer, ReadBack, Revision, Value};
 
 use super::inventory::{GroupInventory, Inventory};
 use super::io::Io;
 use super::plan::{Reach, has_reached};
 use super::search::{Clue, search};
-use super::{Piece, Want, ends, rows};
+use super::{Location, Piece, Want, ends, rows};
 use crate::consensus::{GroupSet, Memberships, StoredState, bytes_since};
 use crate::local::{Keeping, Met, Versions};
-use crate::replica::{AppliedState, CorruptFiles, Holds, Lifecycle, Replacement};
+use crate::replica::{
+    AppliedState, COPY_HOLD, CorruptFiles, DiskReads, HOLD, Holds, Indexes, Lifecycle, Replacement,
+};
 use crate::state::HomeState;
 use crate::transfer::digest::digest;
 use crate::types::request::Member;
@@ -30,7 +32,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Serves the requests of members that rebuild or repair their store.
 pub(crate) struct ImageSource {
     pub(crate) store_id: u64,
-    /// Maximum bytes of log that are retained for a standby while it copies a store.
+    /// Bytes of log that are retained for a standby while it copies a store, however full the disk is.
     pub(crate) kept_log_bytes: u64,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
@@ -44,6 +46,9 @@ pub(crate) struct ImageSource {
     pub(crate) keeping: Arc<Keeping>,
     /// Held while this member scrubs its store, before it consents to a peer discarding the peer's store.
     pub(crate) verifying: tokio::sync::Mutex<()>,
+    pub(crate) disk: DiskReads,
+    /// Held during each read for a peer's copy.
+    pub(crate) reading: tokio::sync::Mutex<()>,
 }
 
 impl ImageSource {
@@ -54,9 +59,6 @@ impl ImageSource {
     /// available right now; [`Error::Storage`].
     pub(crate) async fn give(&self, member: u64, want: Want) -> Result<Piece> {
         let engine = &self.engine;
-        let value = |at: &Pointer| {
-            engine.stored_value(&Value::Pointer(*at)).map_err(|_| Clue::new(at, engine.unverified_bytes(at)))
-        };
         match want {
             Want::Inventory => Ok(Piece::Inventory(Box::new(self.inventory()))),
             Want::State => {
@@ -65,17 +67,43 @@ impl ImageSource {
                 self.holds.show(member, ends(&state.home), image);
                 Ok(Piece::state(self.groups.home.encode(state).await?, dictionaries))
             }
+            Want::Status => {
+                let stats = engine.stats();
+                let bytes =
+                    stats.db_size_in_use_bytes.saturating_sub(stats.table_bytes + stats.memtable_bytes);
+                Ok(Piece::Status { is_leader: self.groups.home.leads_in().is_some(), bytes })
+            }
+            Want::Index { revision, after } => {
+                let image = self.image(member, revision)?;
+                let read = move |engine: &Engine| {
+                    let keys = |range: &_, deleted, limit| engine.keys_of(&image, range, deleted, limit);
+                    Ok(Piece::Index(rows::index_page(after, &keys, |pointers| engine.are_cold(pointers))?))
+                };
+                self.read(read).await
+            }
+            Want::ValuesAt { revision, locations, are_cold } => {
+                self.values_at(member, revision, locations, are_cold).await.map(Piece::Values)
+            }
             Want::Rows { revision, after } => {
                 let image = self.image(member, revision)?;
-                let keys = |range: &_, deleted, limit| engine.keys_of(&image, range, deleted, limit);
-                Ok(Piece::Rows(rows::page(after, keys, value).await?))
+                let read = move |engine: &Engine| {
+                    let keys = |range: &_, deleted, limit| engine.keys_of(&image, range, deleted, limit);
+                    Ok(Piece::Rows(rows::page(after.as_ref(), rows::KEYS_MAX, &keys, |at| {
+                        value(engine, at)
+                    })?))
+                };
+                self.read(read).await
             }
             Want::Keys { revision, after, deleted } => {
                 let (image, range) = (self.image(member, revision)?, rows::range_after(after.as_ref()));
-                let keys = engine.keys_of(&image, &range, deleted, rows::KEYS_MAX)?;
-                Piece::keys(rows::with_values(keys, value).await)
+                let read = move |engine: &Engine| {
+                    let keys = engine.keys_of(&image, &range, deleted, rows::KEYS_MAX)?;
+                    Piece::keys(rows::with_values(keys, |at| value(engine, at)))
+                };
+                self.read(read).await
             }
             Want::Entries { group, from, to } => {
+                let _reading = self.reading.lock().await;
                 let entries = self.groups.home.entries_of(group, from, to).await?;
                 if entries.is_empty() { Err(Error::Compacted) } else { Ok(Piece::Entries(entries)) }
             }
@@ -89,20 +117,12 @@ impl ImageSource {
                     self.io().run(move || log.unverified_entry(group, term, index)).await??,
                 ))
             }
-            Want::Hold { mut behind } => {
-                // A slow copy to another site must not fill this disk. The highest index releases the hold.
-                if let Some(index) = behind.get_mut(&HOME)
-                    && self.applied.is_standby(member)
-                    && bytes_since(&engine.log().sealed(), HOME, *index) > self.kept_log_bytes
-                {
-                    let standby = format_args!("{member:x}");
-                    tracing::warn!(%standby, "writes during a standby's copy exceed --kept-log-bytes; the copy may have to start over");
-                    *index = u64::MAX;
-                }
-                self.holds.hold(member, behind);
-                Ok(Piece::Held)
+            Want::Hold { behind } => Ok(self.hold(member, behind, HOLD)),
+            Want::HoldCopy { behind } => Ok(self.hold(member, behind, COPY_HOLD)),
+            Want::Values(wanted) => {
+                let pinned = self.holds.image(member);
+                self.read(move |engine| Ok(Piece::Values(values(engine, pinned.as_deref(), &wanted)))).await
             }
-            Want::Values(wanted) => Ok(Piece::Values(self.values(&wanted).await)),
             Want::Search(clues)
                 if self.corrupt.list().iter().any(|it| engine.place_of(&it.file) == Place::Table) =>
             {
@@ -197,9 +217,13 @@ impl ImageSource {
         Ok(())
     }
 
+    fn has_diverged(&self) -> bool {
+        self.lifecycle.replacement().is_some_and(|it| it.has_diverged)
+    }
+
     /// The applied state, and the matching snapshot of the index.
     async fn state(&self) -> Result<(StoredState, Image)> {
-        if self.lifecycle.replacement().is_some_and(|it| it.has_diverged) {
+        if self.has_diverged() {
             return Err(Error::NoLeader);
         }
         let read = |home: &HomeState| (self.memberships.stored_with(home.clone()), self.engine.image());
@@ -215,6 +239,9 @@ impl ImageSource {
 
     /// The index snapshot that `member` copies, at the compaction revision `revision`.
     fn image(&self, member: u64, revision: i64) -> Result<Arc<Image>> {
+        if self.has_diverged() {
+            return Err(Error::NoLeader);
+        }
         let image = self.holds.image(member).filter(|image| image.revision() == revision);
         let image = image.or_else(|| self.engine.image().map(Arc::new)).ok_or(Error::FutureRevision)?;
         match image.revision() {
@@ -224,18 +251,85 @@ impl ImageSource {
         }
     }
 
-    /// The stored bytes of values by key and revision; `None` for a value that is missing or corrupt.
-    async fn values(&self, wanted: &[(Bytes, (i64, u32))]) -> Vec<Option<Bytes>> {
-        let (engine, mut values) = (&self.engine, Vec::with_capacity(wanted.len()));
-        let _pin = engine.pin();
-        for (key, (main, sub)) in wanted {
-            let is_applied = (*main).max(engine.compacted()) <= engine.revision();
-            let found = is_applied.then(|| engine.value_at(key, Revision { main: *main, sub: *sub }).ok()?);
-            values.push(found.flatten().and_then(|value| engine.stored_value(&value).ok()));
-            if values.len().is_multiple_of(rows::STEP_VALUES) {
-                tokio::task::yield_now().await;
-            }
-        }
-        values
+    /// Runs `read` on a disk thread. The copies of all peers do one such read at a time, so a write to the log
+    /// waits behind one request to the disk at most.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Engine) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (_reading, engine) = (self.reading.lock().await, Arc::clone(&self.engine));
+        self.disk.run(move || read(&engine)).await
     }
+
+    /// Responds to [`Want::ValuesAt`].
+    async fn values_at(
+        &self,
+        member: u64,
+        revision: i64,
+        locations: Vec<Location>,
+        are_cold: bool,
+    ) -> Result<Vec<Option<Bytes>>> {
+        let (pointers, pinned) = (rows::pointers(&locations)?, self.holds.image(member));
+        let read = move |engine: &Engine| {
+            let (_pin, mut is_complete) = (engine.pin(), true);
+            let found = engine.bytes_at(&pointers, are_cold);
+            for (location, bytes) in locations.iter().zip(&found) {
+                if !bytes.as_ref().is_some_and(|bytes| location.matches(bytes)) {
+                    is_complete = false;
+                    // Without the snapshot the location may be outdated. With it, this read reports the corruption.
+                    if pinned.is_some() {
+                        drop(value(engine, &location.pointer()));
+                    }
+                }
+            }
+            Ok((found, is_complete))
+        };
+        let (found, is_complete) = self.read(read).await?;
+        if !is_complete {
+            // A value that a compaction has removed is not missing.
+            self.image(member, revision)?;
+        }
+        Ok(found)
+    }
+
+    /// Retains the log for `member`. A slow copy to another site must not fill this disk, so a standby gets at
+    /// most half of the space that would otherwise be free, or else `kept_log_bytes`.
+    fn hold(&self, member: u64, mut behind: Indexes, duration: Duration) -> Piece {
+        if let Some(&index) = behind.get(&HOME)
+            && self.applied.is_standby(member)
+        {
+            let bytes = bytes_since(&self.engine.log().sealed(), HOME, index);
+            if bytes > self.kept_log_bytes && bytes > self.engine.disk().free_bytes().unwrap_or(0) {
+                let standby = format_args!("{member:x}");
+                tracing::warn!(%standby, "writes during a standby's copy exceed --kept-log-bytes and half of the free disk space; the copy may have to start over");
+                // The highest index releases the hold.
+                behind.insert(HOME, u64::MAX);
+            }
+            self.holds.allow_backlog(member, behind.clone(), bytes);
+        }
+        self.holds.hold(member, behind, duration);
+        Piece::Held
+    }
+}
+
+/// The stored bytes of a value, or what is left of a corrupt one.
+fn value(engine: &Engine, at: &Pointer) -> std::result::Result<Bytes, Clue> {
+    engine.stored_value(&Value::Pointer(*at)).map_err(|_| Clue::new(at, engine.unverified_bytes(at)))
+}
+
+/// The stored bytes of values by key and revision; `None` for a value that is missing or corrupt. The
+/// `pinned` snapshot still has the values that a later compaction has hidden.
+fn values(engine: &Engine, pinned: Option<&Image>, wanted: &[(Bytes, (i64, u32))]) -> Vec<Option<Bytes>> {
+    let _pin = engine.pin();
+    let value = |(key, (main, sub)): &(Bytes, (i64, u32))| {
+        let is_applied = (*main).max(engine.compacted()) <= engine.revision();
+        let revision = Revision { main: *main, sub: *sub };
+        let in_snapshot = || {
+            let range = KeyRange { start: key.clone(), end: Some(rows::range_after(Some(key)).start) };
+            engine.keys_of(pinned?, &range, false, 1).ok()?.pop().filter(|it| it.modified == revision)?.value
+        };
+        let found = is_applied.then(|| engine.value_at(key, revision).ok()?);
+        found.flatten().or_else(in_snapshot).and_then(|value| engine.stored_value(&value).ok())
+    };
+    wanted.iter().map(value).collect()
 }

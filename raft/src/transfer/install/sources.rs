@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use super::inventory::{EntryId, Inventories, Inventory, terms_before};
 use super::old_store::OldStore;
 use super::search::{CLUES_MAX, Clue};
 use super::source::ImageSource;
-use super::{Attempt, Failure, Piece, Rows, StoredRow, Want, malformed};
+use super::{Attempt, Failure, Piece, Want};
 use crate::replica::Indexes;
 use crate::transport::{Links, kinds};
 use crate::types::{Error, FormatVersion, HOME, Result, codec};
@@ -31,6 +31,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 const COST_MAX: Duration = Duration::from_secs(600);
 /// How often silent peers are polled during a pause.
 const RETURN_INTERVAL: Duration = Duration::from_secs(1);
+/// A follower is a source of choice only if it has applied all but this many entries of the home log.
+const FOLLOWER_LAG_MAX: u64 = 1000;
 
 /// This member's own store, running or stopped, as a source of data.
 #[derive(Clone, Copy)]
@@ -41,7 +43,7 @@ pub(in crate::transfer) enum Local<'a> {
 
 /// The members that a rebuild or repair fetches data from.
 pub(in crate::transfer) struct Sources<'a> {
-    links: &'a Links,
+    pub(super) links: &'a Links,
     local: Local<'a>,
     /// The members' reports on their stores. Peers below format version 6 send none, and count as running if
     /// they respond.
@@ -54,6 +56,8 @@ pub(in crate::transfer) struct Sources<'a> {
     was_interrupted: AtomicBool,
     /// How long to pause after a failed attempt, so that repeated attempts move 4 MiB a second at most.
     cost: Mutex<Duration>,
+    /// Bytes of values and log entries that were received.
+    pub(super) received_bytes: AtomicU64,
 }
 
 impl<'a> Sources<'a> {
@@ -72,6 +76,7 @@ impl<'a> Sources<'a> {
             silent: Vec::new(),
             was_interrupted: AtomicBool::new(false),
             cost: Mutex::default(),
+            received_bytes: AtomicU64::new(0),
         };
         let me = sources.me();
         sources.members.push(me);
@@ -102,14 +107,9 @@ impl<'a> Sources<'a> {
             .collect();
         sources.members.retain(|member| !strangers.contains(member));
         sources.inventories.retain(|member, _| !strangers.contains(member));
-        let set = sources.inventories[&me].set;
-        sources.members.sort_by_key(|member| {
-            let is_near =
-                |it: &Inventory| !it.members.iter().any(|own| own.id == *member && own.is_standby());
-            let rank =
-                |it: &Inventory| (it.set == set, it.is_running && *member != me, is_near(it), it.applied);
-            std::cmp::Reverse(sources.inventories.get(member).map_or((true, true, true, None), rank))
-        });
+        let mut members = std::mem::take(&mut sources.members);
+        members.sort_by_key(|member| std::cmp::Reverse(sources.rank(*member)));
+        sources.members = members;
         sources
     }
 
@@ -159,35 +159,56 @@ impl<'a> Sources<'a> {
     }
 
     pub(super) async fn ask(&self, member: u64, want: Want) -> Result<Piece> {
-        match self.local {
+        self.try_ask(member, want).await.unwrap_or_else(|| {
+            self.note_interruption();
+            Err(Error::NoLeader)
+        })
+    }
+
+    /// Notes that a request for data has failed in transit.
+    pub(super) fn note_interruption(&self) {
+        self.was_interrupted.store(true, Ordering::Relaxed);
+    }
+
+    /// Sends a request once; `None` if it fails in transit.
+    async fn try_ask(&self, member: u64, want: Want) -> Option<Result<Piece>> {
+        Some(match self.local {
             Local::Running(source) if member == self.me() => source.give(member, want).await,
             Local::Stopped(store) if member == self.me() => store.give(want).await,
             _ => {
-                let response =
-                    self.links.for_transfer(member).call(kinds::IMAGE, vec![codec::encode(&want)]).await;
-                if response.is_err() {
-                    self.was_interrupted.store(true, Ordering::Relaxed);
-                }
-                response.ok().and_then(|bytes| codec::decode(&bytes)).unwrap_or(Err(Error::NoLeader))
+                let link = self.links.for_transfer(member);
+                codec::decode(&link.call(kinds::IMAGE, vec![codec::encode(&want)]).await.ok()?)
+                    .unwrap_or(Err(Error::NoLeader))
             }
-        }
+        })
     }
 
     /// Makes all members retain each group's log after its raft index in `behind`; their entire logs if
     /// `behind` is empty.
     pub(super) async fn hold(&self, behind: &Indexes) {
-        let asked =
-            self.members.iter().map(|member| self.ask(*member, Want::Hold { behind: behind.clone() }));
-        // A member that does not respond in time may be down, and then purges nothing.
-        let _ = tokio::time::timeout(HOLD_INTERVAL, join_all(asked)).await;
+        self.remind(&Want::Hold { behind: behind.clone() }).await;
     }
 
     /// Repeats [`Sources::hold`] during `work`.
     pub(super) async fn holding<T>(&self, behind: &Indexes, work: impl Future<Output = T>) -> T {
+        self.reminding(Want::Hold { behind: behind.clone() }, work).await
+    }
+
+    /// As [`Sources::holding`], but until `work` ends the holds outlast a broken link. Needs cluster version 9.
+    pub(super) async fn holding_copy<T>(&self, behind: &Indexes, work: impl Future<Output = T>) -> T {
+        let begun = Instant::now();
+        let output = self.reminding(Want::HoldCopy { behind: behind.clone() }, work).await;
+        if begun.elapsed() >= HOLD_INTERVAL {
+            self.hold(behind).await;
+        }
+        output
+    }
+
+    async fn reminding<T>(&self, hold: Want, work: impl Future<Output = T>) -> T {
         let remind = async {
             loop {
                 tokio::time::sleep(HOLD_INTERVAL).await;
-                self.hold(behind).await;
+                self.remind(&hold).await;
             }
         };
         tokio::select! {
@@ -195,6 +216,12 @@ impl<'a> Sources<'a> {
             output = work => output,
             never = remind => never,
         }
+    }
+
+    async fn remind(&self, hold: &Want) {
+        let asked = self.members.iter().map(|member| self.try_ask(*member, hold.clone()));
+        // A member that does not respond in time may be down, and then purges nothing.
+        let _ = tokio::time::timeout(HOLD_INTERVAL, join_all(asked)).await;
     }
 
     /// Releases the peers from retaining their logs and from any consent to discard this store. Otherwise
@@ -236,20 +263,15 @@ impl<'a> Sources<'a> {
         combine(&copies).map(|body| vec![(term, body)]).ok_or_else(|| missing_entry(group, from))
     }
 
-    /// Fetches the first entries of `wanted` from member `base`, which has applied them, or else from another
-    /// source. `last` is an applied entry at or after the start of `wanted`, and identifies the log that they
-    /// must come from.
+    /// Fetches the first entries of `wanted`, which the base has applied but could not supply. `last` is an
+    /// applied entry at or after the start of `wanted`, and identifies the log that they must come from.
     pub(super) async fn applied_entries(
         &self,
-        base: u64,
         (group, last): (GroupId, EntryId),
         wanted: Range<u64>,
+        is_purged: bool,
     ) -> Attempt<Vec<(u64, Bytes)>> {
         let (from, to) = (wanted.start, wanted.end);
-        let is_purged = match self.ask(base, Want::Entries { group, from, to }).await {
-            Ok(Piece::Entries(entries)) => return Ok(self.counted(entries)),
-            response => response == Err(Error::Compacted),
-        };
         let found =
             match terms_before(&self.inventories, group, last).find(|(_, indexes)| indexes.contains(&from)) {
                 Some((term, indexes)) => self.entries(group, term, from..indexes.end.min(to)).await,
@@ -257,26 +279,6 @@ impl<'a> Sources<'a> {
             };
         // The base has compacted since, and its next state does not need these entries.
         found.map_err(|missing| if is_purged { Failure::There(Error::Compacted) } else { missing })
-    }
-
-    /// The next keys as of the compaction revision `revision`, with all their values, from the first of
-    /// `holders` that can read them.
-    pub(super) async fn rows(&self, holders: &[u64], revision: i64, after: Option<Bytes>) -> Attempt<Rows> {
-        let mut first_error = None;
-        for member in holders {
-            match self.ask(*member, Want::Rows { revision, after: after.clone() }).await {
-                Ok(Piece::Rows(mut rows)) => return self.complete(&mut rows.rows).await.map(|()| rows),
-                Ok(_) => return Err(malformed("response has no keys")),
-                Err(error) => _ = first_error.get_or_insert(error),
-            }
-        }
-        Err(match first_error {
-            Some(Error::Storage(_)) | None => Failure::Missing(format!(
-                "no responding member has an intact index of the keys after {:?} at revision {revision}",
-                String::from_utf8_lossy(&after.unwrap_or_default())
-            )),
-            Some(error) => Failure::There(error),
-        })
     }
 
     /// The stored bytes of corrupt values, by key and revision; `None` for one that no member has intact.
@@ -306,17 +308,42 @@ impl<'a> Sources<'a> {
         values
     }
 
-    /// Fetches the values that the source of `rows` could not read.
-    async fn complete(&self, rows: &mut [StoredRow]) -> Attempt<()> {
-        let bytes = rows.iter().map(|it| it.row.value.as_ref().map_or(0, Bytes::len) as u64).sum();
-        self.charge(bytes);
-        let wanted =
-            rows.iter().filter_map(|it| Some((it.row.key.clone(), it.row.revision, it.corrupt.clone()?)));
-        let found = self.values(wanted.collect()).await;
-        for (StoredRow { row, .. }, value) in rows.iter_mut().filter(|it| it.corrupt.is_some()).zip(found) {
-            row.value = Some(value.ok_or_else(|| missing_value(&row.key, row.revision.0))?);
+    /// Whether `member` leads the home group, and about how many bytes of values it has; `None` below cluster
+    /// version 9, and from a member whose raft is stopped.
+    pub(super) async fn status_of(&self, member: u64) -> Option<(bool, u64)> {
+        let versions = &self.links.us.versions;
+        if !versions.allows(FormatVersion::V9) && !versions.peer_allows(member, FormatVersion::V9) {
+            return None;
         }
-        Ok(())
+        match tokio::time::timeout(SURVEY_TIMEOUT, self.ask(member, Want::Status)).await {
+            Ok(Ok(Piece::Status { is_leader, bytes })) => Some((is_leader, bytes)),
+            _ => None,
+        }
+    }
+
+    /// A follower that is as good a source as the best member. A copy from it leaves the leader's disk and
+    /// network to the clients.
+    pub(super) async fn follower(&self) -> Option<u64> {
+        let rank = |member: &u64| Some((self.inventories.get(member)?.applied?, self.rank(*member)));
+        let ((term, index), (set, is_running, is_near, _)) = rank(self.members.first()?)?;
+        // A state of the newest term has not diverged.
+        let least = (set, is_running, is_near, Some((term, index.saturating_sub(FOLLOWER_LAG_MAX))));
+        for member in self.members.iter().filter(|member| rank(member).is_some_and(|(_, it)| it >= least)) {
+            if let Some((false, _)) = self.status_of(*member).await {
+                return Some(*member);
+            }
+        }
+        None
+    }
+
+    /// How good a source `member` is: whether it is in this member's set, is another running member, is no
+    /// standby, and how far it has applied the log.
+    fn rank(&self, member: u64) -> (bool, bool, bool, Option<EntryId>) {
+        let (me, Some(it)) = (self.me(), self.inventories.get(&member)) else {
+            return (true, true, true, None);
+        };
+        let is_near = !it.members.iter().any(|own| own.id == member && own.is_standby());
+        (it.set == self.inventories[&me].set, it.is_running && member != me, is_near, it.applied)
     }
 
     /// Requests a member's inventory. `None` without a response; `Some(None)` from an earlier release.
@@ -338,11 +365,13 @@ impl<'a> Sources<'a> {
         tokio::time::timeout(SURVEY_TIMEOUT, self.inventory_of(member)).await.is_ok_and(|it| it.is_some())
     }
 
-    fn charge(&self, bytes: u64) {
+    /// Counts received bytes.
+    pub(super) fn charge(&self, bytes: u64) {
+        self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         *self.cost.lock() += Duration::from_micros(bytes / 4);
     }
 
-    fn counted(&self, entries: Vec<(u64, Bytes)>) -> Vec<(u64, Bytes)> {
+    pub(super) fn counted(&self, entries: Vec<(u64, Bytes)>) -> Vec<(u64, Bytes)> {
         self.charge(entries.iter().map(|it| it.1.len() as u64).sum());
         entries
     }

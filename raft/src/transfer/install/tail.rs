@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use engine::disk::Disk;
@@ -13,6 +14,7 @@ use super::inventory::{EntryId, terms_between};
 use super::io::Io;
 use super::kept::Kept;
 use super::old_store::OldStore;
+use super::progress::logging;
 use super::promises::Promises;
 use super::sources::{Sources, missing_entry};
 use super::{Attempt, Failure, files};
@@ -94,7 +96,12 @@ impl NewStore {
             }
         }
         log.close()?;
-        match Io::Inline.read_back(&self.engine, ReadBack::default()).await.map_err(Failure::Here)? {
+        let (read_bytes, total_bytes) = (AtomicU64::new(0), || Some(self.engine.db_size_bytes()));
+        let reading = Io::Inline.read_back_counting(&self.engine, ReadBack::default(), &read_bytes);
+        match logging("verifying the copied store", &read_bytes, total_bytes, reading)
+            .await
+            .map_err(Failure::Here)?
+        {
             Some(damage) => Err(Failure::Missing(format!("the new store is corrupt too: {damage}"))),
             None => Ok(()),
         }

@@ -6,17 +6,20 @@ use bytes::Bytes;
 use engine::compression::{Compression, Dictionary};
 use engine::disk::Disk;
 use engine::log::{Entry, GroupId, Kind, Record};
-use engine::{Applied, Engine, Options, Revision, Space, Work, Write};
+use engine::{Applied, Engine, Options, Revision, Sorted, Sorter, Space, Work, Write};
+use parking_lot::Mutex;
 
 use super::io::{Io, STEP_BYTES};
+use super::partial::{self, VALUES_TERM};
 use super::plan::Reach;
-use super::{Failure, Row, files, malformed};
+use super::rows::range_after;
+use super::{Failure, IndexRow, Row, files, malformed};
 use crate::consensus::StoredState;
 use crate::local::COPY_SUFFIX;
 use crate::replica::{Indexes, position_of};
 use crate::state::{Effects, attachment};
 use crate::transfer::loader::{Loader, append_entries, append_records, apply_effects, body_at};
-use crate::types::HOME;
+use crate::types::{HOME, codec};
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -43,28 +46,59 @@ pub(super) struct Target {
     value_entries: u64,
     /// Term and raft index of the first entry of each group's log.
     first: Reach,
+    /// Whether the store has keys from an earlier attempt.
+    is_resumed: bool,
+    /// The rows whose values are to be fetched in file order, and their merge once it has begun.
+    deferred: Arc<Mutex<(Sorter, Option<Sorted>)>>,
 }
 
 impl Target {
-    /// Starts an empty new store in `disk`, in place of an earlier attempt's.
-    pub(super) async fn create(
+    /// Starts the new store in `disk`, for a raft snapshot with this compaction revision and these encoded
+    /// dictionaries. It replaces an earlier attempt's store, unless it `may_resume` that one and can.
+    pub(super) async fn open(
         disk: &Arc<dyn Disk>,
         options: &Options,
         io: Io,
-        compacted: i64,
+        (compacted, dictionaries): (i64, &[Bytes]),
+        may_resume: bool,
     ) -> Result<Self> {
-        let (disk, options) = (Arc::clone(disk), options.clone());
+        let (disk, options, listed) = (Arc::clone(disk), options.clone(), dictionaries.to_vec());
         let open = move || {
-            files::remove_store(&*disk, COPY_SUFFIX)
-                .map_err(|error| engine::Error::io("data directory", &error))?;
-            Engine::open(files::new_store(&disk), options)
+            let failed = |error| engine::Error::io("data directory", &error);
+            if may_resume
+                && files::store_bytes(&*disk, COPY_SUFFIX).map_err(failed)? > 0
+                && let Ok(opened) = Engine::open(files::new_store(&disk), options.clone())
+                && partial::is_resumable(&opened, compacted, &listed)
+            {
+                return Ok((opened.engine, true));
+            }
+            files::remove_store(&*disk, COPY_SUFFIX).map_err(failed)?;
+            Engine::open(files::new_store(&disk), options).map(|opened| (opened.engine, false))
         };
-        let engine = Arc::new(io.run(open).await.map_err(Failure::Here)??.engine);
-        Ok(Target { engine, io, compacted, loader: Loader::default(), value_entries: 0, first: Reach::new() })
+        let (engine, is_resumed) = io.run(open).await.map_err(Failure::Here)??;
+        let target = Target {
+            io,
+            compacted,
+            loader: Loader::default(),
+            value_entries: engine.log().bounds(HOME).map_or(0, |bounds| bounds.last.1),
+            first: Reach::new(),
+            is_resumed,
+            deferred: Arc::new(Mutex::new((Sorter::new(engine.scratch()), None))),
+            engine: Arc::new(engine),
+        };
+        if is_resumed {
+            tracing::info!(bytes = target.resumed_bytes(), "resuming an interrupted copy of the store");
+        }
+        target.add_dictionaries(&dictionaries[target.engine.dictionaries().len()..])?;
+        Ok(target)
     }
 
-    /// Adds the encoded dictionaries of the raft snapshot, before any key.
-    pub(super) fn add_dictionaries(&self, encoded: &[Bytes]) -> Result<()> {
+    /// About how many bytes an earlier attempt has copied. Call it before any key is added.
+    pub(super) fn resumed_bytes(&self) -> u64 {
+        self.engine.stats().db_size_in_use_bytes
+    }
+
+    fn add_dictionaries(&self, encoded: &[Bytes]) -> Result<()> {
         for bytes in encoded {
             let dictionary = Dictionary::decode(bytes).map_err(|error| malformed(error.0))?;
             if self.engine.dictionaries().iter().any(|added| added.id() == dictionary.id()) {
@@ -73,6 +107,61 @@ impl Target {
             self.engine.add_dictionary(Arc::new(dictionary));
         }
         Ok(())
+    }
+
+    /// Removes the rows that an earlier attempt has copied from `rows`, which are all of the source's after the
+    /// key `after` and up to the key `last`. `None` if that attempt has copied a different row there.
+    pub(super) async fn without_copied(
+        &self,
+        rows: Vec<IndexRow>,
+        (after, last): (Option<Bytes>, Option<Bytes>),
+    ) -> Result<Option<Vec<IndexRow>>> {
+        if !self.is_resumed {
+            return Ok(Some(rows));
+        }
+        let mut range = range_after(after.as_ref());
+        range.end = last.map(|last| range_after(Some(&last)).start);
+        self.on_disk(move |engine| partial::without_copied(engine, rows, &range)).await
+    }
+
+    /// Sets aside rows that `holder` has listed, for [`Target::next_deferred`].
+    pub(super) async fn defer(&self, holder: u64, rows: Vec<IndexRow>) -> Result<()> {
+        let deferred = Arc::clone(&self.deferred);
+        let push = move |_: &Engine| {
+            let (sorter, _) = &mut *deferred.lock();
+            rows.iter().try_for_each(|row| {
+                let encode = |out: &mut Vec<u8>| {
+                    *out = postcard::to_extend(row, std::mem::take(out)).expect("plain data");
+                };
+                sorter.push((holder, row.location.map_or(0, |it| it.at)), encode)
+            })
+        };
+        self.on_disk(push).await
+    }
+
+    /// The next `count` deferred rows, each with its holder, sorted by holder and location; `None` at the end.
+    pub(super) async fn next_deferred(&self, count: usize) -> Result<Option<Vec<(u64, IndexRow)>>> {
+        let deferred = Arc::clone(&self.deferred);
+        let take = move |_: &Engine| {
+            let ((sorter, sorted), mut rows) = (&mut *deferred.lock(), Vec::new());
+            let sorted = match sorted {
+                Some(sorted) => sorted,
+                None => sorted.insert(sorter.finish()?),
+            };
+            while rows.len() < count
+                && let Some(((holder, _), record)) = sorted.pop()?
+            {
+                rows.push((holder, codec::decode(&record).expect("the sort has verified its checksum")));
+            }
+            Ok(Some(rows).filter(|rows| !rows.is_empty()))
+        };
+        self.on_disk(take).await
+    }
+
+    /// Makes the keys so far durable, so that a later attempt can continue with them.
+    pub(super) async fn save(&mut self) -> Result<()> {
+        self.write_keys().await?;
+        self.flush(Indexes::new(), Bytes::new()).await
     }
 
     /// Adds a key as of the compaction revision. For a compressed value, `compression` is its original length
@@ -98,6 +187,7 @@ impl Target {
     /// Finishes loading the keys, and truncates the log entries that only stored their values, so that real
     /// entries can use those raft indexes.
     pub(super) async fn end_keys(&mut self) -> Result<()> {
+        self.deferred.lock().1 = None;
         self.write_keys().await?;
         self.engine.compact(self.compacted);
         if self.value_entries > 0 {
@@ -158,7 +248,7 @@ impl Target {
         let write = move |engine: &Engine| {
             let writes = loader.take(|values| {
                 index += 1;
-                append_entries(engine.log(), HOME, index, vec![(1, values)])
+                append_entries(engine.log(), HOME, index, vec![(VALUES_TERM, values)])
                     .map(|written| body_at(&written[0]))
             })?;
             engine.apply(&writes, compacted);
@@ -169,7 +259,7 @@ impl Target {
     }
 
     async fn flush_if_due(&self) -> Result<()> {
-        // An unfinished store is never opened, so this flush needs no state.
+        // No member starts on an unfinished store, so this flush needs no state.
         if self.engine.wants_flush() { self.flush(Indexes::new(), Bytes::new()).await } else { Ok(()) }
     }
 

@@ -90,11 +90,11 @@ impl Salvage {
     fn count_intact(&mut self) -> Result<(usize, usize)> {
         let Replay { entries, index, rows, holes, .. } = &mut self.0;
         let mut live: Vec<_> = rows.iter().collect();
-        // In the order of the log, of which one chunk is cached.
-        live.sort_by_key(|(_, row)| row.modified());
+        // In the order of the files, and of the log, of which one chunk is cached.
+        live.sort_by_key(|(_, row)| (row.indexed_pointer().map(|it| it.location()), row.modified()));
         let (mut current, mut readable) = (0, 0);
         for (key, row) in live {
-            if row.read(entries, index)?.is_some() {
+            if row.read(entries, index, None)?.is_some() {
                 readable += 1;
                 current += usize::from(!holes.iter().any(|hole| hole.may_supersede(key, row)));
             }
@@ -165,9 +165,13 @@ impl Salvage {
         report.is_auth_enabled = accounts.enabled;
         let import = Import::begin(disk, options, identity, revision, &leases, accounts)?;
         let mut import = import.compressing(compression).with_set_quota(set_quota_bytes);
+        import.expect_compacted_keys_once();
+        let pointers = Vec::from_iter(live.iter().filter_map(|(_, row)| row.indexed_pointer()));
+        let mut ordered = entries.files.values_in_order(&pointers, import.scratch());
+        drop(pointers);
         let mut last = Revision::default();
         for (key, row) in live {
-            let Some(value) = row.read(&mut entries, &index)? else {
+            let Some(value) = row.read(&mut entries, &index, Some(&mut ordered))? else {
                 report.lost_values.push(key.clone());
                 continue;
             };

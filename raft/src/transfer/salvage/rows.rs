@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use engine::batch::{Change, StoredOp};
 use engine::log::GroupId;
-use engine::{KeyMeta, KeyRange, Revision, ScavengedIndex, Value};
+use engine::{KeyMeta, KeyRange, Pointer, Revision, ScavengedIndex, ScavengedValues, Value};
 
 use super::entries::Entries;
 use crate::types::Result;
@@ -72,8 +72,22 @@ impl Row {
         self.origin.unwrap_or(self.position)
     }
 
-    /// Reads, verifies and decompresses the value; `None` if it is lost.
-    pub(super) fn read(&self, entries: &mut Entries, index: &ScavengedIndex) -> Result<Option<Bytes>> {
+    /// The pointer to the value, if a table has it.
+    pub(super) fn indexed_pointer(&self) -> Option<Pointer> {
+        match (&self.value, self.entry) {
+            (Some(Value::Pointer(pointer)), None) => Some(*pointer),
+            _ => None,
+        }
+    }
+
+    /// Reads, verifies and decompresses the value; `None` if it is lost. If the row has an
+    /// [indexed pointer](Row::indexed_pointer), that must be the next of `ordered`.
+    pub(super) fn read(
+        &self,
+        entries: &mut Entries,
+        index: &ScavengedIndex,
+        ordered: Option<&mut ScavengedValues>,
+    ) -> Result<Option<Bytes>> {
         let Some(value) = &self.value else { return Ok(None) };
         let stored = match (value, self.entry) {
             (Value::Pointer(pointer), Some((group, at))) => entries
@@ -83,7 +97,10 @@ impl Row {
                     entry.body.slice(pointer.offset as usize..(pointer.offset + pointer.len) as usize)
                 })
                 .filter(|bytes| crc32fast::hash(bytes) == pointer.crc),
-            _ => entries.files.stored_value(value),
+            _ => match self.indexed_pointer().zip(ordered) {
+                Some((pointer, ordered)) => ordered.read_next(&entries.files, &pointer),
+                None => entries.files.stored_value(value),
+            },
         };
         Ok(match value.compression() {
             Some(compression) => stored.and_then(|stored| index.decompress(&stored, compression)),

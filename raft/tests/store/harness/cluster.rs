@@ -11,6 +11,7 @@ use raft::{
     Build, Dialer, Division, FormatVersion, Identity, MemberRules, Origin, Spawner, Store, StoreConfig,
 };
 
+use super::cold_disk::ColdDisk;
 use super::network::Network;
 use super::{Server, config, small};
 
@@ -28,6 +29,8 @@ pub(crate) fn slot(id: u64) -> usize {
 pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) disks: Vec<MemoryDisk>,
+    /// The members that use their disk without a page cache, from their next start on.
+    pub(crate) cold: BTreeMap<u64, ColdDisk>,
     pub(crate) servers: Vec<Option<Server>>,
     /// How each member founded or joined the cluster.
     origins: Vec<Origin>,
@@ -94,6 +97,7 @@ impl Cluster {
         Cluster {
             network: Network::default(),
             disks: (0..members).map(|_| MemoryDisk::new()).collect(),
+            cold: BTreeMap::new(),
             servers: (0..members).map(|_| None).collect(),
             origins: (1..=members).map(origin).collect(),
             quotas: BTreeMap::new(),
@@ -130,8 +134,11 @@ impl Cluster {
             quota_bytes: self.quotas.get(&id).copied().unwrap_or(0),
             ..config()
         };
-        let server =
-            Server::begin_on(&self.disks[at], self.options.clone(), config, self.spawners.clone()).await;
+        let (options, spawners) = (self.options.clone(), self.spawners.clone());
+        let server = match self.cold.get(&id) {
+            Some(cold) => Server::begin_on(cold, options, config, spawners).await,
+            None => Server::begin_on(&self.disks[at], options, config, spawners).await,
+        };
         self.network.listen(member.peer_urls[0].clone(), id, server.store.clone());
         self.servers[at] = Some(server);
     }

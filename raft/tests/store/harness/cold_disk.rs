@@ -1,30 +1,46 @@
 //! A memory disk whose page cache keeps nothing or misses now and then, and which counts its blocking reads.
 
 use std::io::{IoSlice, Result};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::disk::{Disk, File, MemoryDisk};
+use parking_lot::Mutex;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ColdDisk {
     pub(crate) memory: MemoryDisk,
     pub(crate) reads: Arc<AtomicU64>,
+    /// The reads that a disk would get from a system that reads 128 KiB ahead in each file, and caches nothing else.
+    pub(crate) requests: Arc<AtomicU64>,
+    pub(crate) read_bytes: Arc<AtomicU64>,
     /// Reads that hit the page cache between two that miss it.
     pub(crate) hits_per_miss: Arc<AtomicU64>,
     tries: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-struct ColdFile(Arc<dyn File>, ColdDisk);
+struct ColdFile(Arc<dyn File>, ColdDisk, Mutex<Range<u64>>);
+
+/// The initial read-ahead of a file. Maintenance rereads `LOG-END` at each step, so any system caches all of it.
+fn cached(name: &str) -> Mutex<Range<u64>> {
+    Mutex::new(0..if name == "LOG-END" { u64::MAX } else { 0 })
+}
+
+impl ColdDisk {
+    pub(crate) fn over(memory: &MemoryDisk) -> Self {
+        ColdDisk { memory: memory.clone(), ..ColdDisk::default() }
+    }
+}
 
 impl Disk for ColdDisk {
     fn create(&self, name: &str) -> Result<Arc<dyn File>> {
-        Ok(Arc::new(ColdFile(self.memory.create(name)?, self.clone())))
+        Ok(Arc::new(ColdFile(self.memory.create(name)?, self.clone(), cached(name))))
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn File>> {
-        Ok(Arc::new(ColdFile(self.memory.open(name)?, self.clone())))
+        Ok(Arc::new(ColdFile(self.memory.open(name)?, self.clone(), cached(name))))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -51,6 +67,12 @@ impl Disk for ColdDisk {
 impl File for ColdFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> Result<()> {
         self.1.reads.fetch_add(1, Ordering::Relaxed);
+        self.1.read_bytes.fetch_add(buf.len() as u64, Ordering::Relaxed);
+        let (end, mut ahead) = (offset + buf.len() as u64, self.2.lock());
+        if offset < ahead.start || end > ahead.end {
+            self.1.requests.fetch_add(1, Ordering::Relaxed);
+            *ahead = offset..end.max(offset + (128 << 10));
+        }
         self.0.read_at(offset, buf)
     }
 

@@ -12,20 +12,27 @@ use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 /// Runs `task`; returns the warnings that this thread logged meanwhile, each as its message followed by
 /// ` name=value` for each field.
 pub(crate) async fn warnings_of(task: impl Future<Output = ()>) -> Vec<String> {
+    lines_of(Level::WARN, task).await
+}
+
+/// As [`warnings_of`], for the lines of `level`. Other than warnings, those of libraries are left out.
+pub(crate) async fn lines_of(level: Level, task: impl Future<Output = ()>) -> Vec<String> {
     // With a single subscriber, tracing lets the first thread that reaches a log statement decide for all
     // whether it is on.
     let _second = Dispatch::new(NoSubscriber::new());
     let lines = Arc::default();
-    let _default = set_default(Warnings(Arc::clone(&lines)));
+    let _default = set_default(Lines(Arc::clone(&lines), level));
     task.await;
     std::mem::take(&mut lines.lock())
 }
 
-struct Warnings(Arc<Mutex<Vec<String>>>);
+struct Lines(Arc<Mutex<Vec<String>>>, Level);
 
-impl Subscriber for Warnings {
+impl Subscriber for Lines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() == Level::WARN
+        metadata.is_event()
+            && *metadata.level() == self.1
+            && (self.1 == Level::WARN || metadata.target().starts_with("raft"))
     }
 
     fn event(&self, event: &Event<'_>) {

@@ -173,6 +173,10 @@ impl File for Observed {
         self.file.read_at(offset, buf).inspect_err(|error| self.record(error))
     }
 
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+        self.file.read_cached_at(offset, buf).inspect_err(|error| self.record(error))
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.file.len().inspect_err(|error| self.record(error))
     }

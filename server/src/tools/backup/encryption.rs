@@ -125,6 +125,11 @@ impl File for Plaintext {
         stream.read_exact(buf)
     }
 
+    /// Always misses: a scattered read decrypts a whole chunk, which costs as much as a read from the disk.
+    fn read_cached_at(&self, _: u64, _: &mut [u8]) -> io::Result<bool> {
+        Ok(false)
+    }
+
     fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
     }

@@ -57,6 +57,10 @@ impl File for Extent {
         self.file.read_exact_at(buf, self.locate(offset, buf.len())?)
     }
 
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+        engine::disk::read_cached_at(&self.file, self.locate(offset, buf.len())?, buf)
+    }
+
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         for part in parts {
             self.file.write_all_at(part, self.locate(offset, part.len())?)?;

@@ -123,6 +123,10 @@ impl File for Unnamed {
         self.0.read_exact_at(buf, offset)
     }
 
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+        engine::disk::read_cached_at(&self.0, offset, buf)
+    }
+
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         for part in parts {
             self.0.write_all_at(part, offset)?;

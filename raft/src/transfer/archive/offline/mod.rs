@@ -172,7 +172,7 @@ impl Survivors {
             engine.apply(&[], past);
             engine.compact(past);
         }
-        merge_histories(engines(), past, |source, change, _| {
+        merge_histories(engines(), past, &mut import, |import, source, change, _| {
             if change.deleted || self.source_of(&change.pair.key) != Some(source) {
                 return Ok(());
             }

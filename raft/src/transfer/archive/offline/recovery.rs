@@ -73,21 +73,14 @@ impl Survivors {
         }
         let revision = kept.revision.max(home.compacted);
 
-        let engines: Vec<_> = archive.engines().collect();
-        let dictionaries = engines.iter().flat_map(|engine| engine.dictionaries()).map(|it| (it.id(), it));
+        let dictionaries = archive.engines().flat_map(|engine| engine.dictionaries()).map(|it| (it.id(), it));
         let dictionaries: BTreeMap<_, _> =
             dictionaries.filter(|(id, _)| *id <= home.dictionaries.highest).collect();
         let target = (disk, options, Identity::new(origin, seed));
         let mut import = Import::begin_successor(target, home, dictionaries.into_values())?;
-        merge_histories(archive.engines(), kept.revision, |source, change, stored| {
+        merge_histories(archive.engines(), kept.revision, &mut import, |import, _, change, frame| {
             progress();
-            let frame = match stored.and_then(|value| Some((value.compression()?, value))) {
-                Some((compression, value)) => {
-                    Some((engines[source].stored_value(&value)?.to_vec(), compression))
-                }
-                None => None,
-            };
-            import.add_stored(change, frame)
+            import.add_stored(change, frame.map(|(stored, compression)| (stored.into(), compression)))
         })?;
         import.finish_successor(is_corrupt.then_some(corrupt(member.id)).as_slice())?;
         Ok(Recovery { last_write_ms: last_write_ms(&archive), kept, revision, member })
