@@ -17,10 +17,11 @@ pub use super::ports::port;
 /// How long a member may take to start, to log a line or to end.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A command for the binary, with `args` and an empty environment.
+/// A command for the binary, with `args` and an empty environment. `HOME` is set, or the binary would look
+/// up the user's, and read the AWS profile there.
 pub fn keelson(args: &[String]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
-    command.args(args).env_clear().stdin(Stdio::null()).stderr(Stdio::piped());
+    command.args(args).env_clear().env("HOME", "/nonexistent").stdin(Stdio::null()).stderr(Stdio::piped());
     command
 }
 

@@ -92,6 +92,35 @@ fn an_archived_entry_does_not_hide_newer_backups() {
 }
 
 #[test]
+fn a_denied_entry_stops_no_backup_and_keeps_its_files() {
+    for count in [1, 3] {
+        let fake = Fake::default();
+        (1..=count).for_each(|number| store(&fake, number, table(number)));
+        fake.state().denied = Some(empty(1, 1, 1).name());
+        let mut catalogue = open(&fake, true);
+        assert!(catalogue.unreadable().next().unwrap().to_string().contains("AccessDenied"));
+        catalogue.add(empty(4, 4, 1)).unwrap();
+        catalogue.prune(1).unwrap();
+        drop(catalogue);
+        assert!(fake.state().objects.contains_key(&empty(1, 1, 1).name()));
+        assert!((1..=count).all(|number| fake.state().objects.contains_key(&table(number).stored)));
+
+        fake.state().denied = None;
+        assert_eq!(open(&fake, true).prune(1).unwrap(), 1);
+        assert_eq!(Vec::from_iter(fake.state().objects.keys()), [&empty(4, 4, 1).name()]);
+    }
+}
+
+#[test]
+fn a_writer_that_may_read_nothing_is_rejected() {
+    let fake = Fake::default();
+    store(&fake, 1, table(1));
+    fake.state().denied = Some(String::new());
+    let error = Catalogue::read(Box::new(Bucket::new(fake.client(), true).unwrap()), "main".to_owned());
+    assert!(error.unwrap_err().to_string().contains("s3:GetObject"));
+}
+
+#[test]
 fn a_lapsed_lock_is_renewed_unless_another_backup_has_run() {
     for meanwhile in ["nothing", "added", "deleted"] {
         let fake = Fake::default();

@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
 use raft::sealed_json;
 
-use super::client::{Client, Listing, classify, is_archived};
+use super::client::{Client, Listing, classify};
 use super::index::{self, Index};
 use crate::tools::backup::storage::{Entry, REJECTED, corrupt};
 
@@ -53,11 +53,7 @@ pub(super) fn load_indexed(client: &Client, names: &[String], listing: &Listing)
             if let (Ok(Some(bytes)), Some(listed)) = (&fetched, listing.get(name)) {
                 new.insert(name, &listed.version, &String::from_utf8_lossy(bytes));
             }
-            match fetched {
-                // A writer that may read no entry would accept any cluster, and never prune.
-                Err(error) if error.kind() == REJECTED && !is_archived(&error) => return Err(error),
-                fetched => _ = entries.insert(name, decode(fetched)),
-            }
+            entries.insert(name, decode(fetched));
         }
     }
     if unindexed.len() >= UNINDEXED_MAX

@@ -19,6 +19,8 @@ pub(super) struct Fake(Arc<Mutex<State>>);
 pub(super) struct State {
     pub(super) objects: BTreeMap<String, Object>,
     pub(super) requests: usize,
+    /// Downloads of the objects whose names begin with this are denied.
+    pub(super) denied: Option<String>,
     /// Advances with each put.
     clock_ms: i64,
     /// The parts of the one multipart upload, by number.
@@ -98,6 +100,11 @@ impl State {
             }
             _ => match (self.objects.get(name), request.headers.get("range")) {
                 (None, _) => status = 404,
+                _ if request.method == Method::GET
+                    && self.denied.as_ref().is_some_and(|it| name.starts_with(it)) =>
+                {
+                    (status, body) = (403, "<Error><Code>AccessDenied</Code></Error>".into());
+                }
                 (Some(object), _) if !object.is_readable && request.method == Method::GET => {
                     (status, body) = (403, "<Error><Code>InvalidObjectState</Code></Error>".into());
                 }

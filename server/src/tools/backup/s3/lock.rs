@@ -83,6 +83,12 @@ impl Lock {
         if is_active { Ok(exists && !self.0.time_left().is_zero()) } else { Err(lost()) }
     }
 
+    /// Downloads the lock's object.
+    pub(super) fn read(&self) -> io::Result<()> {
+        let (store, key) = (self.0.client.store(), self.0.client.key(&self.0.name)?);
+        self.0.client.run(async move { store.get(&key).await?.bytes().await.map(drop) })
+    }
+
     /// Runs a change, directly after [`Lock::is_held`]. After `TimedOut`, both may be repeated.
     pub(super) fn guard(
         &self,

@@ -1,11 +1,12 @@
 //! Stores backups in S3-compatible storage, through `object_store`: one object for each file, all directly
 //! below one prefix.
 //!
-//! * `variables` reads the AWS environment and profile, `credentials` selects the source of credentials, and
-//!   `settings` configures the client.
+//! * `variables` reads the AWS environment. `profile` adds the settings of the AWS profile, whose files
+//!   `profile_file` parses. `credentials` selects the source of credentials, and `settings` configures the
+//!   client.
 //! * `trust` verifies the server's certificate, and `connector` creates the HTTP clients.
-//! * `transport` gives each request a timeout and decides what is retried. `client` lets synchronous code
-//!   make requests, and `classes` adds the storage classes to its listings.
+//! * `transport` gives each request a timeout, and with `retry` decides what is retried. `client` lets
+//!   synchronous code make requests, and `classes` adds the storage classes to its listings.
 //! * `lock` admits one `writer` at a time, and `object` reads and writes one object.
 //! * `entries` reads the catalogue entries, which `index` caches.
 //! * `secrets` removes credentials from error messages.
@@ -25,6 +26,11 @@ mod fake;
 mod index;
 mod lock;
 mod object;
+mod profile;
+mod profile_file;
+#[cfg(test)]
+mod profile_tests;
+mod retry;
 mod secrets;
 mod settings;
 #[cfg(test)]
@@ -46,7 +52,7 @@ use raft::sealed_json;
 
 use super::entry::Backup;
 use super::spool::Spool;
-use super::storage::{Entry, Storage, Upload};
+use super::storage::{Entry, REJECTED, Storage, Upload};
 use client::Client;
 use connector::Connector;
 pub use lock::release_locks;
@@ -70,7 +76,12 @@ impl Bucket {
     pub(super) fn open(bucket: &str, prefix: Key, is_writable: bool) -> io::Result<Bucket> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        Bucket::negotiate(variables.collect(), |variables| {
+        let mut variables: Variables = variables.collect();
+        // A systemd service without `User=` has no `HOME`. The AWS CLI then looks up the user's.
+        variables.extend(
+            std::env::home_dir().and_then(|home| Some(("HOME".to_owned(), home.to_str()?.to_owned()))),
+        );
+        Bucket::negotiate(variables, |variables| {
             let settings = settings::configure(bucket, variables, Connector::new)?;
             Bucket::connect(settings, prefix.clone(), is_writable)
         })
@@ -133,7 +144,15 @@ impl Storage for Bucket {
 
     fn load(&self, names: &[String]) -> io::Result<Vec<Entry>> {
         match &self.writer {
-            Some(writer) => entries::load_indexed(&self.client, names, &writer.lock().listing),
+            Some(writer) => {
+                let writer = writer.lock();
+                let entries = entries::load_indexed(&self.client, names, &writer.listing)?;
+                // A writer that may read nothing at all would accept any cluster, and never prune.
+                if entries.iter().any(|entry| entry.as_ref().is_err_and(|error| error.kind() == REJECTED)) {
+                    writer.check_read_access()?;
+                }
+                Ok(entries)
+            }
             None => entries::load(&self.client, names),
         }
     }

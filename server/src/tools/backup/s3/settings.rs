@@ -9,10 +9,10 @@ use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::client::HttpConnector;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 
-use super::credentials;
 use super::secrets::Secrets;
 use super::transport::Transport;
-use super::variables::{Variables, is_true, url, with_profile};
+use super::variables::{ENDPOINTS, Variables, is_true, url};
+use super::{credentials, profile};
 
 /// The environment variable and value that turn off S3 request checksums.
 pub(super) const NO_CHECKSUMS: (&str, &str) = ("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required");
@@ -30,8 +30,6 @@ const BACKOFF: BackoffConfig = BackoffConfig {
     base: 3.0,
 };
 const VIRTUAL_HOSTED: &str = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
-/// The environment variables that name the endpoint, in order of precedence.
-const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 /// The regions outside `amazonaws.com` by prefix, with their domains.
 const PARTITIONS: [(&str, &str); 6] = [
     ("cn-", "amazonaws.com.cn"),
@@ -49,9 +47,12 @@ pub(super) fn configure<C: HttpConnector>(
     variables: &Variables,
     connector: impl FnOnce(&Variables) -> io::Result<C>,
 ) -> io::Result<AmazonS3Builder> {
-    let mut variables = with_profile(variables)?;
+    let (mut variables, warnings) = profile::resolve(variables)?;
+    for warning in warnings {
+        eprintln!("keelson: warning: {warning}");
+    }
     let secrets = Secrets::extract(&mut variables);
-    set_partition(bucket, &mut variables);
+    set_default_endpoints(bucket, &mut variables);
     set_addressing(bucket, &mut variables)?;
     let timeout = timeout(&variables)?;
     let is_plain = endpoint(&variables)?.is_some_and(|url| url.scheme() == "http");
@@ -76,19 +77,35 @@ pub(super) fn configure<C: HttpConnector>(
     Ok(builder.with_bucket_name(bucket))
 }
 
-/// Sets the default endpoints of a region whose domain the library does not know.
-fn set_partition(bucket: &str, variables: &mut Variables) {
-    let Some(region) = variables.get("AWS_REGION").or(variables.get("AWS_DEFAULT_REGION")) else { return };
-    let Some((_, domain)) = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix)) else { return };
-    let domain = format!("{region}.{domain}");
-    variables.entry("AWS_ENDPOINT_URL_STS".to_owned()).or_insert(format!("https://sts.{domain}"));
-    if !ENDPOINTS.iter().any(|name| variables.contains_key(*name)) {
-        let endpoint = if is_true(variables, VIRTUAL_HOSTED) {
-            format!("https://{bucket}.s3.{domain}")
-        } else {
-            format!("https://s3.{domain}")
-        };
-        variables.insert("AWS_ENDPOINT_URL".to_owned(), endpoint);
+/// Sets the default endpoints that the library does not know: those of FIPS, of dual-stack, and of regions in
+/// other domains.
+fn set_default_endpoints(bucket: &str, variables: &mut Variables) {
+    let region = variables.get("AWS_REGION").or(variables.get("AWS_DEFAULT_REGION"));
+    let region = region.map_or("us-east-1", String::as_str).to_owned();
+    let partition = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix));
+    // The library derives the endpoint of a directory bucket from its zone.
+    let is_regional = !is_true(variables, "AWS_S3_EXPRESS");
+    let is_fips = is_regional && is_true(variables, "AWS_USE_FIPS_ENDPOINT");
+    let is_dual_stack = is_regional && is_true(variables, "AWS_USE_DUALSTACK_ENDPOINT");
+    if partition.is_none() && !is_fips && !is_dual_stack {
+        return;
+    }
+    let domain = format!("{region}.{}", partition.map_or("amazonaws.com", |(_, domain)| domain));
+    // GovCloud's ordinary STS endpoint is its FIPS endpoint.
+    let sts = if is_fips && !region.starts_with("us-gov-") { "sts-fips" } else { "sts" };
+    variables.entry("AWS_ENDPOINT_URL_STS".to_owned()).or_insert(format!("https://{sts}.{domain}"));
+    if ENDPOINTS.iter().any(|name| variables.contains_key(*name)) {
+        return;
+    }
+    let (fips, dual_stack) =
+        (if is_fips { "-fips" } else { "" }, if is_dual_stack { ".dualstack" } else { "" });
+    let bucket = if is_true(variables, VIRTUAL_HOSTED) { format!("{bucket}.") } else { String::new() };
+    variables.insert("AWS_ENDPOINT_URL".to_owned(), format!("https://{bucket}s3{fips}{dual_stack}.{domain}"));
+    // FIPS endpoints need the bucket in the host name.
+    if is_fips
+        && variables.get("AWS_S3_ADDRESSING_STYLE").is_none_or(|style| style.eq_ignore_ascii_case("auto"))
+    {
+        variables.insert("AWS_S3_ADDRESSING_STYLE".to_owned(), "virtual".to_owned());
     }
 }
 

@@ -37,6 +37,8 @@ enum Server {
     Slow,
     ObjectLock,
     WithoutChecksums,
+    /// Fails this many requests with a status and an error code.
+    Fails(usize, u16, &'static str),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -72,6 +74,9 @@ impl HttpService for Mock {
                 return Err(HttpError::new(HttpErrorKind::Connect, io::Error::other(error)));
             }
             Server::Unimplemented => status = 501,
+            Server::Fails(count, failure, code) if self.requests.lock().len() <= count => {
+                (status, body) = (failure, format!("<Error><Code>{code}</Code></Error>").into());
+            }
             Server::Stalls if is_odd => std::future::pending().await,
             Server::StallsInBody if is_odd => {
                 body = HttpResponseBody::new(StreamBody::new(stream::pending()))
@@ -217,6 +222,7 @@ fn an_unusable_setting_is_an_error_and_not_the_role_of_the_node() {
         "CONTAINER_AUTHORIZATION_TOKEN=a\x01b CONTAINER_CREDENTIALS_FULL_URI=http://[::1]:3/role",
         "EC2_METADATA_SERVICE_ENDPOINT=127.0.0.1:2",
         "EC2_METADATA_SERVICE_ENDPOINT_MODE=6 EC2_METADATA_SERVICE_ENDPOINT=",
+        "ENDPOINT_URL=http://127.0.0.1:1/#lab",
         "TIMEOUT=300",
         "MAX_ATTEMPTS=0",
         "S3_ADDRESSING_STYLE=dns",
@@ -236,6 +242,17 @@ fn default_endpoints_follow_the_region_and_the_mode() {
             "REGION=eusc-de-east-1 VIRTUAL_HOSTED_STYLE_REQUEST=true",
             Setting::Endpoint,
             Some("https://bucket.s3.eusc-de-east-1.amazonaws.eu"),
+        ),
+        (
+            "REGION=us-gov-west-1 USE_FIPS_ENDPOINT=true",
+            Setting::S3Endpoint,
+            Some("https://bucket.s3-fips.us-gov-west-1.amazonaws.com"),
+        ),
+        ("USE_FIPS_ENDPOINT=true", Setting::StsEndpoint, Some("https://sts-fips.us-east-1.amazonaws.com")),
+        (
+            "REGION=eu-west-1 USE_DUALSTACK_ENDPOINT=true",
+            Setting::Endpoint,
+            Some("https://s3.dualstack.eu-west-1.amazonaws.com"),
         ),
         ("REGION=cn-hangzhou ENDPOINT=http://127.0.0.1:1", Setting::Endpoint, Some("http://127.0.0.1:1")),
         (
@@ -265,6 +282,33 @@ async fn an_outage_of_minutes_is_outlasted_and_a_permanent_error_is_not_retried(
         let error = mock.store(&format!("{KEYS} {given}")).head(&key).await.unwrap_err().to_string();
         assert!(error.contains(want) && mock.requests.lock().len() == attempts, "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_codes_are_retried_as_in_the_aws_sdks() {
+    for (failures, status, code, want) in [
+        (9, 400, "RequestTimeout", Ok(10)),
+        (9, 400, "ThrottlingException", Ok(10)),
+        (9, 403, "RequestLimitExceeded", Ok(10)),
+        (9, 200, "ServiceUnavailable", Ok(10)),
+        (2, 200, "Unheard", Ok(3)),
+        (2, 400, "BadDigest", Ok(3)),
+        (9, 400, "BadDigest", Err(3)),
+        (1, 400, "InvalidArgument", Err(1)),
+        (1, 403, "AccessDenied", Err(1)),
+    ] {
+        let mock = Mock::new(Server::Fails(failures, status, code));
+        let result = mock.store(KEYS).put(&"file".into(), "bytes".into()).await;
+        let attempts = mock.requests.lock().len();
+        assert_eq!(result.map(|_| attempts).map_err(|_| attempts), want, "{status} {code}");
+    }
+    // If it lasts, it is an outage, and says nothing about the object or about checksums.
+    let store = Mock::new(Server::Fails(9, 400, "RequestTimeout")).store(&format!("{KEYS} MAX_ATTEMPTS=2"));
+    let error = client::classify(&store.get(&"file".into()).await.unwrap_err());
+    assert!(
+        error.kind() == io::ErrorKind::NetworkDown && error.to_string().contains("RequestTimeout"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -5,7 +5,8 @@
 //! would expire.
 //!
 //! The library does the retries, by the kind of an error. This module corrects the kinds: every request of a
-//! backup may be repeated, but no retry helps against a rejected certificate.
+//! backup may be repeated, but no retry helps against a rejected certificate. `retry` classifies the
+//! server's error codes.
 
 use std::error::Error;
 use std::io;
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use super::classes::Classes;
 use super::client::describe;
 use super::object::PART_BYTES;
+use super::retry::{BRIEF_ATTEMPTS, Retry};
 use super::secrets::Secrets;
 
 /// Minimum interval between warnings of failed attempts.
@@ -69,7 +71,21 @@ impl HttpService for Transport<HttpClient> {
         // The other requests are for credentials.
         let is_s3 = headers.contains_key("x-amz-content-sha256");
         let timeout = self.timeout_of(&request);
-        let reason = match tokio::time::timeout(timeout, self.attempt(request)).await {
+        let mut attempts = 0;
+        let outcome = loop {
+            attempts += 1;
+            match tokio::time::timeout(timeout, self.attempt(request.clone())).await {
+                Ok(Ok(response))
+                    if response.extensions().get() == Some(&Retry::Briefly) && attempts < BRIEF_ATTEMPTS => {}
+                outcome => break outcome,
+            }
+        };
+        let reason = match outcome {
+            Ok(Ok(response)) if response.extensions().get() == Some(&Retry::LikeOutage) => {
+                // Without the status's name, by which `classify` would take it for a rejection.
+                let status = response.status().as_u16();
+                format!("status {status}: {}", String::from_utf8_lossy(&response.into_body().bytes().await?))
+            }
             // The library would retry this like any server error.
             Ok(Ok(response)) if response.status() == StatusCode::NOT_IMPLEMENTED => {
                 let (head, body) = response.into_parts();
@@ -123,6 +139,7 @@ impl Transport<HttpClient> {
         let text = String::from_utf8_lossy(&body);
         // The completion of an upload reports its failure with status 200.
         if !head.status.is_success() || text.contains("<Error>") {
+            head.extensions.insert(Retry::of(head.status, &text));
             return Ok(HttpResponse::from_parts(head, secrets.summary(&text).into()));
         }
         head.extensions.insert(Classes::parse(&text));

@@ -46,6 +46,17 @@ impl Writer {
         })
     }
 
+    /// Fails unless this process can read an object that it has just written.
+    pub(super) fn check_read_access(&self) -> io::Result<()> {
+        self.lock.read().map_err(|error| match error.kind() {
+            REJECTED => io::Error::new(
+                REJECTED,
+                format!("cannot read even a new object; allow s3:GetObject, and kms:Decrypt for the bucket's key: {error}"),
+            ),
+            _ => error,
+        })
+    }
+
     /// The names of all objects.
     pub(super) fn names(&self) -> BTreeSet<&String> {
         self.listing.keys().chain(&self.written).collect()
