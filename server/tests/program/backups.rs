@@ -314,3 +314,28 @@ fn errors_show_no_credentials() {
         assert!(text.contains(want) && !text.contains("HIDDEN"), "{args}: {text}");
     }
 }
+
+#[test]
+fn an_s3_prefix_with_a_comment_is_rejected_unless_it_has_backups() {
+    let objects = Objects::default();
+    let routes = Router::new().route("/bucket", get(list)).route("/bucket/{*key}", any(object));
+    let url = format!("http://127.0.0.1:{}", mock(routes.with_state(Arc::clone(&objects))));
+    let variables = [
+        ("AWS_ENDPOINT_URL", &*url),
+        ("AWS_ACCESS_KEY_ID", "good"),
+        ("AWS_SECRET_ACCESS_KEY", "made-up"),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+    ];
+    let members = crate::common::members::Members::found(1, 1, "");
+    let endpoints = format!("--endpoints={}", members.client(0));
+    let backup = |to| run(&["backup", &endpoints, "--to", to], &variables);
+    expect(backup("s3://bucket/main # offsite"), Err("comment"));
+    assert!(objects.lock().is_empty());
+
+    expect(backup("s3://bucket/main"), Ok("revisions"));
+    let stored = std::mem::take(&mut *objects.lock());
+    objects
+        .lock()
+        .extend(stored.into_iter().map(|(key, bytes)| (key.replacen("main", "main # offsite", 1), bytes)));
+    expect(backup("s3://bucket/main # offsite"), Ok("revisions"));
+}

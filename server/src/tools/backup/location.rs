@@ -8,6 +8,7 @@ use object_store::path::Path as Key;
 use super::catalogue::Catalogue;
 use super::names::{ENDING, is_data_directory, is_ours};
 use super::s3::Bucket;
+use super::storage::Storage as _;
 use super::{BackupError, Result};
 
 impl Catalogue {
@@ -37,8 +38,14 @@ impl Catalogue {
             Location::Directory(path) => Catalogue::open_directory(path, is_writable),
             Location::S3 { bucket, prefix } => {
                 let url = path.display().to_string();
-                let bucket = Bucket::open(bucket, prefix, is_writable);
-                let bucket = bucket.map_err(|error| BackupError::Folder(format!("{url}: {error}")))?;
+                let failed = |error| BackupError::Folder(format!("{url}: {error}"));
+                let open = |is_writable| Bucket::open(bucket, prefix.clone(), is_writable).map_err(failed);
+                if let Some(reason) = stray_text(prefix.as_ref())
+                    && !open(false)?.list().map_err(failed)?.iter().any(|name| name.ends_with(ENDING))
+                {
+                    return Err(BackupError::Folder(format!("{url:?} holds no backups, and {reason}")));
+                }
+                let bucket = open(is_writable)?;
                 let catalogue = Catalogue::read(Box::new(bucket), url.clone())?;
                 // A mistyped prefix is empty, where a mistyped directory does not exist.
                 if !is_writable && catalogue.backups().is_empty() && catalogue.unreadable().next().is_none() {
@@ -62,7 +69,7 @@ impl Location<'_> {
     fn parse(path: &Path) -> Result<Location<'_>> {
         let Some((scheme, rest)) = path.to_str().and_then(split_scheme) else {
             return match path.to_str().and_then(mistake).filter(|_| !path.exists()) {
-                None => Ok(Location::Directory(path)),
+                None => check_new_directories(path).map(|()| Location::Directory(path)),
                 Some(reason) => Err(BackupError::Folder(format!(
                     "{:?} {reason}: use s3://BUCKET/PREFIX or a directory (begin with ./ if this is its name)",
                     crate::util::redact::address(&path.to_string_lossy())
@@ -80,6 +87,9 @@ impl Location<'_> {
         }
         let rest = rest.strip_prefix("//").ok_or_else(|| invalid("the URL lacks // after s3:"))?;
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        if let Some(reason) = stray_text(bucket).filter(|_| !rest.contains('@')) {
+            return Err(BackupError::Folder(format!("the bucket name {reason}")));
+        }
         if bucket.is_empty()
             || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
         {
@@ -118,6 +128,44 @@ fn mistake(path: &str) -> Option<&'static str> {
     }
 }
 
+/// Checks the part of `path` that does not exist yet for [`stray_text`].
+fn check_new_directories(path: &Path) -> Result<()> {
+    let existing = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(Path::new(""));
+    let new = path.strip_prefix(existing).unwrap_or(path).to_string_lossy();
+    // `./` is the way to a name that `mistake` rejects for its first character.
+    let new = if path.starts_with(".") { new.trim_start_matches(['$', '"', '\'']) } else { &new };
+    stray_text(new).map_or(Ok(()), |reason| {
+        Err(BackupError::Folder(format!(
+            "{:?} does not exist, and {reason}. If this is its name, create the directory first",
+            crate::util::redact::address(&path.to_string_lossy())
+        )))
+    })
+}
+
+/// If `name` seems to include text that a shell would have removed or replaced, returns the cause and the
+/// remedy. systemd's `EnvironmentFile` and Docker's `--env-file` leave such text in a value.
+fn stray_text(name: &str) -> Option<&'static str> {
+    let has_pair = |first: char, is_second: fn(char) -> bool| {
+        name.split(first).skip(1).any(|rest| rest.starts_with(is_second))
+    };
+    if name.contains('#') || name.contains(" ;") || name.contains("; ") {
+        Some("seems to include a comment: move that to a line of its own")
+    } else if name.contains(" --") {
+        Some("seems to include a flag: pass that as a separate argument")
+    } else if name.contains('`')
+        || has_pair('$', |next| next.is_ascii_alphabetic() || matches!(next, '{' | '(' | '_'))
+        || has_pair('%', |next| next.is_ascii_alphabetic())
+    {
+        Some("has a variable that was not expanded: write its value instead")
+    } else if name.contains(['"', '“', '”', '‘']) || name.ends_with('\'') {
+        Some("has a quotation mark: remove it")
+    } else if name.contains(char::is_control) || name.ends_with(char::is_whitespace) {
+        Some("has a control character or ends with a space: remove it")
+    } else {
+        None
+    }
+}
+
 /// Splits `SCHEME:REST` if it is meant as a URL.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = text.split_once(':')?;
@@ -150,6 +198,18 @@ mod tests {
             ("s3//bucket/x", Err("remote")),
             ("user@host:/backups", Err("remote")),
             ("~/backups", Err("not expanded")),
+            ("/backups/b # on the second disk", Err("comment")),
+            ("/backups/b#see /etc/fstab", Err("comment")),
+            ("/backups/b ; old", Err("comment")),
+            ("s3://bucket # offsite", Err("comment")),
+            ("/backups/b --keep 7", Err("a flag")),
+            ("/backups/${HOSTNAME}", Err("not expanded")),
+            ("/backups/%H", Err("not expanded")),
+            ("“/backups/b”", Err("quotation mark")),
+            ("/backups/b\r", Err("control character")),
+            ("/backups/b ", Err("ends with a space")),
+            ("/backups/c$/Ann's 100% copy", directory("/backups/c$/Ann's 100% copy")),
+            ("./$x", directory("./$x")),
             ("gs://bucket/x", Err("scheme \"gs\"")),
             ("https://id:secret@host/x", Err("scheme \"https\"")),
             ("host:/backups", Err("scheme \"host\"")),
@@ -163,5 +223,16 @@ mod tests {
                 (got, want) => panic!("{text}: {got:?}, not {want:?}"),
             }
         }
+    }
+
+    #[test]
+    fn an_existing_directory_may_have_any_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let odd = dir.path().join("disk #2");
+        Catalogue::open(&odd).unwrap_err();
+        assert!(!odd.exists());
+        std::fs::create_dir(&odd).unwrap();
+        Catalogue::open(&odd).unwrap();
+        Catalogue::open(&odd.join("new")).unwrap();
     }
 }
