@@ -2,7 +2,7 @@
 //! engine keeps its OS-specific file operations in its own crate.
 //!
 //! `linux` implements the calls, and `portable` has fallbacks with the same signatures. `cgroup` reads the
-//! memory limit, and `nss` restricts glibc's name lookups.
+//! memory limit, `nss` restricts glibc's name lookups, and `private_tmp` recognizes systemd's `PrivateTmp`.
 
 mod cgroup;
 #[cfg(target_os = "linux")]
@@ -13,6 +13,7 @@ mod nss;
     allow(dead_code, unreachable_pub, reason = "compiled so that it stays valid")
 )]
 mod portable;
+mod private_tmp;
 
 pub use cgroup::memory_limit_bytes;
 #[cfg(target_os = "linux")]
@@ -23,3 +24,4 @@ pub use os::{
 };
 #[cfg(not(target_os = "linux"))]
 use portable as os;
+pub use private_tmp::is_in_private_tmp;
