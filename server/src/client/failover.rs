@@ -187,12 +187,5 @@ pub(crate) async fn within<T, E: Into<ClientError>>(
 
 /// Whether a retry may succeed: later, on another member, or after an operator has intervened.
 fn is_temporary(error: &ClientError) -> bool {
-    let causes = [
-        "too many requests",
-        "database space exceeded",
-        "not supported for learner",
-        "invalid auth token",
-        "revision of auth store is old",
-    ];
-    error.is_transient() || causes.iter().any(|cause| error.has_message(cause))
+    error.is_retryable() || error.is_from_learner() || error.has_message("database space exceeded")
 }

@@ -3,10 +3,11 @@
 //! `options` holds the endpoints and credentials, and `endpoint` parses and dials one address. `connection`
 //! runs HTTP/2 over it, and `diagnosis` explains a failed connection. [`rpc`] has the generated gRPC clients.
 //!
-//! A client has one connection and does not reconnect. `retrying` adds reconnection and retries, and
-//! `failover` does so for commands that must outlast an outage. `continuity` keeps those from reconnecting to
-//! another history. `standby` adds a standby to a cluster.
+//! `choice` picks one of the endpoints. A client has one connection and does not reconnect. `retrying` adds
+//! reconnection and retries, and `failover` does so for commands that must outlast an outage. `continuity`
+//! keeps those from reconnecting to another history. `standby` adds a standby to a cluster.
 
+mod choice;
 mod connection;
 mod continuity;
 mod diagnosis;
@@ -23,6 +24,7 @@ use bytes::Bytes;
 use tonic::Status;
 
 use crate::protocol::pb::etcdserverpb as pb;
+pub(crate) use choice::Rank;
 pub use connection::Connection;
 pub(crate) use failover::{Failover, REQUEST_TIMEOUT, within};
 pub use keelson_proto::rpc;
@@ -45,6 +47,8 @@ use rpc::keelsonpb::versions_client::VersionsClient;
 
 /// The timeout of a status request, which shows whether a member has a leader.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Part of the error with which a learner rejects a request.
+const NOT_FOR_LEARNER: &str = "not supported for learner";
 
 /// Why a request to a cluster failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -70,6 +74,19 @@ impl ClientError {
     /// Whether the requested revision has been compacted.
     pub(crate) fn is_compacted(&self) -> bool {
         self.has_message("revision has been compacted")
+    }
+
+    /// Whether the member rejected the request because it is a learner.
+    fn is_from_learner(&self) -> bool {
+        self.has_message(NOT_FOR_LEARNER)
+    }
+
+    /// Whether a request that is safe to repeat should be sent again, preferably to another endpoint: the
+    /// error [is transient](ClientError::is_transient), the member is overloaded, or the login is outdated.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        let causes = ["too many requests", "invalid auth token", "revision of auth store is old"];
+        self.is_transient() || causes.iter().any(|cause| self.has_message(cause))
     }
 
     /// Whether a retry on a new connection may succeed.
@@ -100,6 +117,8 @@ fn hint(message: &str) -> &'static str {
         ": authenticate with --user root:PASSWORD"
     } else if message.contains("permission denied") {
         ": this requires the root user"
+    } else if message.contains(NOT_FOR_LEARNER) {
+        ": add a voter to the endpoints"
     } else {
         ""
     }
@@ -116,8 +135,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the first endpoint that responds and has a leader, or else to the first that responds.
-    /// Authenticates if the options name a user.
+    /// Connects to the first voter that has a leader, or else to the first that responds. A learner is used
+    /// only if it is the only endpoint. Authenticates if the options name a user.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -128,54 +147,15 @@ impl Client {
     /// Connects like [`Client::connect`], but doubles the dial timeout for each of the earlier `failures`, up
     /// to 16 times the default.
     pub(crate) async fn reconnect(options: &ClientOptions, failures: u32) -> Result<Client> {
-        let dial_timeout = connection::CONNECT_TIMEOUT * (1 << failures.min(4));
-        if options.endpoints.is_empty() {
-            return Err(ClientError::Options("no endpoint specified".to_owned()));
-        }
-        let tls = options.tls()?;
-        let (mut reasons, mut cut_off) = (Vec::new(), None);
-        let mut found = None;
-        for endpoint in &options.endpoints {
-            match Connection::open_checked(endpoint, options.has_tls(), tls.as_ref(), dial_timeout).await {
-                Ok(connection) => {
-                    let client =
-                        Client { endpoint: endpoint.clone(), connection, options: Arc::new(options.clone()) };
-                    if options.endpoints.len() == 1 || client.knows_leader().await {
-                        found = Some(client);
-                        break;
-                    }
-                    cut_off.get_or_insert(client);
-                }
-                Err(ClientError::Unreachable(reason)) => {
-                    reasons.push(format!("{}: {reason}", endpoint.trim()))
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        let client = found.or(cut_off).ok_or_else(|| ClientError::Unreachable(reasons.join("; ")));
-        let mut client = client?;
-        client.log_in(options).await?;
-        Ok(client)
+        choice::connect(options, connection::CONNECT_TIMEOUT * (1 << failures.min(4))).await
     }
 
-    /// Whether the member has a leader, and so can serve more than local reads.
-    async fn knows_leader(&self) -> bool {
-        let mut maintenance = self.maintenance();
-        match tokio::time::timeout(STATUS_TIMEOUT, maintenance.status(pb::StatusRequest {})).await {
-            Ok(Ok(status)) => status.into_inner().leader != 0,
-            // It may require authentication first.
-            Ok(Err(status)) => status.code() != tonic::Code::Unavailable,
-            Err(_) => false,
-        }
-    }
-
-    async fn log_in(&mut self, options: &ClientOptions) -> Result<()> {
-        let Some((name, password)) = options.user.clone() else { return Ok(()) };
-        let mut auth = AuthClient::new(self.connection.clone());
-        match auth.authenticate(pb::AuthenticateRequest { name, password }).await {
-            Ok(answer) => self.connection.use_token(&answer.into_inner().token),
+    async fn log_in(mut self) -> Result<Client> {
+        let Some((name, password)) = self.options.user.clone() else { return Ok(self) };
+        match self.auth().authenticate(pb::AuthenticateRequest { name, password }).await {
+            Ok(answer) => self.connection.use_token(&answer.into_inner().token).map(|()| self),
             // As in etcdctl, credentials are ignored while authentication is disabled.
-            Err(status) if status.message().contains("authentication is not enabled") => Ok(()),
+            Err(status) if status.message().contains("authentication is not enabled") => Ok(self),
             Err(status) if status.message() == "etcdserver: request timed out" => {
                 let message = format!(
                     "{}: a login needs a member that follows a quorum; use another endpoint or a client certificate, or if the quorum is \

@@ -12,7 +12,7 @@ use crate::tls::{PemFiles, ServerTrust, client_config};
 /// The endpoints, TLS settings and credentials of a client.
 #[derive(Clone, Default)]
 pub struct ClientOptions {
-    /// URLs, or `host:port`; the first that responds is used. As in etcdctl, `host:port` and `unix://` use
+    /// URLs, or `host:port`, in order of preference. As in etcdctl, `host:port` and `unix://` use
     /// TLS if a CA or a certificate is set, or `trusts_anybody`.
     pub endpoints: Vec<String>,
     /// The CA file that verifies the server's certificate; `None` uses the system's CAs.
@@ -41,6 +41,11 @@ impl std::fmt::Debug for ClientOptions {
 }
 
 impl ClientOptions {
+    /// Moves `endpoint` to the end after a failure, so that the next connection prefers the others.
+    pub fn demote(&mut self, endpoint: &str) {
+        self.endpoints.sort_by_key(|other| other == endpoint);
+    }
+
     /// Whether any TLS option is set. If so, `host:port` and `unix://` endpoints use TLS.
     pub(super) fn has_tls(&self) -> bool {
         self.trusted_ca.is_some() || self.certificate.is_some() || self.trusts_anybody

@@ -1,5 +1,5 @@
-//! Wraps the client with retries and failover: after a transient error it reconnects, to any endpoint, and
-//! repeats the request.
+//! Wraps the client with retries and failover: after a transient error it reconnects, preferably to another
+//! endpoint, and repeats the request.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{Client, ClientError, Result};
+use super::{Client, ClientError, ClientOptions, Result};
 
 /// How long a request is retried after its first failure. `RETRY_EVERY` is the pause between attempts.
 const RETRY_FOR: Duration = Duration::from_secs(60);
@@ -33,14 +33,16 @@ impl Retrying {
         mut request: impl AsyncFnMut(Client) -> std::result::Result<T, Status>,
     ) -> Result<T> {
         let client = self.0.lock().clone();
-        let options = client.options.clone();
+        let mut options = ClientOptions::clone(&client.options);
+        options.demote(client.endpoint());
         let mut result = request(client).await.map_err(ClientError::from);
         let deadline = Instant::now() + RETRY_FOR;
-        while result.as_ref().is_err_and(is_retried) && Instant::now() < deadline {
+        while result.as_ref().is_err_and(ClientError::is_retryable) && Instant::now() < deadline {
             tokio::time::sleep(RETRY_EVERY).await;
             result = match Client::connect(&options).await {
                 Ok(client) => {
                     *self.0.lock() = client.clone();
+                    options.demote(client.endpoint());
                     request(client).await.map_err(ClientError::from)
                 }
                 Err(error) => Err(error),
@@ -48,8 +50,4 @@ impl Retrying {
         }
         result
     }
-}
-
-fn is_retried(error: &ClientError) -> bool {
-    error.is_transient() || error.has_message("too many requests")
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use server::backup::{
     self, Backup, BackupError, Catalogue, DataDirs, Identities, OfflineMode, Recipients, SaveOptions, Saved,
 };
-use server::client::Client;
+use server::client::{Client, ClientOptions};
 
 use super::flags::{StoreFlags, parse};
 use super::identity::IdentityFlags;
@@ -119,6 +119,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     if let Some(keep) = prune_to.filter(|_| flags.dry_run) {
         return dry_run(&flags.to, keep, &how).map_err(failed);
     }
+    super::private_tmp::check(&flags.to, prune_to.is_some())?;
     super::waiting::exit_on_signal(backup::release_locks).map_err(|error| Failure::failed(&error))?;
     if !flags.from_data_dir.is_empty() {
         return save_offline(&flags, &how);
@@ -132,28 +133,21 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
     let before = catalogue.backups().len();
     let saved = super::block_on(async {
-        let mut options = flags.store.store();
-        let mut client = Client::connect(&options).await?;
-        let saved = loop {
-            match backup::save_cluster_with(&client, &options, &mut catalogue, &how, &mut told).await {
-                // If this member lags or has corrupt data, another may not.
-                Err(error)
-                    if error.is_corrupt_member()
-                        || matches!(&error, BackupError::Store(error) if error.is_transient()) =>
-                {
-                    let reason = format!("backup from {} failed: {error}", client.endpoint());
-                    options.endpoints.retain(|endpoint| endpoint != client.endpoint());
-                    if options.endpoints.is_empty() {
-                        return Err(Failure::failed(&format!(
-                            "{reason}; retry, or add other members to --endpoints"
-                        )));
-                    }
-                    eprintln!("keelson: warning: {reason}; trying another endpoint");
-                    client = Client::connect(&options).await?;
-                }
-                result => break result.map_err(failed)?,
-            }
+        // If this member lags or has corrupt data, another may not.
+        let is_retryable = |error: &BackupError| {
+            error.is_corrupt_member() || matches!(error, BackupError::Store(error) if error.is_retryable())
         };
+        let save = async |client: &Client, options: &ClientOptions| {
+            backup::save_cluster_with(client, options, &mut catalogue, &how, &mut told).await
+        };
+        let (client, saved) = super::endpoints::try_each(&flags.store.store(), is_retryable, save).await?;
+        let saved = saved.map_err(|error| match is_retryable(&error) {
+            true => Failure::failed(&format!(
+                "backup from {} failed: {error}; retry, or add other members to --endpoints",
+                client.endpoint()
+            )),
+            false => failed(error),
+        })?;
         // A stale backup must not silence the alert on missing ones.
         if catalogue.stale_last().is_none() {
             report_stored(&client).await;
@@ -265,7 +259,9 @@ fn warn(catalogue: &Catalogue) {
         } else {
             "Make it readable"
         };
-        eprintln!("keelson: {error}. {remedy}; until then, files that it may reference are not pruned");
+        eprintln!(
+            "keelson: warning: {error}. {remedy}; until then, files that it may reference are not pruned"
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use server::space::{printable, readable, usage_json};
 use super::flags::{StoreFlags, parse};
 use super::space::{ListFlags, NO_SLASH, failure};
 use super::table::table;
-use super::{Failure, bytes};
+use super::{Failure, bytes, endpoints};
 
 /// Show keys, live bytes and history bytes by prefix and by Kubernetes resource and namespace, and the
 /// largest keys
@@ -41,8 +41,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         kubernetes_prefix: flags.kubernetes_prefix.into(),
     };
     let response = super::block_on(async {
-        let client = Client::connect(&flags.store.store()).await?;
-        client.space().space_usage(request).await.map_err(|status| failure(&status))
+        let usage = async |client: &Client| client.space().space_usage(request.clone()).await;
+        endpoints::read(&flags.store.store(), usage).await?.1.map_err(|status| failure(&status))
     })??
     .into_inner();
     Ok(if flags.list.json { format!("{}\n", usage_json(&response)) } else { report(&response) })

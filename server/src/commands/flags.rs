@@ -104,7 +104,7 @@ fn prompt_password() -> String {
 /// The store that a command is about.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct StoreFlags {
-    /// Comma-separated client URLs of the cluster; the first that responds is used
+    /// Comma-separated client URLs of the cluster; the first voter that has a leader is preferred
     #[arg(
         long,
         global = true,

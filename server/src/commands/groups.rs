@@ -4,10 +4,9 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
-use server::client::Client;
+use server::client::{Client, ClientError};
 use server::pb::keelsonpb::{
-    GroupAddRequest, GroupAddResponse, GroupLeadRequest, GroupListRequest, GroupListResponse,
-    GroupRetireRequest, GroupRetireResponse, GroupStatus,
+    GroupAddRequest, GroupLeadRequest, GroupListRequest, GroupRetireRequest, GroupStatus,
 };
 
 use super::Failure;
@@ -87,21 +86,30 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 }
 
 async fn ask(flags: &Flags) -> Result<Vec<GroupStatus>, Failure> {
-    let client = Client::connect(&flags.store.store()).await?;
-    let mut groups = client.groups();
-    let answer = match flags.change {
-        None => groups.group_list(GroupListRequest {}).await,
-        Some(Change::Add) => groups.group_add(GroupAddRequest {}).await.map(|added| {
-            added.map(|GroupAddResponse { header, groups, .. }| GroupListResponse { header, groups })
-        }),
-        Some(Change::Lead { group, to }) => groups.group_lead(GroupLeadRequest { group, member: to }).await,
-        Some(Change::Retire { group }) => {
-            groups.group_retire(GroupRetireRequest { group }).await.map(|retired| {
-                retired.map(|GroupRetireResponse { header, groups }| GroupListResponse { header, groups })
-            })
-        }
+    let options = flags.store.store();
+    let (client, response) = if let Some(change) = &flags.change {
+        let client = Client::connect(&options).await?;
+        let response = apply(&client, change).await;
+        (client, response)
+    } else {
+        let list = async |client: &Client| client.groups().group_list(GroupListRequest {}).await;
+        let (client, response) = super::endpoints::read(&options, list).await?;
+        (client, response.map(|listed| listed.into_inner().groups))
     };
-    Ok(answer.map_err(|status| Failure::failed(&client.explain(status).message()))?.into_inner().groups)
+    Ok(response.map_err(|status| ClientError::from(client.explain(status)))?)
+}
+
+async fn apply(client: &Client, change: &Change) -> Result<Vec<GroupStatus>, tonic::Status> {
+    let mut groups = client.groups();
+    Ok(match *change {
+        Change::Add => groups.group_add(GroupAddRequest {}).await?.into_inner().groups,
+        Change::Lead { group, to } => {
+            groups.group_lead(GroupLeadRequest { group, member: to }).await?.into_inner().groups
+        }
+        Change::Retire { group } => {
+            groups.group_retire(GroupRetireRequest { group }).await?.into_inner().groups
+        }
+    })
 }
 
 /// The IDs of the voters, in hexadecimal.

@@ -40,8 +40,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let request =
         KeyHistoryRequest { key: key.clone(), limit: flags.list.limit, revision: flags.rev.unwrap_or(0) };
     let KeyHistoryResponse { header, compact_revision, versions, more } = super::block_on(async {
-        let client = Client::connect(&flags.store.store()).await?;
-        client.space().key_history(request).await.map_err(|status| match flags.rev {
+        let history = async |client: &Client| client.space().key_history(request.clone()).await;
+        super::endpoints::read(&flags.store.store(), history).await?.1.map_err(|status| match flags.rev {
             Some(rev) if status.message().contains("future revision") => Failure::failed(&format!(
                 "--rev {rev} is a future revision; omit it to list the newest versions"
             )),

@@ -41,7 +41,7 @@ If the migration is interrupted, run it again with the same directory.
     after_help = HOW
 )]
 struct Flags {
-    /// Comma-separated client URLs of the source; the first member that responds is copied
+    /// Comma-separated client URLs of the source; the first voter that responds is copied
     #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
     from: Vec<String>,
     /// Cut over as soon as the copy has caught up, without waiting for confirmation

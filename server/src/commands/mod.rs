@@ -1,7 +1,7 @@
 //! The subcommands of `keelson`. `check` and `inspect` read an offline data directory; `import`, `restore`,
 //! `migrate` and `salvage` create one; `recover` changes one; the others are clients of a running cluster.
 //!
-//! Shared helpers: `document`, `flags`, `output`, `progress`, `table`, `waiting`, `failure`.
+//! Shared helpers: `document`, `endpoints`, `flags`, `output`, `progress`, `table`, `waiting`, `failure`.
 //!
 //! `check` and `inspect` write nothing, not even a lock file, and reject a directory that is in use. Results
 //! go to stdout, as text or JSON; progress and errors go to stderr. The exit code is 0 on success, 1 for a
@@ -14,6 +14,7 @@ mod check;
 mod diff;
 mod document;
 mod du;
+mod endpoints;
 mod failure;
 mod flags;
 mod format1;
@@ -28,6 +29,7 @@ mod moment;
 pub(crate) mod output;
 mod password;
 mod policy;
+mod private_tmp;
 mod progress;
 mod ranges;
 mod recover;
@@ -36,6 +38,7 @@ mod restore_keys;
 mod retention;
 mod salvage;
 mod selection;
+mod separator;
 mod sets;
 mod space;
 mod table;

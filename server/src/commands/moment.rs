@@ -6,6 +6,17 @@ use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 use server::backup::At;
 
+/// The output of `date -u`: in the C locale, in en_US, in en_US with an older glibc, and in en_GB.
+const DATE_FORMATS: [&str; 4] = [
+    "%a %b %e %H:%M:%S UTC %Y",
+    "%a %b %e %I:%M:%S %p UTC %Y",
+    "%a %e %b %Y %I:%M:%S %p UTC",
+    "%a %e %b %H:%M:%S UTC %Y",
+];
+/// The zone names whose offset RFC 2822 defines, and `UTC`.
+const RFC_2822_ZONES: [&str; 12] =
+    ["UTC", "UT", "GMT", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
+
 /// A restore point.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Moment {
@@ -36,7 +47,12 @@ fn parse_at(text: &str, now: Timestamp) -> Result<At, String> {
         return Ok(At::Newest);
     }
     let text = &pad_hour(text);
-    let time = if text.ends_with(" ago") { before(text, now) } else { absolute(text) };
+    let time = if text.ends_with(" ago") {
+        super::separator::check(text)?;
+        before(text, now)
+    } else {
+        absolute(text)
+    };
     let time = time.ok_or_else(|| match text.parse::<DateTime>() {
         Ok(_) => "the time has no zone: add UTC, an offset like +01:00, or a name like Europe/Berlin",
         Err(_) => "expected a revision, a time like \"2026-12-20 09:30:00 UTC\" or 2026-12-20T10:30:00+01:00, \"5m ago\" or now. Zone abbreviations other than UTC, and the hour in which daylight saving time changes, are ambiguous: use an offset",
@@ -67,13 +83,17 @@ fn absolute(text: &str) -> Option<Timestamp> {
     if let Ok(time) = text.parse() {
         return Some(time);
     }
+    let mut words: Vec<&str> = text.split_whitespace().collect();
     if let Ok(time) = jiff::fmt::rfc2822::parse(text) {
-        return Some(time.timestamp());
+        // The parser takes any other abbreviation for UTC.
+        let zone = words.iter().skip_while(|word| !word.contains(':')).nth(1)?.to_ascii_uppercase();
+        return (zone.starts_with(['+', '-']) || RFC_2822_ZONES.contains(&&*zone)).then(|| time.timestamp());
     }
-    if let Ok(local) = DateTime::strptime("%a %b %e %H:%M:%S UTC %Y", text) {
+    if let Some(local) =
+        DATE_FORMATS.iter().find_map(|format| DateTime::strptime(format, words.join(" ")).ok())
+    {
         return TimeZone::UTC.to_timestamp(local).ok();
     }
-    let mut words: Vec<&str> = text.split_whitespace().collect();
     // A weekday.
     if words.first()?.bytes().all(|byte| byte.is_ascii_alphabetic()) {
         words.remove(0);
@@ -119,6 +139,16 @@ mod tests {
             ("Fri, 25 Dec 2026 21:35:03 GMT", then),
             ("2026-12-25 21:35 UTC", time("2026-12-25T21:35:00Z")),
             ("Fri Dec 25 21:35:03 UTC 2026", then),
+            ("Fri Dec 25 09:35:03 PM UTC 2026", then),
+            ("Fri 25 Dec 2026 09:35:03 PM UTC", then),
+            ("Fri 25 Dec 21:35:03 UTC 2026", then),
+            ("Sun Jan  3 12:01:21 AM UTC 2027", time("2027-01-03T00:01:21Z")),
+            ("Sun 03 Jan 2027 12:01:21 PM UTC", time("2027-01-03T12:01:21Z")),
+            ("Fri Dec 25 21:35:03 AM UTC 2026", Err("expected")),
+            ("Fri Dec 25 09:35:03 PM CST 2026", Err("expected")),
+            ("Fri, 25 Dec 2026 22:35:03 +0100 (CET)", then),
+            ("Fri, 25 Dec 2026 22:35:03 CET", Err("expected")),
+            ("3,600s ago", Err("Write 3600")),
             ("2027-01-01 7:20 UTC", time("2027-01-01T07:20:00Z")),
             ("2027-01-01T7:20:05+01:00", time("2027-01-01T06:20:05Z")),
             ("2027-01-01 7:20", Err("no zone")),

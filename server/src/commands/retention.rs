@@ -14,11 +14,15 @@ pub(super) struct Retention {
 }
 
 /// Parses a duration in Go's notation, or with the units of `--at "3 months ago"`.
-pub(super) fn parse(text: &str) -> Result<Retention, &'static str> {
+pub(super) fn parse(text: &str) -> Result<Retention, String> {
     parse_until(text.trim(), Timestamp::now())
 }
 
-fn parse_until(text: &str, now: Timestamp) -> Result<Retention, &'static str> {
+fn parse_until(text: &str, now: Timestamp) -> Result<Retention, String> {
+    if text.contains(['#', ';']) {
+        return Err("the period is followed by a comment; move that to a line of its own".to_owned());
+    }
+    super::separator::check(text)?;
     let by_calendar = || {
         let start = now.to_zoned(TimeZone::UTC).checked_sub(text.parse::<Span>().ok()?).ok()?;
         Some(Duration::try_from(now.duration_since(start.timestamp())).unwrap_or_default())
@@ -28,7 +32,7 @@ fn parse_until(text: &str, now: Timestamp) -> Result<Retention, &'static str> {
     )?;
     // Other flags take zero to mean no limit.
     if period.is_zero() {
-        return Err("the duration must be positive");
+        return Err("the duration must be positive".to_owned());
     }
     let units = text.split(|it: char| !it.is_alphabetic());
     let is_ambiguous = units.take_while(|unit| !unit.starts_with('h')).any(|unit| unit == "m");
@@ -61,6 +65,12 @@ mod tests {
         }
         for text in ["", "7", "0", "0 days", "-1d", "4w ago", "1M", "99999y", "forever"] {
             assert!(parse_until(text, now).is_err(), "{text}");
+        }
+        for text in ["3 600s", "3'600s", "3_600s", "1, 500h", "7d 1d", "7-14d"] {
+            assert!(parse_until(text, now).is_err(), "{text}");
+        }
+        for (text, cause) in [("3,600s", "Write 3600"), ("8.760h", "Write 8760"), ("7d# a week", "comment")] {
+            assert!(parse_until(text, now).unwrap_err().contains(cause), "{text}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Parser;
 use serde_json::json;
-use server::client::Client;
+use server::client::{Client, ClientError};
 use server::pb::keelsonpb::{MemberVersion, VersionListRequest, VersionListResponse};
 
 use super::Failure;
@@ -34,13 +34,13 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 }
 
 async fn list(flags: &Flags) -> Result<VersionListResponse, Failure> {
-    let client = Client::connect(&flags.store.store()).await?;
-    match client.versions().version_list(VersionListRequest {}).await {
+    let list = async |client: &Client| client.versions().version_list(VersionListRequest {}).await;
+    match super::endpoints::read(&flags.store.store(), list).await?.1 {
         Ok(response) => Ok(response.into_inner()),
         Err(status) if status.code() == tonic::Code::Unimplemented => Err(Failure::failed(
             &"the endpoint reports no versions: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
         )),
-        Err(status) => Err(Failure::failed(&status.message())),
+        Err(status) => Err(ClientError::from(status).into()),
     }
 }
 

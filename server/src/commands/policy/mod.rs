@@ -105,7 +105,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 
 fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure> {
     let request = PolicySetRequest { policy: to_json(policy), dry_run };
-    let response = call(flags, async |client| client.policies().policy_set(request).await)?;
+    let response = block_on(async {
+        received(Client::connect(&flags.store.store()).await?.policies().policy_set(request).await)
+    })??;
     let changes = text::changes(&from_json(&response.previous_policy)?, policy);
     let warnings = review::warnings(policy, &response.usage);
     if flags.json {
@@ -181,23 +183,17 @@ fn classify(flags: &Flags, request: &Classify) -> Result<String, Failure> {
 }
 
 fn get(flags: &Flags) -> Result<(Policy, Vec<QuotaUsage>), Failure> {
-    let response = call(flags, async |client| client.policies().policy_get(PolicyGetRequest {}).await)?;
+    let get = async |client: &Client| client.policies().policy_get(PolicyGetRequest {}).await;
+    let response = received(block_on(super::endpoints::read(&flags.store.store(), get))??.1)?;
     Ok((from_json(&response.policy)?, response.usage))
 }
 
-/// Connects and sends one request.
-fn call<T>(
-    flags: &Flags,
-    request: impl AsyncFnOnce(&Client) -> Result<tonic::Response<T>, Status>,
-) -> Result<T, Failure> {
-    block_on(async {
-        let client = Client::connect(&flags.store.store()).await?;
-        match request(&client).await {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) if status.code() == Code::Unimplemented => Err(Failure::failed(
-                &"the endpoint has no policy: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
-            )),
-            Err(status) => Err(ClientError::from(status).into()),
-        }
-    })?
+fn received<T>(response: Result<tonic::Response<T>, Status>) -> Result<T, Failure> {
+    match response {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) if status.code() == Code::Unimplemented => Err(Failure::failed(
+            &"the endpoint has no policy: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
+        )),
+        Err(status) => Err(ClientError::from(status).into()),
+    }
 }

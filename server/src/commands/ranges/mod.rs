@@ -13,14 +13,14 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use server::client::rpc::keelsonpb::groups_client::GroupsClient;
-use server::client::{Client, Connection};
+use server::client::{Client, ClientError, Connection};
 use server::pb::keelsonpb::{
     RangeListRequest, RangeMergeRequest, RangePlanRequest, RangeSplitRequest, RangeStatsRequest,
 };
 use tonic::{Code, Response, Status};
 
 use super::flags::{StoreFlags, parse};
-use super::{Failure, block_on, output};
+use super::{Failure, block_on, endpoints, output};
 
 const OLD_MEMBER: &str = "the endpoint does not support cluster version 3; use an upgraded member";
 
@@ -93,7 +93,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let Some(action) = &flags.action else { return list(&flags) };
     let changed = match action {
         Action::Plan => {
-            let plan = call(&flags, async |groups| groups.range_plan(RangePlanRequest {}).await)?;
+            let plan = read(&flags, async |groups| groups.range_plan(RangePlanRequest {}).await)?;
             return Ok(report::plan(&plan, flags.json));
         }
         Action::Policy { action } => {
@@ -116,16 +116,13 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 }
 
 fn list(flags: &Flags) -> Result<String, Failure> {
-    call(flags, async |groups| match groups.range_stats(RangeStatsRequest {}).await {
+    read(flags, async |groups| match groups.range_stats(RangeStatsRequest {}).await {
         // The owners are known even while a replica set is unavailable.
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::Unavailable) => {
             let listed = groups.range_list(RangeListRequest {}).await?;
             let reason = match status.code() {
                 Code::Unimplemented => OLD_MEMBER.to_owned(),
-                _ => format!(
-                    "{}; keys that cannot be counted show as 0",
-                    server::client::ClientError::from(status.clone())
-                ),
+                _ => format!("{}; keys that cannot be counted show as 0", ClientError::from(status.clone())),
             };
             output::report(&format!("keelson: warning: no sizes or load: {reason}"));
             Ok(listed.map(|listed| report::owners(&listed.ranges, flags.json)))
@@ -134,7 +131,17 @@ fn list(flags: &Flags) -> Result<String, Failure> {
     })
 }
 
-/// Connects and sends one request.
+/// Sends a request that changes nothing, to one endpoint after another.
+fn read<T>(
+    flags: &Flags,
+    mut request: impl AsyncFnMut(&mut GroupsClient<Connection>) -> Result<Response<T>, Status>,
+) -> Result<T, Failure> {
+    let request = async |client: &Client| request(&mut client.groups()).await;
+    let (client, response) = block_on(endpoints::read(&flags.store.store(), request))??;
+    received(&client, response)
+}
+
+/// Connects and sends one change.
 fn call<T>(
     flags: &Flags,
     request: impl AsyncFnOnce(&mut GroupsClient<Connection>) -> Result<Response<T>, Status>,
@@ -153,6 +160,6 @@ fn received<T>(client: &Client, response: Result<Response<T>, Status>) -> Result
         {
             Err(Failure::failed(&OLD_MEMBER))
         }
-        Err(status) => Err(Failure::failed(&client.explain(status).message())),
+        Err(status) => Err(ClientError::from(client.explain(status)).into()),
     }
 }

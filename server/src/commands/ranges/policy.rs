@@ -67,7 +67,7 @@ pub(super) fn run(flags: &Flags, action: &Action) -> Result<String, Failure> {
     match action {
         Action::Show => {
             let response =
-                call(flags, async |groups| groups.range_policy_get(RangePolicyGetRequest {}).await)?;
+                super::read(flags, async |groups| groups.range_policy_get(RangePolicyGetRequest {}).await)?;
             let policy: RangePolicy = from_json(&response.policy)?;
             Ok(if flags.json { format!("{}\n", to_json(&policy)) } else { text::yaml(&policy) })
         }

@@ -43,17 +43,16 @@ pub(in crate::commands) async fn until(
     options: &ClientOptions,
     is_done: impl Fn(&SetListResponse) -> Result<bool, Failure>,
 ) -> Result<SetListResponse, Failure> {
-    let (mut client, mut responded) = (None, Instant::now());
+    let (mut options, mut client, mut responded) = (options.clone(), None, Instant::now());
     let (mut last_line, mut reported) = (String::new(), Instant::now());
     loop {
-        let listed = timeout(REQUEST_TIMEOUT, list(options, &mut client)).await;
-        let line = match listed.unwrap_or_else(|_| Err(ClientError::Unreachable("timed out".to_owned()))) {
+        let line = match list(&mut options, &mut client).await {
             Ok(status) if is_done(&status)? => return Ok(status),
             Ok(status) => {
                 responded = Instant::now();
                 report::progress(&status)
             }
-            Err(error) if error.is_transient() && responded.elapsed() < UNAVAILABLE_MAX => {
+            Err(error) if error.is_retryable() && responded.elapsed() < UNAVAILABLE_MAX => {
                 format!("Retrying: {error}")
             }
             Err(error) => {
@@ -93,13 +92,18 @@ fn overlaps(range: &OwnedRange, moving: &RangeMove) -> bool {
         && (moving.range_end.is_empty() || range.key < moving.range_end)
 }
 
-/// Lists the replica sets. Reuses the connection in `kept`, and drops it after an error.
-async fn list(options: &ClientOptions, kept: &mut Option<Client>) -> Result<SetListResponse, ClientError> {
+/// Lists the replica sets. Reuses the connection in `kept`, and prefers another endpoint after an error.
+async fn list(
+    options: &mut ClientOptions,
+    kept: &mut Option<Client>,
+) -> Result<SetListResponse, ClientError> {
     let client = match kept.take() {
         Some(client) => client,
         None => Client::connect(options).await?,
     };
-    let status = client.sets().set_list(SetListRequest::default()).await?.into_inner();
+    options.demote(client.endpoint());
+    let listed = timeout(REQUEST_TIMEOUT, client.sets().set_list(SetListRequest::default())).await;
+    let status = listed.map_err(|_| ClientError::Unreachable("timed out".to_owned()))??.into_inner();
     *kept = Some(client);
     Ok(status)
 }

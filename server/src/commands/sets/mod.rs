@@ -121,11 +121,14 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 
 async fn act(flags: &Flags, action: &Action) -> Result<String, Failure> {
     let (options, as_json) = (flags.store.store(), flags.json);
-    let client = Client::connect(&options).await?;
-    let mut sets = client.sets();
-    let list = async |with_figures| received(client.sets().set_list(SetListRequest { with_figures }).await);
+    let connect = async || Client::connect(&options).await;
+    let sets = async || connect().await.map(|client| client.sets());
+    let list = async |with_figures| {
+        let list = async |client: &Client| client.sets().set_list(SetListRequest { with_figures }).await;
+        received(super::endpoints::read(&options, list).await?.1)
+    };
     let pace = async |paused, bytes_per_second| {
-        let status = received(client.sets().move_pace(MovePaceRequest { paused, bytes_per_second }).await)?;
+        let status = received(sets().await?.move_pace(MovePaceRequest { paused, bytes_per_second }).await)?;
         Ok(report::moves(&status, as_json))
     };
     // The change is made, so figures that are missing are no failure.
@@ -138,22 +141,22 @@ async fn act(flags: &Flags, action: &Action) -> Result<String, Failure> {
         Action::Add { members } => {
             add::check_names(members, &list(false).await?)?;
             let request = SetAddRequest { members: members.iter().map(Named::member).collect() };
-            Ok(add::report(members, &received(sets.set_add(request).await)?, as_json))
+            Ok(add::report(members, &received(sets().await?.set_add(request).await)?, as_json))
         }
         Action::AddMember { set, member, learner, standby } => {
             let members = std::slice::from_ref(member);
             add::check_names(members, &list(false).await?)?;
             let response = if *standby {
-                client.add_standby(*set, member.member()).await
+                connect().await?.add_standby(*set, member.member()).await
             } else {
                 let request =
                     SetMemberAddRequest { set: *set, member: Some(member.member()), is_learner: *learner };
-                sets.set_member_add(request).await
+                sets().await?.set_member_add(request).await
             };
             Ok(add::report(members, &received(response)?, as_json))
         }
         &Action::AddGroup { set } => {
-            let group = received(sets.set_group_add(SetGroupAddRequest { set }).await)?.group;
+            let group = received(sets().await?.set_group_add(SetGroupAddRequest { set }).await)?.group;
             if as_json {
                 return Ok(format!("{}\n", json!({"set": set, "group": group})));
             }
@@ -164,7 +167,8 @@ async fn act(flags: &Flags, action: &Action) -> Result<String, Failure> {
             if *wait && !status.moves.is_empty() {
                 let queued = status.moves;
                 status = follow::until(&options, |status| Ok(status.moves.is_empty())).await?;
-                let listed = Client::connect(&options).await?.groups().range_list(RangeListRequest {}).await;
+                let ranges = async |client: &Client| client.groups().range_list(RangeListRequest {}).await;
+                let (_, listed) = super::endpoints::read(&options, ranges).await?;
                 follow::check_completed(&queued, &received(listed)?.ranges)?;
             }
             Ok(report::moves(&status, as_json))
@@ -173,7 +177,7 @@ async fn act(flags: &Flags, action: &Action) -> Result<String, Failure> {
         Action::Resume => pace(Some(false), None).await,
         Action::Rate { size } => pace(None, Some(*size)).await,
         Action::Cancel => {
-            let status = received(sets.move_cancel(MoveCancelRequest {}).await)?;
+            let status = received(sets().await?.move_cancel(MoveCancelRequest {}).await)?;
             for set in status.sets.iter().filter(|set| set.draining && set.ranges > 0).map(|set| set.id) {
                 output::report(&format!(
                     "set {set} is draining, so its ranges will move again; to stop that: keelson sets drain {set} --stop"
@@ -182,14 +186,14 @@ async fn act(flags: &Flags, action: &Action) -> Result<String, Failure> {
             Ok(report::moves(&status, as_json))
         }
         &Action::Drain { set, stop, wait } => {
-            let mut status = received(sets.set_drain(SetDrainRequest { set, stop }).await)?;
+            let mut status = received(sets().await?.set_drain(SetDrainRequest { set, stop }).await)?;
             if wait {
                 status = follow::until(&options, |status| is_drained(status, set)).await?;
             }
             Ok(with_figures(status).await)
         }
         &Action::Remove { set } => {
-            Ok(with_figures(received(sets.set_remove(SetRemoveRequest { set }).await)?).await)
+            Ok(with_figures(received(sets().await?.set_remove(SetRemoveRequest { set }).await)?).await)
         }
     }
 }

@@ -96,7 +96,7 @@ async fn live(flags: &Flags, prefix: &Bytes, mut source: Source, terminal: &Term
         let (height, width) = terminal.size();
         let text = match source.report(request(flags, prefix, text::rows_that_fit(height))).await {
             Ok(report) => text::report(&report),
-            Err(error) if has_drawn && error.is_transient() => {
+            Err(error) if has_drawn && error.is_retryable() => {
                 format!("{}; retrying", error.to_string().escape_debug())
             }
             Err(error) => return Err(error.into()),
@@ -132,21 +132,29 @@ struct Source {
 
 impl Source {
     async fn report(&mut self, request: TopRequest) -> Result<Report, ClientError> {
-        let client = match self.client.take() {
-            Some(client) => client,
-            None => Client::connect(&self.options).await?,
+        let attempt = async |client: &Client, _: &ClientOptions| fetch(client, request.clone()).await;
+        let (client, report) = match self.client.take() {
+            Some(client) => {
+                let report = attempt(&client, &self.options).await;
+                (client, report)
+            }
+            None => super::endpoints::try_each(&self.options, ClientError::is_retryable, attempt).await?,
         };
-        let response = match tokio::time::timeout(TIMEOUT, client.activity().top(request)).await {
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
-                "the endpoint reports no activity: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
-            )),
-            Ok(response) => response,
-            Err(_) => Err(Status::deadline_exceeded(format!("no response within {} s", TIMEOUT.as_secs()))),
-        };
-        let report = serde_json::from_str(&response?.into_inner().report).map_err(|error| {
-            Status::data_loss(format!("cannot read the report: {error}; use the member's release of keelson"))
-        })?;
-        self.client = Some(client);
-        Ok(report)
+        self.options.demote(client.endpoint());
+        self.client = report.is_ok().then_some(client);
+        report
     }
+}
+
+async fn fetch(client: &Client, request: TopRequest) -> Result<Report, ClientError> {
+    let response = match tokio::time::timeout(TIMEOUT, client.activity().top(request)).await {
+        Ok(Err(status)) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
+            "the endpoint reports no activity: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
+        )),
+        Ok(response) => response,
+        Err(_) => Err(Status::deadline_exceeded(format!("no response within {} s", TIMEOUT.as_secs()))),
+    };
+    Ok(serde_json::from_str(&response?.into_inner().report).map_err(|error| {
+        Status::data_loss(format!("cannot read the report: {error}; use the member's release of keelson"))
+    })?)
 }

@@ -3,7 +3,7 @@
 //!
 //! Backups of the same member share their files, so members are tried in a fixed order: the endpoints as
 //! listed, then the advertised client URLs by member ID. A member that has a leader is preferred, since it
-//! catches up before it creates the checkpoint.
+//! catches up before it creates the checkpoint. Learners are skipped.
 
 use futures_util::future::{join_all, try_join_all};
 use raft::sets::SetId;
@@ -13,7 +13,7 @@ use tonic::Status;
 use super::source::Source;
 use super::{BackupError, Result};
 use crate::api::checkpoints::{NeededSets, SETS};
-use crate::client::{Client, ClientError, ClientOptions, STATUS_TIMEOUT};
+use crate::client::{Client, ClientError, ClientOptions, Rank, STATUS_TIMEOUT};
 use crate::protocol::pb::etcdserverpb::{ResponseHeader, StatusRequest};
 
 /// Extracts the replica sets that a backup must cover from `error`, if a member refused the checkpoint
@@ -40,7 +40,7 @@ pub(super) async fn open(
         let is_in_set =
             |it: &&Candidate| it.header.cluster_id == cluster_id && ids.contains(&it.header.member_id);
         let mut found = listed.clone();
-        if !found.iter().flatten().filter(is_in_set).any(|it| it.knows_leader) {
+        if !found.iter().flatten().filter(is_in_set).any(|it| it.rank == Rank::Ready) {
             let urls = members
                 .iter()
                 .filter(|member| ids.contains(&member.id))
@@ -48,8 +48,9 @@ pub(super) async fn open(
             found.extend(Candidate::all(options, urls.filter(is_safe)).await);
         }
         // Without a leader no member catches up, so the most advanced is best.
-        let rank =
-            |it: &&Candidate| if it.knows_leader { i64::MIN } else { it.header.revision.saturating_neg() };
+        let rank = |it: &&Candidate| {
+            if it.rank == Rank::Ready { i64::MIN } else { it.header.revision.saturating_neg() }
+        };
         let best = found.iter().flatten().filter(is_in_set).min_by_key(rank);
         best.map(|best| (*set, best.clone())).ok_or_else(|| {
             let reasons = found.iter().filter_map(|it| it.as_ref().err()).map(|reason| format!("\n  {reason}"));
@@ -83,7 +84,7 @@ pub(super) async fn open(
 struct Candidate {
     client: Client,
     header: ResponseHeader,
-    knows_leader: bool,
+    rank: Rank,
 }
 
 impl Candidate {
@@ -111,6 +112,7 @@ impl Candidate {
             .await
             .map_err(silent)??
             .into_inner();
-        Ok(Candidate { client, header: status.header.unwrap_or_default(), knows_leader: status.leader != 0 })
+        let rank = Rank::of(client.endpoint(), &status)?;
+        Ok(Candidate { client, header: status.header.unwrap_or_default(), rank })
     }
 }

@@ -1,0 +1,104 @@
+//! Chooses the endpoint to connect to. Every subcommand follows this rule:
+//!
+//! 1. The first voter that has a leader, and accepts the login.
+//! 2. Otherwise the first voter without a leader: it still serves backups and local reads.
+//! 3. Otherwise the first member that accepts connections but reports no status.
+//!
+//! A learner is never chosen, since it rejects nearly every request. A single endpoint is used as it is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Client, ClientError, ClientOptions, Connection, Result, STATUS_TIMEOUT};
+use crate::protocol::pb::etcdserverpb::{StatusRequest, StatusResponse};
+
+/// How well a member can serve a command; the best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    Ready,
+    Leaderless,
+    Unresponsive,
+}
+
+impl Rank {
+    /// The rank of the member that reported `status`.
+    ///
+    /// # Errors
+    /// [`ClientError::Unreachable`] for a learner.
+    pub(crate) fn of(endpoint: &str, status: &StatusResponse) -> Result<Rank> {
+        match status {
+            StatusResponse { is_learner: true, .. } => Err(learner(endpoint)),
+            StatusResponse { leader: 0, .. } => Ok(Rank::Leaderless),
+            _ => Ok(Rank::Ready),
+        }
+    }
+}
+
+/// Connects to the best endpoint of `options`, and logs in.
+pub(super) async fn connect(options: &ClientOptions, dial_timeout: Duration) -> Result<Client> {
+    let (tls, shared) = (options.tls()?, Arc::new(options.clone()));
+    let open = async |endpoint: &String| match Connection::open_checked(
+        endpoint,
+        options.has_tls(),
+        tls.as_ref(),
+        dial_timeout,
+    )
+    .await
+    {
+        Ok(connection) => Ok(Client { endpoint: endpoint.clone(), connection, options: Arc::clone(&shared) }),
+        Err(ClientError::Unreachable(reason)) => Err(unusable(endpoint, &reason)),
+        Err(error) => Err(error),
+    };
+    match &options.endpoints[..] {
+        [] => return Err(ClientError::Options("no endpoint specified".to_owned())),
+        [only] => return open(only).await?.log_in().await,
+        _ => {}
+    }
+    let (mut reasons, mut fallbacks) = (Vec::new(), Vec::new());
+    for endpoint in &options.endpoints {
+        let attempt = async {
+            let client = open(endpoint).await?;
+            match rank(&client).await? {
+                Rank::Ready => log_in(client).await.map(|client| (Rank::Ready, client)),
+                rank => Ok((rank, client)),
+            }
+        };
+        match attempt.await {
+            Ok((Rank::Ready, client)) => return Ok(client),
+            Ok(fallback) => fallbacks.push(fallback),
+            Err(ClientError::Unreachable(reason)) => reasons.push(reason),
+            Err(error) => return Err(error),
+        }
+    }
+    match fallbacks.into_iter().min_by_key(|(rank, _)| *rank) {
+        Some((_, client)) => client.log_in().await,
+        None => Err(ClientError::Unreachable(reasons.join("; "))),
+    }
+}
+
+async fn rank(client: &Client) -> Result<Rank> {
+    match tokio::time::timeout(STATUS_TIMEOUT, client.maintenance().status(StatusRequest {})).await {
+        Ok(Ok(status)) => Rank::of(client.endpoint(), status.get_ref()),
+        // The status needs a login, which in turn only a voter with a leader grants.
+        Ok(Err(status)) if status.code() != tonic::Code::Unavailable => Ok(Rank::Ready),
+        _ => Ok(Rank::Unresponsive),
+    }
+}
+
+/// Logs in. The error is [`ClientError::Unreachable`] if another member may accept the login.
+async fn log_in(client: Client) -> Result<Client> {
+    let endpoint = client.endpoint.clone();
+    client.log_in().await.map_err(|error| match error {
+        _ if error.is_from_learner() => learner(&endpoint),
+        _ if error.is_retryable() => unusable(&endpoint, &error.to_string()),
+        _ => error,
+    })
+}
+
+fn learner(endpoint: &str) -> ClientError {
+    unusable(endpoint, "the member is a learner, but a voter is needed")
+}
+
+fn unusable(endpoint: &str, reason: &str) -> ClientError {
+    ClientError::Unreachable(format!("{}: {reason}", endpoint.trim()))
+}

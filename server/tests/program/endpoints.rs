@@ -1,0 +1,104 @@
+//! How the subcommands choose among several `--endpoints`, and when they go on to the next.
+
+use axum::Router;
+use axum::http::Uri;
+use server::pb::etcdserverpb as pb;
+
+use crate::backups::expect;
+use crate::commands::{mock, run};
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::members::Members;
+use crate::common::{Connection, soon, until};
+
+const READS: [&str; 10] = [
+    "du",
+    "history /app/a",
+    "versions",
+    "policy",
+    "groups",
+    "ranges",
+    "ranges policy",
+    "sets",
+    "top --once",
+    "diff --prefix /app/ --rev 2..3",
+];
+
+/// Runs the words of `command` against `endpoints`.
+fn at(endpoints: &str, command: &str) -> (bool, String) {
+    run(&Vec::from_iter(command.split(' ')), &[("ETCDCTL_ENDPOINTS", endpoints)])
+}
+
+/// A cluster of `voters` with two versions of `/app/a`, and then a learner.
+async fn with_learner(voters: usize) -> Members {
+    let mut members = Members::found(voters, voters + 1, "");
+    let connection = Connection::new(members.client(0)).await;
+    for value in ["1", "2"] {
+        let put = pb::PutRequest { key: "/app/a".into(), value: value.into(), ..Default::default() };
+        soon(KvClient::new(connection.clone()).put(put)).await.expect("written");
+    }
+    let url = members.peer_url(voters);
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![url.clone()], is_learner: true };
+    until(async || ClusterClient::new(connection.clone()).member_add(add.clone()).await.is_ok()).await;
+    let cluster = Vec::from_iter((0..=voters).map(|n| format!("m{n}={}", members.peer_url(n)))).join(",");
+    members.start(&[format!(
+        "--name=m{voters} --initial-advertise-peer-urls={url} --initial-cluster={cluster} --initial-cluster-state=existing"
+    )]);
+    members
+}
+
+#[tokio::test]
+async fn every_subcommand_skips_a_learner() {
+    let (members, dir) = (with_learner(1).await, tempfile::tempdir().unwrap());
+    let (learner, both) =
+        (members.client(1).to_string(), format!("{},{}", members.client(1), members.client(0)));
+    let backup = format!("backup --to {}", dir.path().display());
+    let others = [&backup, "restore --prefix /app/ --at 2 --dry-run", "policy reset", "ranges pause"];
+    for command in READS.into_iter().chain(others) {
+        expect(at(&both, command), Ok(""));
+        expect(at(&learner, command), Err("add a voter"));
+    }
+    expect(at(&format!("{learner},127.0.0.1:1"), "du"), Err("is a learner"));
+
+    // With authentication, the learner shows itself only at the login.
+    let mut auth = AuthClient::new(Connection::new(members.client(0)).await);
+    let root = || "root".to_owned();
+    let user = pb::AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
+    soon(auth.user_add(user)).await.unwrap();
+    soon(auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: root(), role: root() })).await.unwrap();
+    soon(auth.auth_enable(pb::AuthEnableRequest {})).await.unwrap();
+    let status = async || {
+        let connection = Connection::new(members.client(1)).await;
+        server::client::rpc::etcdserverpb::maintenance_client::MaintenanceClient::new(connection)
+            .status(pb::StatusRequest {})
+            .await
+    };
+    until(async || status().await.is_err()).await;
+    expect(at(&both, &format!("{backup} --user root:root")), Ok("revisions"));
+    expect(at(&both, "du --user root:wrong"), Err("authentication failed"));
+}
+
+#[tokio::test]
+async fn a_voter_without_a_quorum_is_backed_up_rather_than_a_learner() {
+    let (members, dir) = (with_learner(2).await, tempfile::tempdir().unwrap());
+    members.process(1).0.signal("KILL");
+    let endpoints = [2, 1, 0].map(|n| members.client(n).to_string()).join(",");
+    expect(at(&endpoints, &format!("backup --to {}", dir.path().display())), Ok("had no quorum"));
+}
+
+#[tokio::test]
+async fn a_read_goes_on_to_the_next_endpoint_but_a_change_is_sent_once() {
+    // It is chosen as a member whose status needs a login, and then is unavailable.
+    let failing = mock(Router::new().fallback(async |uri: Uri| {
+        let code = if uri.path().ends_with("/Status") { "7" } else { "14" };
+        [("content-type", "application/grpc"), ("grpc-status", code), ("grpc-message", "stopping")]
+    }));
+    let (members, dir) = (with_learner(1).await, tempfile::tempdir().unwrap());
+    let endpoints = format!("127.0.0.1:{failing},{},{}", members.client(1), members.client(0));
+    let backup = format!("backup --to {}", dir.path().display());
+    for command in READS.into_iter().chain([&backup, "restore --prefix /app/ --at 2 --dry-run"]) {
+        expect(at(&endpoints, command), Ok(""));
+    }
+    expect(at(&endpoints, "groups add"), Err("stopping"));
+}
