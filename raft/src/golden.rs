@@ -60,6 +60,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Result<Piece>>("IMAGE.response"),
         Codec::postcard::<()>("REACH"),
         Codec::postcard::<Reachability>("REACH.response"),
+        Codec::postcard::<u64>("LEAD_REQUESTED"),
+        Codec::postcard::<()>("LEAD_REQUESTED.response"),
         Codec::postcard::<()>("APPLIED"),
         Codec::postcard::<crate::replica::Position>("APPLIED.response"),
         Codec::postcard::<u64>("VOTERS"),

@@ -154,6 +154,10 @@ impl PeerService {
                 self.respond_at(from, self.router.serve_time_to_live(id, with_keys).await)
             }
             kinds::REACH => self.probe.respond(),
+            kinds::LEAD_REQUESTED => {
+                self.probe.note_requested(decode_request(&request)?);
+                Bytes::new()
+            }
             kinds::APPLIED => codec::encode(&self.raft.applied.position_in_all_groups()),
             kinds::VOTERS => codec::encode(&agreed_voters(
                 &self.raft.applied,

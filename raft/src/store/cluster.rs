@@ -149,6 +149,7 @@ impl Store {
         }
         let home = self.home();
         if home.leader() == Some(to) {
+            self.parts.leaders.announce_request(to);
             return Ok(());
         }
         let moved = async {
@@ -160,6 +161,7 @@ impl Store {
             while home.leads_in().is_some() && !is_ready() {
                 home.leader_changed_within(TARGET_CHECK_EVERY).await;
             }
+            self.parts.leaders.announce_request(to);
             self.parts.router.transfer_leader(HOME, to)?;
             while home.leader() != Some(to) {
                 home.leader_changed_within(LEADER_CHECK_EVERY).await;

@@ -21,10 +21,14 @@
 //! GROUPS. The hello of a connection for a group other than home has that group's id after the announcement.
 //! The ID only selects the shard that runs the connection, so a member that ignores it still serves the
 //! connection correctly. A member of a forced cluster always sends the ID, followed by its fork digest.
+//!
+//! ELECTION TIMEOUT. A response has the sender's election timeout in milliseconds after the announcement, for
+//! leader placement. Releases up to 0.1.4 send none, and ignore it.
 
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
@@ -174,6 +178,18 @@ fn announcement(rest: &[u8]) -> Result<Option<Announcement>, Refused> {
 pub(super) fn group_of(hello: &[u8]) -> GroupId {
     postcard::from_bytes::<(Hello, Vec<String>, Announcement, GroupId)>(hello)
         .map_or(HOME, |(.., group)| group)
+}
+
+/// Appends this member's election timeout to the handshake response.
+pub(super) fn with_election_timeout((judged, welcome): Verdict, timeout: Duration) -> Verdict {
+    let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+    (judged, postcard::to_extend(&timeout_ms, welcome).expect("plain data"))
+}
+
+/// The election timeout in a handshake response; `None` if the peer sent none.
+pub(super) fn election_timeout_of(welcome: &[u8]) -> Option<Duration> {
+    let (.., timeout_ms) = postcard::from_bytes::<(Welcome, Announcement, u64)>(welcome).ok()?;
+    Some(Duration::from_millis(timeout_ms))
 }
 
 impl Us {
@@ -433,6 +449,18 @@ mod tests {
         assert!(one.versions.peer_knows(2, FormatVersion::V3));
         let cut = one.judge(&[old_hello, vec![3]].concat()).0;
         assert!(cut.unwrap_err().to_string().contains("malformed announcement"));
+    }
+
+    #[test]
+    fn a_response_ends_with_the_election_timeout() {
+        let (here, from, timeout) = (us(7, 1, 10), us(7, 2, 20), Duration::from_millis(300));
+        let (judged, earlier) = here.judge(&from.hello(1));
+        let (_, welcome) = with_election_timeout((judged, earlier.clone()), timeout);
+        assert_eq!(welcome, [&earlier[..], &[0xac, 0x02]].concat());
+        from.welcomed(1, &welcome).unwrap();
+        assert_eq!(election_timeout_of(&welcome), Some(timeout));
+        assert_eq!(election_timeout_of(&earlier), None, "release 0.1.4");
+        assert_eq!(election_timeout_of(&golden::bytes_of("HELLO.response")), None, "release 1068678");
     }
 
     #[test]

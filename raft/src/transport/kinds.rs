@@ -65,3 +65,6 @@ pub(crate) const USAGE: u8 = 40;
 /// Lists the versions of a key in the receiver's set: `(key, revision, limit)`. The response is an
 /// `Option<KeyHistory>`. Since format version 3.
 pub(crate) const KEY_HISTORY: u8 = 41;
+/// Notifies a member that an operator has requested it as the home leader, in the term that is the body. The
+/// response is empty. Since format version 9.
+pub(crate) const LEAD_REQUESTED: u8 = 53;

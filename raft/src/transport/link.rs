@@ -34,7 +34,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::failures::Failures;
 use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
-use super::hello::Us;
+use super::hello::{Us, election_timeout_of};
 use super::port::{ALIVE, CANCEL, CONNECT_TIMEOUT, HELLO};
 use super::traffic::Counts;
 use super::{Lane, kinds};
@@ -102,7 +102,11 @@ pub(crate) struct Link {
     queued: Arc<AtomicUsize>,
     connected: Connected,
     refused: Refusal,
+    election_timeout: PeerTimeout,
 }
+
+/// The election timeout that the peer sent in its last handshake, if any. It outlasts the connection.
+type PeerTimeout = Arc<Mutex<Option<Duration>>>;
 
 /// The time at which the last connection attempt was refused; `None` if it was not refused.
 type Refusal = Arc<Mutex<Option<Instant>>>;
@@ -173,14 +177,15 @@ impl Link {
         let (calls, waiting) = mpsc::unbounded_channel();
         let queued = Arc::new(AtomicUsize::new(0));
         let (connected, is_connected) = watch::channel(None);
-        let refused = Refusal::default();
+        let (refused, election_timeout) = (Refusal::default(), PeerTimeout::default());
         let link = Link {
             calls,
             queued: Arc::clone(&queued),
             connected: is_connected,
             refused: Arc::clone(&refused),
+            election_timeout: Arc::clone(&election_timeout),
         };
-        (link, keeper.run(Waiting { calls: waiting, queued }, connected, refused))
+        (link, keeper.run(Waiting { calls: waiting, queued }, connected, refused, election_timeout))
     }
 
     /// Sends a request whose body is the concatenation of the chunks in `body`. Requests are sent in the
@@ -220,6 +225,12 @@ impl Link {
     /// When the current connection was established, if there is one.
     pub(crate) fn connected_since(&self) -> Option<Instant> {
         *self.connected.borrow()
+    }
+
+    /// The peer's election timeout as of the last connection; `None` before the first, or if the peer runs a
+    /// release that sends none.
+    pub(crate) fn election_timeout(&self) -> Option<Duration> {
+        *self.election_timeout.lock()
     }
 
     /// Whether the last attempt to connect was refused, at `start` or later: the member is down, not merely
@@ -267,8 +278,8 @@ impl Waiting {
 /// The pending requests by ID, each with its send time and response channel.
 type PendingRequests = Mutex<BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>>;
 
-/// A connection after the handshake, and the handshake's round-trip time.
-type Greeted = (Box<dyn Connection>, Duration);
+/// A connection after the handshake, the handshake's round-trip time, and the peer's election timeout.
+type Greeted = (Box<dyn Connection>, Duration, Option<Duration>);
 
 /// Holds at most one slow connection attempt, which continues after requests have stopped waiting for it.
 #[derive(Default)]
@@ -285,7 +296,13 @@ impl SlowAttempt<'_> {
 }
 
 impl Keeper {
-    async fn run(self, mut waiting: Waiting, connected: watch::Sender<Option<Instant>>, refused: Refusal) {
+    async fn run(
+        self,
+        mut waiting: Waiting,
+        connected: watch::Sender<Option<Instant>>,
+        refused: Refusal,
+        election_timeout: PeerTimeout,
+    ) {
         let mut random = SmallRng::seed_from_u64(self.seed);
         let mut pause = PAUSES.0;
         let (mut slow, mut ended_in_pause) = (SlowAttempt::default(), None);
@@ -299,8 +316,9 @@ impl Keeper {
                 attempt.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
             *refused.lock() = is_refused.then(Instant::now);
             match attempt {
-                Ok(connection) => {
+                Ok(connection @ (.., peer_timeout)) => {
                     slow.0 = None;
+                    *election_timeout.lock() = peer_timeout;
                     // Bitnami's start script takes this line of etcd's as proof of membership.
                     tracing::info!(
                         peer = %format_args!("{:x}", self.to),
@@ -359,7 +377,7 @@ impl Keeper {
                 return Err(invalid("no handshake response"));
             };
             self.us.welcomed(self.to, &body)?;
-            Ok((connection, sent_at.elapsed()))
+            Ok((connection, sent_at.elapsed(), election_timeout_of(&body)))
         };
         tokio::time::timeout(CONNECT_TIMEOUT + self.silence, connecting)
             .await
@@ -404,7 +422,7 @@ impl Keeper {
     /// Sends requests and delivers responses until the connection ends, or all senders are dropped.
     async fn converse(
         &self,
-        (connection, round_trip): Greeted,
+        (connection, round_trip, _): Greeted,
         waiting: &mut Waiting,
         outstanding: &PendingRequests,
         counts: &Counts,

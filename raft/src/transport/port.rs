@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
-use super::hello::{Refused, Us, Verdict, group_of};
+use super::hello::{Refused, Us, Verdict, group_of, with_election_timeout};
 use super::link::write;
 use crate::types::{Connection, codec};
 
@@ -45,7 +45,8 @@ pub(crate) struct Admitted {
     pub(crate) group: GroupId,
 }
 
-/// Performs the handshake on an incoming connection. `silence` is the peer's inactivity timeout.
+/// Performs the handshake on an incoming connection. `silence` is this member's election timeout, which is
+/// also the peer's inactivity timeout.
 ///
 /// # Errors
 /// The reason why the peer was rejected, or the connection's I/O error.
@@ -54,7 +55,7 @@ pub(crate) async fn admit(
     us: &Us,
     silence: Duration,
 ) -> io::Result<Admitted> {
-    admit_by(connection, |hello| us.judge(hello), silence).await
+    admit_by(connection, |hello| with_election_timeout(us.judge(hello), silence), silence).await
 }
 
 /// Performs the handshake like [`admit`], but accepts only transfer connections. For a member that is

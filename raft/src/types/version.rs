@@ -45,7 +45,8 @@ impl FormatVersion {
     /// Adds the peer message that cancels forwarded writes. A lock on a lease can cover all of the lease's keys.
     /// A learner can be a standby.
     pub const V8: FormatVersion = FormatVersion(8);
-    /// Adds the peer messages by which a member copies a store in the order of its files.
+    /// Adds the peer messages by which a member copies a store in the order of its files, and one that
+    /// announces a requested leadership transfer.
     pub const V9: FormatVersion = FormatVersion(9);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;

@@ -51,6 +51,7 @@ mod space;
 mod standby;
 mod successor;
 mod threads;
+mod tiebreaker;
 mod transfers;
 mod unchanged;
 mod versions;

@@ -86,6 +86,8 @@ impl FitnessMonitor {
                 .filter(|peer| stranded.contains(peer))
                 .count(),
             stranded: stranded.len(),
+            // The probe adds it.
+            is_tiebreaker: false,
             is_slow: is_slow || self.after_slowness.is_running(),
             has_stalled: self.has_stalled_as_leader || self.after_stall.is_running(),
         };

@@ -1,15 +1,17 @@
 //! Decides which member should lead each raft group. Every leadership transfer that no operator has requested
 //! starts here.
 //!
-//! `fitness` assesses this member's disk and connections, `probe` exchanges such assessments with peers, and
-//! `place` chooses the new leaders. This file collects the input for `place`, and starts the transfers. A
-//! healthy member that leads only the groups that it should sends no requests.
+//! `fitness` assesses this member's disk and connections, `tiebreakers` finds the voters that should not
+//! lead, `probe` exchanges such assessments with peers, and `place` chooses the new leaders. This file
+//! collects the input for `place`, and starts the transfers. A healthy member that leads only the groups that
+//! it should sends no requests.
 //!
 //! INVARIANT: every action is a leadership transfer, so no decision here can affect safety.
 
 mod fitness;
 mod place;
 mod probe;
+mod tiebreakers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,11 +25,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::router::Router;
 use crate::consensus::{Group, GroupSet};
-use crate::types::{FormatVersion, HOME};
+use crate::transport::{Lane, kinds};
+use crate::types::{FormatVersion, HOME, codec};
 use place::{LedGroup, Reason, View, place};
 #[cfg(test)]
 pub(crate) use probe::Reachability;
 pub(crate) use probe::ReachabilityProbe;
+pub(crate) use tiebreakers::Tiebreakers;
 
 /// Maximum number of entries by which the preferred leader may lag and still take over.
 const LAG_ENTRIES_MAX: u64 = 64;
@@ -86,6 +90,19 @@ impl Leaders {
         self.hand_over().await;
     }
 
+    /// Notifies `to` that an operator has requested it as the home leader, so that it keeps the leadership
+    /// even if it is a tiebreaker. Call it on the home leader, before the transfer.
+    pub(crate) fn announce_request(&self, to: u64) {
+        let Some(term) = self.groups.home.leads_in() else { return };
+        if to == self.groups.home.member() {
+            self.probe.note_requested(term);
+        } else if self.probe.applied.cluster_version() >= FormatVersion::V9 {
+            // Raft's transfer request follows on the same connection.
+            let link = self.probe.links.to(to, Lane::Control);
+            link.send_one_way(kinds::LEAD_REQUESTED, vec![codec::encode(&(term + 1))]);
+        }
+    }
+
     /// Starts the transfers that are due, and waits for the new leaders, for an election timeout at most.
     pub(crate) async fn hand_over(&self) {
         let mut led = self.groups.all();
@@ -138,9 +155,12 @@ impl Leaders {
     /// whether it is a retry.
     fn take_due(&self, group: GroupId, reason: Reason) -> Option<bool> {
         // A peer that has just returned is connected again within two election timeouts.
+        // A tiebreaker's own timeout is long only to mark it.
+        let Tiebreakers { members, median } = self.probe.tiebreakers();
+        let election = if members.contains(&self.groups.home.member()) { median } else { self.election };
         let patience = match (reason, group) {
-            (Reason::Fitter, HOME) => 2 * self.election,
-            (Reason::Fitter, _) => self.election,
+            (Reason::Fitter, HOME) => 2 * election,
+            (Reason::Fitter, _) => election,
             _ => Duration::ZERO,
         };
         let (mut planned, now) = (self.planned.lock(), Instant::now());
@@ -160,7 +180,10 @@ impl Leaders {
         let own = probe.local();
         groups.retain(|group| {
             let may_be_outdone = match group.id {
-                HOME => fitness.is_slow || fitness.lost_sets > 0 || !own.can_lead(),
+                HOME => {
+                    let makes_way = own.is_tiebreaker() && group.requested.is_none();
+                    fitness.is_slow || fitness.lost_sets > 0 || !own.can_lead() || makes_way
+                }
                 _ => own.penalty() > 0 || group.is_starting,
             };
             may_be_outdone || group.is_removed || group.preferred.is_some()
@@ -193,14 +216,22 @@ impl Leaders {
         let mut candidates = group.successors();
         candidates
             .retain(|voter| staying.contains(voter) && self.probe.links.connected_since(*voter).is_some());
-        let mut led = LedGroup { id, voters, candidates, ..LedGroup::default() };
+        let has_log = |voter: &u64| group.progress(*voter).is_some_and(|at| at.is_within(LAG_ENTRIES_MAX));
+        let lagging = candidates.iter().copied().filter(|voter| !has_log(voter)).collect();
+        let mut led = LedGroup { id, voters, candidates, lagging, ..LedGroup::default() };
         if id == HOME {
             led.is_removed = self.leaves_home.load(Ordering::Relaxed);
+            // Below version 9 no request is announced, so any leadership may have been requested.
+            let is_requested = applied.cluster_version() < FormatVersion::V9
+                || self.probe.requested_term.load(Ordering::Relaxed) == term;
+            led.requested = is_requested.then(|| group.member());
         } else {
-            let has_log =
-                |voter: &u64| group.progress(*voter).is_some_and(|at| at.is_within(LAG_ENTRIES_MAX));
-            led.preferred =
-                self.preferred(id, &staying).filter(|voter| led.candidates.contains(voter) && has_log(voter));
+            let chosen =
+                applied.group(id).map(|state| state.leader).filter(|chosen| staying.contains(chosen));
+            led.requested = chosen.filter(|_| !applied.ranges().automatic.leaders.contains(&id));
+            led.preferred = self
+                .preferred(&led, chosen, &staying)
+                .filter(|voter| led.candidates.contains(voter) && has_log(voter));
             led.is_removed = applied.is_removed(group.member());
             led.is_starting = applied.group(id).is_none_or(|state| state.numbered.order.term < term);
         }
@@ -209,10 +240,10 @@ impl Leaders {
 
     /// The group's preferred leader: the member that an operator or the reconciler has chosen, or else a
     /// voter picked round-robin by group ID. The home leader is the busiest member, so it takes group 0's
-    /// slot in the rotation, or is excluded when there are several replica sets.
-    fn preferred(&self, id: GroupId, voters: &BTreeSet<u64>) -> Option<u64> {
-        let (applied, home_leader) = (&self.probe.applied, self.groups.home.leader()?);
-        let chosen = applied.group(id).map_or(0, |group| group.leader);
+    /// slot in the rotation, or is excluded when there are several replica sets. Only an operator can choose a
+    /// tiebreaker.
+    fn preferred(&self, led: &LedGroup, chosen: Option<u64>, voters: &BTreeSet<u64>) -> Option<u64> {
+        let (id, applied, home_leader) = (led.id, &self.probe.applied, self.groups.home.leader()?);
         // The IDs of one set's groups may all leave the same remainder.
         let rank = || self.groups.others.all().iter().filter(|(other, _)| *other <= id).count();
         let number = if applied.is_divided() { rank() } else { id as usize };
@@ -224,8 +255,20 @@ impl Leaders {
             // A swap, so that a new home leader moves few groups.
             order.swap(0, position);
         }
-        voters.get(&chosen).or_else(|| order.into_iter().cycle().nth(number)).copied()
+        let tiebreakers = self.probe.tiebreakers().members;
+        let mut choices = chosen.into_iter().chain(in_rotation(order.into_iter().copied().collect(), number));
+        led.requested.or_else(|| choices.find(|voter| !tiebreakers.contains(voter)))
     }
+}
+
+/// The voter of `order` whose turn `number` is, and then the others, which take turns to substitute for it.
+/// The sequence does not depend on who is a tiebreaker, so members that disagree on that do not pass a group
+/// back and forth.
+fn in_rotation(mut order: Vec<u64>, number: usize) -> Vec<u64> {
+    let Some(round) = number.checked_div(order.len()) else { return order };
+    let first = order.remove(number % order.len());
+    let substitutes = order.iter().rev().cycle().skip(round).take(order.len());
+    std::iter::once(first).chain(substitutes.copied()).collect()
 }
 
 fn log_transfer(view: &View, group: GroupId, to: u64, reason: Reason) {
@@ -239,8 +282,11 @@ fn log_transfer(view: &View, group: GroupId, to: u64, reason: Reason) {
             sync_ms = view.syncs.typical.as_millis(),
             "log syncs are much slower than on a majority of the members; transferring leadership"
         ),
-        (Reason::Fitter, HOME) => {
+        (Reason::Fitter, HOME) if view.fitness.lost_sets > 0 => {
             tracing::warn!(%to, "another member reaches more replica sets; transferring leadership");
+        }
+        (Reason::Fitter, _) if view.peers.values().any(|peer| peer.ours.is_tiebreaker()) => {
+            tracing::info!(group, %to, "election timeout marks this member as a tiebreaker; transferring leadership");
         }
         _ => tracing::info!(group, %to, ?reason, "transferring leadership"),
     }

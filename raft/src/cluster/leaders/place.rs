@@ -36,6 +36,10 @@ pub(super) struct LedGroup {
     pub(super) candidates: Vec<u64>,
     /// The preferred leader, if that is another member and has caught up with the log.
     pub(super) preferred: Option<u64>,
+    /// The member that an operator has chosen as the leader. Being a tiebreaker does not count against it.
+    pub(super) requested: Option<u64>,
+    /// The candidates that have not caught up with the log. A tiebreaker does not make way for them.
+    pub(super) lagging: BTreeSet<u64>,
     /// Whether this member must give up the group's leadership now because it was removed from the cluster.
     /// It leaves the home group last.
     pub(super) is_removed: bool,
@@ -48,8 +52,8 @@ pub(super) struct LedGroup {
 pub(super) enum Reason {
     Stalled,
     Leaving,
-    /// Another voter is a better leader. For the home group, it reaches more replica sets or has a much
-    /// faster disk; for other groups, it has a lower penalty.
+    /// Another voter is a better leader. For the home group, it reaches more replica sets, has a much
+    /// faster disk, or can replace a tiebreaker; for other groups, it has a lower penalty.
     Fitter,
     Preferred,
 }
@@ -60,8 +64,18 @@ pub(super) fn place(view: &View) -> BTreeMap<GroupId, (u64, Reason)> {
 }
 
 fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
+    let probed = |id: u64| {
+        let mut peer = view.peers.get(&id)?.clone();
+        if group.requested == Some(id) {
+            peer.theirs.ignore_tiebreaker();
+        }
+        if group.requested == Some(view.member) || group.lagging.contains(&id) {
+            peer.ours.ignore_tiebreaker();
+        }
+        Some(peer)
+    };
     let best = |reason, qualifies: &dyn Fn(&Probed) -> bool| {
-        let peers = group.candidates.iter().filter_map(|id| Some((*id, view.peers.get(id)?)));
+        let peers = group.candidates.iter().filter_map(|id| Some((*id, probed(*id)?)));
         let able = peers.filter(|(_, peer)| peer.theirs.can_lead() && qualifies(peer));
         able.min_by_key(|(_, peer)| peer.theirs.penalty()).map(|(id, _)| (id, reason))
     };
@@ -83,7 +97,7 @@ fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
     let is_fitter = |peer: &Probed| {
         (peer.ours.penalty() > 0 || group.is_starting) && peer.theirs.is_better_than(&peer.ours)
     };
-    let is_as_fit = |id: &u64| view.peers.get(id).is_some_and(|peer| !peer.ours.is_better_than(&peer.theirs));
+    let is_as_fit = |id: &u64| probed(*id).is_some_and(|peer| !peer.ours.is_better_than(&peer.theirs));
     let preferred = group.preferred.filter(|id| !group.is_starting && is_as_fit(id));
     best(Reason::Fitter, &is_fitter).or(preferred.map(|id| (id, Reason::Preferred)))
 }
@@ -91,8 +105,11 @@ fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
 fn is_better_home(View { fitness, syncs, .. }: &View, peer: &Probed) -> bool {
     let Some(theirs) = &peer.details else { return false };
     let is_faster = fitness.is_slow && is_much_slower(syncs.sustained, theirs.syncs.typical);
+    let replaces_tiebreaker =
+        peer.ours.is_tiebreaker() && !peer.theirs.is_tiebreaker() && peer.theirs.is_better_than(&peer.ours);
     theirs.lost_sets < fitness.lost_sets
-        || theirs.lost_sets == fitness.lost_sets && is_faster && !peer.theirs.has_handicap()
+        || theirs.lost_sets == fitness.lost_sets
+            && (is_faster && !peer.theirs.has_handicap() || replaces_tiebreaker)
 }
 
 #[test]
@@ -119,6 +136,42 @@ fn a_group_goes_to_the_fittest_voter_that_stays() {
         let groups = vec![group(HOME), group(1)];
         let placed =
             place(&View { is_leaving: own == stopping, groups, peers: peers.into(), ..View::default() });
+        assert_eq!([HOME, 1].map(|id| placed.get(&id).copied()), want, "{why}");
+    }
+}
+
+#[test]
+fn a_tiebreaker_leads_only_if_no_other_member_can_or_on_request() {
+    use super::probe::{Details, Handicap, Reachability};
+    use Reason::{Fitter, Leaving, Preferred};
+    let fit = Handicap::default();
+    let (far, slow) = (Handicap { is_tiebreaker: true, ..fit }, Handicap { is_slow: true, ..fit });
+    let (stopping, cut_off) = (Handicap { cannot_lead: true, ..fit }, Handicap { stranded: 1, ..fit });
+    for ([own, second, third], requested, lagging, want, why) in [
+        ([fit, fit, far], None, None, [None, None], "it is not preferred"),
+        ([fit, fit, far], Some(3), None, [None, Some((3, Preferred))], "except on request"),
+        ([slow, slow, far], None, None, [None, None], "a slow disk is the lesser fault"),
+        ([cut_off, cut_off, far], None, None, [None, Some((3, Fitter))], "only it serves all members"),
+        ([stopping, far, slow], None, None, [Some((3, Leaving)); 2], "a stop passes it over"),
+        ([stopping, far, stopping], None, None, [Some((2, Leaving)); 2], "unless it alone is left"),
+        ([far, slow, fit], None, None, [Some((3, Fitter)); 2], "it hands over to the fittest"),
+        ([far, fit, fit], None, Some(2), [Some((3, Fitter)); 2], "that has caught up"),
+        ([far, cut_off, stopping], None, None, [None, None], "no other member can lead"),
+        ([far, fit, slow], Some(1), None, [None, None], "it keeps what was requested"),
+    ] {
+        let [ours, second, third] = [own, second, third].map(|handicap| Reachability::new(handicap, 0, 0));
+        let peers = [(2, second), (3, third)]
+            .map(|(id, theirs)| (id, Probed { theirs, ours, details: Some(Details::default()) }));
+        let group = |id| LedGroup {
+            id,
+            candidates: vec![2, 3],
+            preferred: Some(3),
+            requested,
+            lagging: lagging.into_iter().collect(),
+            ..LedGroup::default()
+        };
+        let (is_leaving, groups) = (own == stopping, vec![group(HOME), group(1)]);
+        let placed = place(&View { member: 1, is_leaving, groups, peers: peers.into(), ..View::default() });
         assert_eq!([HOME, 1].map(|id| placed.get(&id).copied()), want, "{why}");
     }
 }

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::Tiebreakers;
 use crate::replica::{AppliedState, Availability, SyncTimes};
 use crate::transport::{Lane, Links, kinds};
 use crate::types::codec;
@@ -26,6 +27,8 @@ const APPLIED_SLACK: u64 = 100;
 /// The bit of [`Handicap::has_stalled`] in a penalty. It is in the lowest byte, which every release uses only
 /// for ranking, never to disqualify a member.
 const HAS_STALLED: u64 = 0x80;
+/// The bit of [`Handicap::is_tiebreaker`] in a penalty, just above that of [`Handicap::is_slow`].
+const IS_TIEBREAKER: u64 = 0x200;
 
 /// The response to [`kinds::REACH`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -61,6 +64,8 @@ pub(crate) struct Handicap {
     /// Number of members, in any set, that the home leader reaches but this member does not. They could not
     /// write to a group that this member led.
     pub(crate) stranded: usize,
+    /// The member is one of the [`Tiebreakers`].
+    pub(crate) is_tiebreaker: bool,
     /// The member's disk is much slower than those of a majority, or recently was while it led.
     pub(crate) is_slow: bool,
     /// The member's disk has recently stalled while it led. It ranks below a member without a stall, but can
@@ -101,6 +106,8 @@ pub(crate) struct ReachabilityProbe {
     pub(crate) links: Arc<Links>,
     pub(crate) fitness: Arc<Mutex<Fitness>>,
     pub(super) is_stopping: Arc<AtomicBool>,
+    /// The last term in which an operator has requested this member as the home leader; 0 for none.
+    pub(super) requested_term: Arc<AtomicU64>,
     polls: Arc<Mutex<BTreeMap<u64, Poll>>>,
 }
 
@@ -113,11 +120,20 @@ struct Poll {
 
 impl Handicap {
     fn penalty(self, missed: usize) -> u64 {
-        let Handicap { cannot_lead, lacks_home, stranded_peers, stranded, is_slow, has_stalled } = self;
+        let Handicap {
+            cannot_lead,
+            lacks_home,
+            stranded_peers,
+            stranded,
+            is_tiebreaker,
+            is_slow,
+            has_stalled,
+        } = self;
         let digits = [cannot_lead.into(), lacks_home.into(), stranded_peers, stranded, is_slow.into()];
         let penalty =
             digits.into_iter().fold(0, |penalty, digit: usize| penalty << 8 | digit.min(0xff) as u64);
-        penalty << 8 | if has_stalled { HAS_STALLED } else { 0 } | (missed as u64).min(HAS_STALLED - 1)
+        let bits = if is_tiebreaker { IS_TIEBREAKER } else { 0 } | if has_stalled { HAS_STALLED } else { 0 };
+        penalty << 8 | bits | (missed as u64).min(HAS_STALLED - 1)
     }
 }
 
@@ -139,6 +155,17 @@ impl Reachability {
         self.penalty > Handicap { has_stalled: true, ..Handicap::default() }.penalty(usize::MAX)
     }
 
+    pub(super) fn is_tiebreaker(&self) -> bool {
+        self.penalty & IS_TIEBREAKER != 0 && !self.is_withdrawn()
+    }
+
+    /// Ranks the member as if it were no tiebreaker.
+    pub(super) fn ignore_tiebreaker(&mut self) {
+        if self.is_tiebreaker() {
+            self.penalty -= IS_TIEBREAKER;
+        }
+    }
+
     /// Encodes the handicap as a number that ranks leader candidates. Lower is better, and 0 is the best.
     pub(super) fn penalty(&self) -> u64 {
         self.penalty
@@ -156,8 +183,8 @@ impl ReachabilityProbe {
         availability: Arc<Availability>,
         links: Arc<Links>,
     ) -> Self {
-        let (fitness, is_stopping, polls) = Default::default();
-        ReachabilityProbe { applied, availability, links, fitness, is_stopping, polls }
+        let (fitness, is_stopping, requested_term, polls) = Default::default();
+        ReachabilityProbe { applied, availability, links, fitness, is_stopping, requested_term, polls }
     }
 
     pub(crate) fn local(&self) -> Reachability {
@@ -175,7 +202,18 @@ impl ReachabilityProbe {
             handicap.cannot_lead = !is_majority(&(&voters - &missed), &voters);
         }
         handicap.cannot_lead |= self.is_stopping.load(Ordering::Relaxed);
+        // Also not from the last assessment, or a tiebreaker would be given groups just after its start.
+        handicap.is_tiebreaker = self.tiebreakers().members.contains(&self.links.us.member_id);
         Reachability::new(handicap, missed.len(), self.applied.index())
+    }
+
+    pub(super) fn tiebreakers(&self) -> Tiebreakers {
+        Tiebreakers::find(&self.applied, &self.links)
+    }
+
+    /// Records that an operator has requested this member as the home leader in `term`.
+    pub(crate) fn note_requested(&self, term: u64) {
+        self.requested_term.fetch_max(term, Ordering::Relaxed);
     }
 
     pub(crate) fn local_details(&self) -> Details {

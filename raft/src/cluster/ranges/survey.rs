@@ -21,6 +21,7 @@ use super::load::LoadWindow;
 use super::plan::{Condition, GroupView, LOAD_UNIT, Layout, Plan, RangeView, plan, split_key};
 use super::size::{IndexReader, Size};
 use super::summary::RangeSummary;
+use crate::cluster::Tiebreakers;
 use crate::state::{Placement, Ranges, meet};
 use crate::types::ranges::{RangePolicy, RangeStats};
 use crate::types::sets::FIRST_SET;
@@ -127,6 +128,7 @@ impl Survey {
             groups: self.groups(io, map, &own_groups, now),
             is_divided: placement.sets.is_divided(),
             members: available_voters(io),
+            tiebreakers: Tiebreakers::find(&io.applied, &io.links).members,
             load_resolution: self.load.resolution(),
         };
         let plan = plan(&policy, &layout, &self.conditions.held());

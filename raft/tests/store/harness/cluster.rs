@@ -39,6 +39,8 @@ pub(crate) struct Cluster {
     /// The highest cluster version that each member allows, applied at its next start. Unlisted members allow
     /// the newest.
     pub(crate) max_versions: BTreeMap<u64, FormatVersion>,
+    /// Election timeouts by member, applied at its next start. Unlisted members have the default.
+    pub(crate) election_ms: BTreeMap<u64, u64>,
     /// Bytes of log retained for absent members. Applies from a member's next start.
     pub(crate) kept_log_bytes: u64,
     /// The interval at which members compare their data. Applies from a member's next start.
@@ -102,6 +104,7 @@ impl Cluster {
             origins: (1..=members).map(origin).collect(),
             quotas: BTreeMap::new(),
             max_versions: BTreeMap::new(),
+            election_ms: BTreeMap::new(),
             kept_log_bytes: 1 << 30,
             compare_ms: 0,
             progress_interval_ms: config().progress_interval_ms,
@@ -130,6 +133,7 @@ impl Cluster {
             kept_log_bytes: self.kept_log_bytes,
             compare_ms: self.compare_ms,
             progress_interval_ms: self.progress_interval_ms,
+            election_ms: self.election_ms.get(&id).copied().unwrap_or(config().election_ms),
             seed: self.starts,
             quota_bytes: self.quotas.get(&id).copied().unwrap_or(0),
             ..config()

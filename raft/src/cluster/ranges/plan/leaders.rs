@@ -2,14 +2,14 @@
 //!
 //! The home leader also orders the writes of all other groups, so it counts as more load than another leader,
 //! and its member is the last to be given a further group to lead. The home leader itself is never moved, nor
-//! a leader that an operator has chosen.
+//! a leader that an operator has chosen. A tiebreaker is given no group.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use engine::KeyRange;
 
-use super::{Condition, GroupView, Planner};
+use super::{Condition, GroupView, Layout, Planner};
 use crate::types::HOME;
 use crate::types::ranges::RangeAction;
 
@@ -20,10 +20,11 @@ const WEIGHT: u64 = 2;
 
 impl Planner<'_> {
     pub(super) fn spread_leaders(&mut self) {
-        let (groups, members) = (&self.layout.groups, &self.layout.members);
+        let Layout { groups, members, tiebreakers, .. } = self.layout;
         // A preferred leader that is available is about to take over.
         let leader = |group: &GroupView| {
-            if members.contains(&group.preferred) { group.preferred } else { group.leader }
+            let may_lead = group.is_set_by_hand || !tiebreakers.contains(&group.preferred);
+            if may_lead && members.contains(&group.preferred) { group.preferred } else { group.leader }
         };
         if !self.policy.spread_leaders || !groups.values().all(|group| members.contains(&leader(group))) {
             return;
@@ -32,7 +33,8 @@ impl Planner<'_> {
         for (id, group) in groups {
             *weights.entry(leader(group)).or_default() += if *id == HOME { HOME_WEIGHT } else { WEIGHT };
         }
-        let Some((&to, &least)) = weights.iter().min_by_key(|(_, weight)| **weight) else { return };
+        let targets = weights.iter().filter(|(member, _)| !tiebreakers.contains(member));
+        let Some((&to, &least)) = targets.min_by_key(|(_, weight)| **weight) else { return };
         let crowded =
             groups.iter().filter(|(id, group)| **id != HOME && weights[&leader(group)] > least + WEIGHT);
         let best = crowded.min_by_key(|(_, group)| {

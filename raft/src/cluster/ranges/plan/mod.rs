@@ -54,6 +54,8 @@ pub(super) struct Layout {
     pub(super) is_divided: bool,
     /// The voters that are available.
     pub(super) members: BTreeSet<u64>,
+    /// The voters that lead only at an operator's request.
+    pub(super) tiebreakers: BTreeSet<u64>,
     /// The load that one sample stands for.
     pub(super) load_resolution: u64,
 }

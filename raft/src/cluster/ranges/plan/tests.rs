@@ -88,6 +88,7 @@ impl Model {
             ranges: ranges.collect(),
             groups: (0..).zip(self.leaders.iter().map(group)).collect(),
             members: [1, 2, 3].into(),
+            tiebreakers: [].into(),
             is_divided: false,
             load_resolution: LOAD_UNIT / 10,
         }
@@ -253,6 +254,18 @@ fn leaders_spread_and_the_home_leader_gets_the_fewest() {
     ] {
         let mut layout = Model { leaders: leaders.to_vec(), ..Model::new("", ":0") }.layout(LONG);
         layout.groups.values_mut().for_each(|group| group.is_set_by_hand = by_hand);
+        assert_eq!(planned(&policy(&json!({})), &layout, LONG).0, want, "{why}");
+    }
+}
+
+#[test]
+fn a_tiebreaker_is_given_no_group() {
+    for (leaders, want, why) in [
+        (&[1, 2, 2][..], "", "the others are even"),
+        (&[1, 1, 1], "lead group 1 from member 2", "they are not"),
+    ] {
+        let mut layout = Model { leaders: leaders.to_vec(), ..Model::new("", ":0") }.layout(LONG);
+        layout.tiebreakers = [3].into();
         assert_eq!(planned(&policy(&json!({})), &layout, LONG).0, want, "{why}");
     }
 }
