@@ -1,4 +1,5 @@
-//! Lists the uncompacted versions of one key with their timestamps, for `keelson history`.
+//! Lists the uncompacted versions of one key with their timestamps, for `keelson history`, and looks up
+//! the time of one revision.
 //!
 //! The index has the versions, but no times. The times are in the headers of the home log's batches. To find
 //! one, the log is scanned from the nearest earlier position in the sparse revision index (`state::history`),
@@ -53,6 +54,18 @@ pub(crate) async fn key_history(
     }
     history.versions.reverse();
     Ok(history)
+}
+
+/// When `revision` was proposed, in Unix milliseconds; `None` if the log has no time for it. Reads at most
+/// about 256 KiB of log.
+///
+/// # Errors
+/// [`Error::Storage`].
+pub(crate) async fn revision_time_ms(
+    (engine, applied, pacer): (&Engine, &AppliedState, &Pacer),
+    revision: i64,
+) -> Result<Option<u64>> {
+    Clock { engine, applied, at: None, times: Vec::new() }.time_ms(pacer, revision).await
 }
 
 /// Looks up in the log when revisions were proposed. Lookups must be in ascending order.

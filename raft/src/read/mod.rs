@@ -29,7 +29,7 @@ mod whole;
 pub use chunks::{RangeChunk, RangeStream};
 pub use history::{HistoryRead, PastChange};
 pub(crate) use history::{STEP_VERSIONS, next_rows, past_change};
-pub(crate) use key_history::key_history;
+pub(crate) use key_history::{key_history, revision_time_ms};
 pub use pieces::{Piece, RangePieces, RangeRead, RowSize};
 #[cfg(test)]
 pub(crate) use sets::protocol as history_protocol;

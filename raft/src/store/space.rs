@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::Store;
+use crate::read::revision_time_ms;
 use crate::types::policy::Method;
 use crate::types::space::{KeyHistory, Usage, UsageQuery};
 use crate::types::{Error, Result};
@@ -42,5 +43,17 @@ impl Store {
         }
         let query = (Bytes::copy_from_slice(key), revision, limit);
         self.parts.peer_service.space.history(query, &self.pacer(Method::Snapshot)).await
+    }
+
+    /// When `revision` was written, in Unix milliseconds by the leader's clock. `None` if this member's log
+    /// has no time for it, as for a revision that is compacted, imported or not yet applied. Reads at most
+    /// about 256 KiB of log.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
+    pub async fn revision_time_ms(&self, revision: i64) -> Result<Option<u64>> {
+        self.check_root()?;
+        let pacer = self.pacer(Method::Snapshot);
+        revision_time_ms((&self.parts.engine, &self.parts.applied, &pacer), revision).await
     }
 }

@@ -64,4 +64,8 @@ async fn a_follower_finds_the_times_of_other_groups_writes() {
     let found = versions(cluster.store(2), "c", 0).await;
     assert!(found.iter().rev().map(|(revision, ..)| *revision).eq(want), "{found:?}");
     assert!(found.iter().all(|(_, time_ms, _)| time_ms.is_some()), "{found:?}");
+    for (revision, time_ms, _) in &found {
+        assert_eq!(cluster.store(2).revision_time_ms(*revision).await, Ok(*time_ms));
+    }
+    assert_eq!(cluster.store(2).revision_time_ms(found[0].0 + 1).await, Ok(None), "a future revision");
 }

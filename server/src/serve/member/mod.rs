@@ -5,7 +5,8 @@
 //!
 //! READING ORDER
 //! 1. `open`: opens the store, or rebuilds it first. This file: builds its services.
-//! 2. `compactor`: auto-compaction; `leader`: tracks whether the cluster has a leader.
+//! 2. `compactor`: auto-compaction; `revision_ages`: its progress before a restart; `leader`: tracks whether
+//!    the cluster has a leader.
 //! 3. `keepers`: the background loops that write the log and maintain the tables; `scrubber`: the loop that
 //!    verifies stored data; `storage`: starts and stops these loops; `threads`: gives each loop a thread in
 //!    the real server.
@@ -16,6 +17,7 @@ mod keepers;
 mod leader;
 pub(super) mod life;
 pub(super) mod open;
+mod revision_ages;
 mod scrubber;
 pub(super) mod storage;
 pub(super) mod threads;

@@ -6,6 +6,7 @@ mod advice;
 mod forced;
 mod hosts;
 mod recover;
+mod retention;
 #[cfg(target_os = "linux")]
 mod scrubbed_files;
 mod standby;
