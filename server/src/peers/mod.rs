@@ -403,7 +403,14 @@ fn not_started(member: &Shown) -> Result<(), String> {
     if member.client_urls.is_empty() && (member.name.is_empty() || !member.is_standby()) {
         return Ok(());
     }
-    Err(format!("member {:x} has already been bootstrapped", member.id))
+    Err(format!(
+        "member {id:x} has already been bootstrapped, but its data directory is empty. If its data still exists, \
+         mount the volume or correct --data-dir. If the data is lost, run `etcdctl member remove {id:x}` and \
+         `etcdctl member add`, and start with --initial-cluster-state=existing; without a quorum, run `keelson \
+         recover` on a member that has data. If this is meant to be a new cluster, stop the old members or use \
+         other peer URLs",
+        id = member.id
+    ))
 }
 
 /// Derives a joining member's `Origin` from the member lists that its peers reported. Tries each list, since

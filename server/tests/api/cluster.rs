@@ -154,7 +154,11 @@ fn three_members_serve_and_go_on_without_one() {
     for state in ["new", "existing"] {
         let refused =
             Server::start(settings(&ports, leader, dir.path(), state)).expect_err("it has been there");
-        assert!(refused.to_string().contains("has already been bootstrapped"), "{state}: {refused}");
+        for part in
+            ["has already been bootstrapped", "--data-dir", "etcdctl member remove", "keelson recover"]
+        {
+            assert!(refused.to_string().contains(part), "{state}: {refused}");
+        }
         assert!(!data.exists(), "{state}: nothing was made");
     }
     // With its data it rejoins, even though its flags describe a new cluster.
