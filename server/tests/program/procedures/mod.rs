@@ -7,6 +7,7 @@ mod forced;
 mod hosts;
 mod recover;
 mod retention;
+mod root_password;
 #[cfg(target_os = "linux")]
 mod scrubbed_files;
 mod standby;
