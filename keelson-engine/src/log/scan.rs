@@ -44,7 +44,7 @@ pub(super) fn frames_from(
     limit: u64,
     mut visit: impl FnMut(u64, &FramedRecord<'_>),
 ) -> Result<Scanned> {
-    let mut window = window(place);
+    let mut window = window(place).reading_ahead_to(limit);
     let mut scanned = Scanned { end: from, next_seq: seq, last: None, marked: false, footer: false };
     while scanned.end < limit {
         let at = scanned.end;
