@@ -733,6 +733,17 @@ impl Engine {
         self.view().tables.iter().try_for_each(|table| table.verify())
     }
 
+    /// Approximate stored size of the values that the index points to, bytes.
+    #[must_use]
+    pub fn value_bytes(&self) -> u64 {
+        self.value_bytes_in(&self.view())
+    }
+
+    fn value_bytes_in(&self, view: &View) -> u64 {
+        self.pointed_to.load(Ordering::Relaxed)
+            + view.memtables().map(|memtable| memtable.log_bytes()).sum::<u64>()
+    }
+
     /// Current sizes, and counters since the engine was opened.
     #[must_use]
     pub fn stats(&self) -> Stats {
@@ -742,8 +753,7 @@ impl Engine {
         let run_bytes = self.values.runs.bytes();
         let db_size_bytes = self.db_size_bytes();
         let memtable_bytes = view.memtable_bytes();
-        let pointed_to = self.pointed_to.load(Ordering::Relaxed)
-            + view.memtables().map(|memtable| memtable.log_bytes()).sum::<u64>()
+        let pointed_to = self.value_bytes_in(&view)
             + self.dictionaries().iter().map(|kept| kept.encoded().len() as u64).sum::<u64>();
         Stats {
             db_size_bytes,

@@ -1,6 +1,7 @@
 //! Reads the intact parts of a store that may be too corrupt to open: its state as of a flush, its keys and
 //! values, and its log entries. Nothing is written.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -70,6 +71,12 @@ impl Scavenged {
             state,
             lost_table,
         })
+    }
+
+    /// Lets the scan omit entries up to each group's index in `applied`, if the log opens.
+    /// [`Scavenged::positions`] stays complete, but omitted entries cannot be read.
+    pub fn skip_applied(&mut self, applied: &BTreeMap<GroupId, u64>) {
+        self.log.skip_applied(applied);
     }
 
     /// Reads the next segment, and passes its intact entries to `visit`. Returns `false` if none was left.

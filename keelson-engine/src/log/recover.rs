@@ -49,8 +49,8 @@ impl Judged {
         self.found.facts.durable_seq
     }
 
-    pub(super) fn into_positions(self) -> super::Positions {
-        self.replay.finish(self.next_uid).index.positions()
+    pub(super) fn into_index(self) -> Index {
+        self.replay.finish(self.next_uid).index
     }
 
     /// The live segments and the index of what is in them.

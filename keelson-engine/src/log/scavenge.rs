@@ -63,8 +63,8 @@ pub(crate) struct ScavengedLog {
     scanned: u32,
     /// Indexes the entries that have an intact header.
     index: Index,
-    /// The state of each group according to normal recovery; `None` if the log does not open.
-    recovered: Option<Positions>,
+    /// The index according to normal recovery; `None` if the log does not open.
+    recovered: Option<Index>,
     groups: Positions,
     /// For each group, the index of its first entry after the last lost record. From that entry on, `index`
     /// matches the log exactly.
@@ -113,7 +113,7 @@ impl ScavengedLog {
             segments,
             scanned: 0,
             index: Index::default(),
-            recovered: recovered.map(recover::Judged::into_positions),
+            recovered: recovered.map(recover::Judged::into_index),
             groups: Positions::new(),
             exact_from: BTreeMap::new(),
             next_seq: 1,
@@ -126,6 +126,18 @@ impl ScavengedLog {
             is_closed: witness.zip(summary.as_ref()).is_some_and(|(it, summary)| it.is_closed_by(summary)),
             summary,
         })
+    }
+
+    /// Skips the leading segments that have no entry after its group's index in `applied`, unless the log does
+    /// not open.
+    pub(crate) fn skip_applied(&mut self, applied: &BTreeMap<GroupId, u64>) {
+        let Some(index) = &self.recovered else { return };
+        let first_needed = index.positions().into_keys().filter_map(|group| {
+            let applied = applied.get(&group).copied().unwrap_or(0);
+            index.runs(group).filter(|run| run.last > applied).map(|run| run.segment).min()
+        });
+        let last = self.segments.keys().next_back().copied().unwrap_or(0);
+        self.scanned = self.scanned.max(first_needed.min().map_or(last, |uid| uid - 1));
     }
 
     /// Reads the next segment; `false` if none is left.
@@ -177,7 +189,7 @@ impl ScavengedLog {
     /// record.
     pub(crate) fn positions(&self) -> (Positions, bool) {
         if let Some(recovered) = &self.recovered {
-            return (recovered.clone(), true);
+            return (recovered.positions(), true);
         }
         let last_seq = self.next_seq - 1;
         let has_end = last_seq >= self.durable_seq

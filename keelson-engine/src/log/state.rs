@@ -303,9 +303,10 @@ impl State {
     }
 
     /// Whether a frame that extends its file is followed by zeros. In a sealed segment, those could take the space that later records
-    /// were admitted for.
+    /// were admitted for. A log without preallocation is being loaded, so zeros behind its long frames would only double the writes.
     pub(super) fn is_padded(&self, frame: &Frame) -> bool {
-        !self.is_bulk(frame) && (self.paused_at.is_none() || frame.segment.sealed().is_none())
+        let is_loaded = self.options.prepare_after_bytes == u64::MAX && frame.len() >= BULK_BYTES / 4;
+        !is_loaded && !self.is_bulk(frame) && (self.paused_at.is_none() || frame.segment.sealed().is_none())
     }
 
     /// Bytes that the waiting frames take beside their records, at most.

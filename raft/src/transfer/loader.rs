@@ -9,7 +9,7 @@
 use bytes::{Bytes, BytesMut};
 use engine::compression::Compression;
 use engine::log::{Entry, GroupId, Kind, Log, Record};
-use engine::{Applied, Engine, FileId, Pointer, Value, Work, Write};
+use engine::{Applied, Engine, FileId, Options, Pointer, Value, Work, Write};
 
 use crate::state::{BodyAt, Effects, PartsEffect};
 use crate::types::{Error, Result};
@@ -83,6 +83,13 @@ impl Loader {
         }
         Ok(writes)
     }
+}
+
+/// The options of an engine that is bulk loaded. Its frames are long, so zeros that are written ahead of them
+/// would cost more than they save.
+pub(super) fn without_preallocation(mut options: Options) -> Options {
+    options.log.prepare_after_bytes = u64::MAX;
+    options
 }
 
 /// Appends records to the log, and syncs them.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::disk::{Disk, MemoryDisk, ShadowDisk};
-use engine::{CompressionOptions, Options};
+use engine::{CompressionOptions, Engine, Options, ReadBack};
 use raft::request::{KeyValue, Put, Range, TxnOp};
-use raft::{Archive, Division, FormatVersion, Identity, Salvage, Store, Survivors};
+use raft::{Archive, Division, FormatVersion, Identity, Salvage, StoppedMember, Store, Survivors};
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 use tokio::time::{Instant, sleep, timeout};
@@ -170,6 +170,17 @@ async fn a_member_joins_with_few_reads_of_a_follower() {
         shape.assert_few_reads(disk, "a join");
         check_copy(&mut cluster, new, leader).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_logs_the_size_of_values_that_were_never_flushed() {
+    let mut cluster = start(Cluster::new(1)).await;
+    cluster.server(1).put("a", &"v".repeat(100)).await;
+    sleep(7 * SECOND).await;
+    let new = cluster.add(true).await.unwrap();
+    let lines = lines_of(tracing::Level::INFO, async { cluster.copy_to(new).await }).await;
+    let line = lines.iter().find(|line| line.starts_with("starting to copy the store")).unwrap();
+    assert!(line.contains("total_bytes=100"), "{line}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -406,5 +417,46 @@ async fn restore_recovery_and_salvage_take_few_reads_and_write_the_same_store() 
             assert!(keys(&server.store).await == want, "{job}");
             server.kill().await;
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_store_is_written_once_and_verified_with_one_read() {
+    let mut cluster = aged(Cluster::new(1), LARGE).await;
+    cluster.kill(1).await;
+    let (archive, disk) =
+        (Archive::open(Arc::new(cluster.disks[0].clone()), options()).unwrap(), ColdDisk::default());
+    let mut options = options();
+    (options.log.segment_bytes, options.log.reserve_bytes) = (64 << 20, 0);
+    let target: Target = (Arc::new(disk.clone()), options.clone(), config().identity);
+    archive.restore(archive.revision(), target, &mut || ()).unwrap();
+    let once = LARGE.bytes()..LARGE.bytes() * 13 / 10;
+    let written = disk.written_bytes.load(Ordering::Relaxed);
+    assert!(once.contains(&written), "{written} bytes were written");
+
+    let (engine, mut round) =
+        (Engine::open(Arc::new(disk.clone()), options).unwrap().engine, ReadBack::default());
+    disk.read_bytes.store(0, Ordering::Relaxed);
+    while !round.step(&engine, 1 << 20).unwrap().round_ended {}
+    let read = disk.read_bytes.load(Ordering::Relaxed);
+    assert!(once.contains(&read), "{read} bytes were read");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_of_a_stopped_store_are_found_without_reading_its_flushed_log() {
+    for division in [Division::default(), three()] {
+        let mut cluster = Cluster::divided(1, &division);
+        cluster.options = options();
+        let mut cluster = start(cluster).await;
+        fill(cluster.store(1), Shape(5_000, 4_000), 1, b"").await;
+        sleep(7 * SECOND).await;
+        let new = cluster.add(true).await.unwrap();
+        cluster.kill(1).await;
+        let disk = ColdDisk::over(&cluster.disks[0]);
+        let member = StoppedMember::read(&(Arc::new(disk.clone()) as Arc<dyn Disk>)).await.unwrap().unwrap();
+        assert_eq!(Vec::from_iter(member.peers().iter().map(|it| it.id)), [new]);
+        assert!(member.votes_alone());
+        let read = disk.read_bytes.load(Ordering::Relaxed);
+        assert!(read < 10_000_000, "{read} bytes of 20 MB were read");
     }
 }

@@ -37,7 +37,7 @@ use engine::compression::{Compression, CompressionOptions, Compressor};
 use engine::disk::Disk;
 use engine::{Applied, Engine, Options, Revision, Scratch, Space, Write};
 
-use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps};
+use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps, without_preallocation};
 use crate::consensus::{StoredState, founding};
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
@@ -121,7 +121,7 @@ impl Import {
         leases: &[GrantedLease],
         accounts: Accounts,
     ) -> Result<Import> {
-        let engine = Engine::open(Arc::clone(&disk), options)?.engine;
+        let engine = Engine::open(Arc::clone(&disk), without_preallocation(options))?.engine;
         let mut home = HomeState::default();
         home.auth = Auth::of(accounts);
         if compacted > 0 {

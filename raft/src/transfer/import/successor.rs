@@ -13,6 +13,7 @@ use super::Import;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::state::HomeState;
+use crate::transfer::loader::without_preallocation;
 use crate::types::Result;
 use crate::types::request::Alarm;
 
@@ -25,7 +26,7 @@ impl Import {
         dictionaries: impl Iterator<Item = Arc<Dictionary>>,
     ) -> Result<Import> {
         identity.require_format(home.cluster_version);
-        let engine = Engine::open(Arc::clone(&disk), options)?.engine;
+        let engine = Engine::open(Arc::clone(&disk), without_preallocation(options))?.engine;
         dictionaries.for_each(|dictionary| engine.add_dictionary(dictionary));
         Ok(Import::on(disk, engine, identity, StoredState { home, ..StoredState::default() }))
     }

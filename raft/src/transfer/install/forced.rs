@@ -27,7 +27,7 @@ const PATIENCE: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether the stopped member in `disk` should start as a member of its cluster instead of forcing a new one.
-/// Reads its whole log. `listed` is as in [`crate::Rebuild::open`].
+/// Reads the end of its log. `listed` is as in [`crate::Rebuild::open`].
 ///
 /// # Errors
 /// [`crate::Error::Storage`]; [`crate::Error::Version`] if the directory's format version is too high.
@@ -59,14 +59,14 @@ impl std::fmt::Debug for StoppedMember {
 }
 
 impl StoppedMember {
-    /// Reads the whole log in `disk`; `None` if the directory has no store.
+    /// Reads the log in `disk` since the last flush, or all of a corrupt one; `None` if the directory has no store.
     ///
     /// # Errors
     /// [`crate::Error::Storage`]; [`crate::Error::Version`] if the directory's format version is too high.
     pub async fn read(disk: &Arc<dyn Disk>) -> Result<Option<StoppedMember>> {
         let has_store = !files::exists(&**disk, JOINING).map_err(super::failed)?;
         let Some(identity) = Identity::load(&**disk)?.filter(|_| has_store) else { return Ok(None) };
-        let (old, lineage) = (OldStore::read(disk, &identity, false).await?, Lineage::load(&**disk)?);
+        let (old, lineage) = (OldStore::read_inventory(disk, &identity).await?, Lineage::load(&**disk)?);
         Ok(Some(StoppedMember { disk: Arc::clone(disk), identity, lineage, old }))
     }
 

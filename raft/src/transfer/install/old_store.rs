@@ -19,6 +19,7 @@ use super::{Piece, Want, rows};
 use crate::consensus::{EntryKind, StoredState, Voters, vote_term};
 use crate::local::identity::Identity;
 use crate::local::{CommitFile, Keeping, Met};
+use crate::replica::position_of;
 use crate::state::{HomeState, Note, is_fork_id};
 use crate::types::request::Member;
 use crate::types::{Error, HOME, Result};
@@ -80,10 +81,25 @@ impl OldStore {
         identity: &Identity,
         has_diverged: bool,
     ) -> Result<OldStore> {
-        let mut files = Scavenged::open(Arc::clone(disk))?;
-        // The flushes of an unfinished bulk load have no state.
-        let stored =
-            StoredState::open(files.state().map(|state| &state[..]).filter(|state| !state.is_empty()))?;
+        let (files, stored) = open(disk)?;
+        OldStore::scan(disk, identity, has_diverged, files, stored).await
+    }
+
+    /// Reads the members, votes and positions of the store in `disk`, which then supplies no data. Skips the
+    /// part of an intact log that the flushed state covers.
+    pub(super) async fn read_inventory(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<OldStore> {
+        let (mut files, stored) = open(disk)?;
+        files.skip_applied(&position_of(&stored.home).into_iter().map(|(group, it)| (group, it.1)).collect());
+        Ok(OldStore { files: None, ..OldStore::scan(disk, identity, false, files, stored).await? })
+    }
+
+    async fn scan(
+        disk: &Arc<dyn Disk>,
+        identity: &Identity,
+        has_diverged: bool,
+        mut files: Scavenged,
+        stored: StoredState,
+    ) -> Result<OldStore> {
         let (mut voters, mut home) = (stored.voters(), stored.home);
         let mut visit = |group, id: (u64, u64), body: &[u8]| {
             match EntryKind::of(id, body) {
@@ -188,6 +204,14 @@ impl OldStore {
             _ => Err(Error::NoLeader),
         }
     }
+}
+
+/// The files in `disk`, and their flushed state.
+fn open(disk: &Arc<dyn Disk>) -> Result<(Scavenged, StoredState)> {
+    let files = Scavenged::open(Arc::clone(disk))?;
+    // The flushes of an unfinished bulk load have no state.
+    let stored = StoredState::open(files.state().map(|state| &state[..]).filter(|state| !state.is_empty()))?;
+    Ok((files, stored))
 }
 
 /// Applies a batch's membership changes and forced new clusters to `home`. The batch may be uncommitted,

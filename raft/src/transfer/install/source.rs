@@ -67,12 +67,10 @@ impl ImageSource {
                 self.holds.show(member, ends(&state.home), image);
                 Ok(Piece::state(self.groups.home.encode(state).await?, dictionaries))
             }
-            Want::Status => {
-                let stats = engine.stats();
-                let bytes =
-                    stats.db_size_in_use_bytes.saturating_sub(stats.table_bytes + stats.memtable_bytes);
-                Ok(Piece::Status { is_leader: self.groups.home.leads_in().is_some(), bytes })
-            }
+            Want::Status => Ok(Piece::Status {
+                is_leader: self.groups.home.leads_in().is_some(),
+                bytes: engine.value_bytes(),
+            }),
             Want::Index { revision, after } => {
                 let image = self.image(member, revision)?;
                 let read = move |engine: &Engine| {

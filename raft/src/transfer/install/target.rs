@@ -18,7 +18,9 @@ use crate::consensus::StoredState;
 use crate::local::COPY_SUFFIX;
 use crate::replica::{Indexes, position_of};
 use crate::state::{Effects, attachment};
-use crate::transfer::loader::{Loader, append_entries, append_records, apply_effects, body_at};
+use crate::transfer::loader::{
+    Loader, append_entries, append_records, apply_effects, body_at, without_preallocation,
+};
 use crate::types::{HOME, codec};
 
 type Result<T> = std::result::Result<T, Failure>;
@@ -62,7 +64,8 @@ impl Target {
         (compacted, dictionaries): (i64, &[Bytes]),
         may_resume: bool,
     ) -> Result<Self> {
-        let (disk, options, listed) = (Arc::clone(disk), options.clone(), dictionaries.to_vec());
+        let (disk, options, listed) =
+            (Arc::clone(disk), without_preallocation(options.clone()), dictionaries.to_vec());
         let open = move || {
             let failed = |error| engine::Error::io("data directory", &error);
             if may_resume
@@ -95,7 +98,7 @@ impl Target {
 
     /// About how many bytes an earlier attempt has copied. Call it before any key is added.
     pub(super) fn resumed_bytes(&self) -> u64 {
-        self.engine.stats().db_size_in_use_bytes
+        self.engine.value_bytes()
     }
 
     fn add_dictionaries(&self, encoded: &[Bytes]) -> Result<()> {

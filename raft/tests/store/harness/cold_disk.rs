@@ -15,6 +15,7 @@ pub(crate) struct ColdDisk {
     /// The reads that a disk would get from a system that reads 128 KiB ahead in each file, and caches nothing else.
     pub(crate) requests: Arc<AtomicU64>,
     pub(crate) read_bytes: Arc<AtomicU64>,
+    pub(crate) written_bytes: Arc<AtomicU64>,
     /// Reads that hit the page cache between two that miss it.
     pub(crate) hits_per_miss: Arc<AtomicU64>,
     tries: Arc<AtomicU64>,
@@ -86,6 +87,7 @@ impl File for ColdFile {
     }
 
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> Result<()> {
+        self.1.written_bytes.fetch_add(parts.iter().map(|part| part.len() as u64).sum(), Ordering::Relaxed);
         self.0.write_at(offset, parts)
     }
 
