@@ -5,12 +5,21 @@
 //! 3. Otherwise the first member that accepts connections but reports no status.
 //!
 //! A learner is never chosen, since it rejects nearly every request. A single endpoint is used as it is.
+//!
+//! An endpoint that has not responded within [`HEAD_START`] may be stalled, so the next one is tried beside it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+
 use super::{Client, ClientError, ClientOptions, Connection, Result, STATUS_TIMEOUT};
 use crate::protocol::pb::etcdserverpb::{StatusRequest, StatusResponse};
+
+/// How long an endpoint is tried alone. It allows for a TLS handshake and a login over a long link.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// How well a member can serve a command; the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,25 +63,32 @@ pub(super) async fn connect(options: &ClientOptions, dial_timeout: Duration) -> 
         [only] => return open(only).await?.log_in().await,
         _ => {}
     }
-    let (mut reasons, mut fallbacks) = (Vec::new(), Vec::new());
-    for endpoint in &options.endpoints {
-        let attempt = async {
+    let attempt = async |(position, endpoint): (usize, &String)| {
+        let ranked = async {
             let client = open(endpoint).await?;
             match rank(&client).await? {
                 Rank::Ready => log_in(client).await.map(|client| (Rank::Ready, client)),
                 rank => Ok((rank, client)),
             }
         };
-        match attempt.await {
-            Ok((Rank::Ready, client)) => return Ok(client),
-            Ok(fallback) => fallbacks.push(fallback),
-            Err(ClientError::Unreachable(reason)) => reasons.push(reason),
-            Err(error) => return Err(error),
+        (position, ranked.await)
+    };
+    let (mut untried, mut running) = (options.endpoints.iter().enumerate(), FuturesUnordered::new());
+    let (mut reasons, mut fallbacks) = (BTreeMap::new(), BTreeMap::new());
+    loop {
+        running.extend(untried.next().map(&attempt));
+        let Ok(ended) = tokio::time::timeout(HEAD_START, running.next()).await else { continue };
+        match ended {
+            None => break,
+            Some((_, Ok((Rank::Ready, client)))) => return Ok(client),
+            Some((position, Ok((rank, client)))) => _ = fallbacks.insert((rank, position), client),
+            Some((position, Err(ClientError::Unreachable(reason)))) => _ = reasons.insert(position, reason),
+            Some((_, Err(error))) => return Err(error),
         }
     }
-    match fallbacks.into_iter().min_by_key(|(rank, _)| *rank) {
+    match fallbacks.pop_first() {
         Some((_, client)) => client.log_in().await,
-        None => Err(ClientError::Unreachable(reasons.join("; "))),
+        None => Err(ClientError::Unreachable(Vec::from_iter(reasons.into_values()).join("; "))),
     }
 }
 

@@ -1,7 +1,10 @@
 //! How the subcommands choose among several `--endpoints`, and when they go on to the next.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::http::Uri;
+use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
@@ -85,6 +88,15 @@ async fn a_voter_without_a_quorum_is_backed_up_rather_than_a_learner() {
     members.process(1).0.signal("KILL");
     let endpoints = [2, 1, 0].map(|n| members.client(n).to_string()).join(",");
     expect(at(&endpoints, &format!("backup --to {}", dir.path().display())), Ok("had no quorum"));
+}
+
+#[tokio::test]
+async fn a_stalled_endpoint_is_passed_over_before_its_connection_times_out() {
+    let (members, stalled) = (Members::found(1, 1, ""), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let endpoints = vec![stalled.local_addr().unwrap().to_string(), members.client(0).to_string()];
+    let options = ClientOptions { endpoints, ..ClientOptions::default() };
+    let client = tokio::time::timeout(Duration::from_secs(14), Client::connect(&options)).await;
+    assert_eq!(client.expect("the handshake's timeout is 15 s").unwrap().endpoint(), options.endpoints[1]);
 }
 
 #[tokio::test]
