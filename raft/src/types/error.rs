@@ -191,7 +191,8 @@ pub enum Error {
 
     /// A peer knows this member with another store ID, so it has lost its data. The member stops, and cannot rejoin under its ID.
     #[error(
-        "member has lost its data and possibly acknowledged writes; remove it from the cluster and add it again"
+        "member has lost its data and possibly acknowledged writes; remove it from the cluster and add it again. \
+         If its data still exists, mount the volume or correct --data-dir instead"
     )]
     Wiped,
 

@@ -273,7 +273,8 @@ async fn a_partial_copy_is_dropped_after_a_compaction() {
         .compact(cluster.store(1).delete_range(delete("a", "b")).await.unwrap().revision)
         .await
         .unwrap();
-    cluster.copy_to(new).await;
+    let lines = lines_of(tracing::Level::INFO, async { cluster.copy_to(new).await }).await;
+    assert!(lines.iter().any(|line| line.starts_with("discarding an interrupted copy")), "{lines:#?}");
     check_copy(&mut cluster, new, 1).await;
 }
 

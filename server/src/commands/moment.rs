@@ -6,12 +6,13 @@ use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 use server::backup::At;
 
-/// The output of `date -u`: in the C locale, in en_US, in en_US with an older glibc, and in en_GB.
-const DATE_FORMATS: [&str; 4] = [
+/// The output of `date -u`: in the C locale, and in en_US and en_GB, each with a newer and an older glibc.
+const DATE_FORMATS: [&str; 5] = [
     "%a %b %e %H:%M:%S UTC %Y",
     "%a %b %e %I:%M:%S %p UTC %Y",
     "%a %e %b %Y %I:%M:%S %p UTC",
     "%a %e %b %H:%M:%S UTC %Y",
+    "%a %e %b %Y %H:%M:%S UTC",
 ];
 /// The zone names whose offset RFC 2822 defines, and `UTC`.
 const RFC_2822_ZONES: [&str; 12] =
@@ -142,6 +143,7 @@ mod tests {
             ("Fri Dec 25 09:35:03 PM UTC 2026", then),
             ("Fri 25 Dec 2026 09:35:03 PM UTC", then),
             ("Fri 25 Dec 21:35:03 UTC 2026", then),
+            ("Fri 25 Dec 2026 21:35:03 UTC", then),
             ("Sun Jan  3 12:01:21 AM UTC 2027", time("2027-01-03T00:01:21Z")),
             ("Sun 03 Jan 2027 12:01:21 PM UTC", time("2027-01-03T12:01:21Z")),
             ("Fri Dec 25 21:35:03 AM UTC 2026", Err("expected")),

@@ -68,12 +68,15 @@ impl Target {
             (Arc::clone(disk), without_preallocation(options.clone()), dictionaries.to_vec());
         let open = move || {
             let failed = |error| engine::Error::io("data directory", &error);
-            if may_resume
-                && files::store_bytes(&*disk, COPY_SUFFIX).map_err(failed)? > 0
-                && let Ok(opened) = Engine::open(files::new_store(&disk), options.clone())
-                && partial::is_resumable(&opened, compacted, &listed)
-            {
-                return Ok((opened.engine, true));
+            if may_resume && files::store_bytes(&*disk, COPY_SUFFIX).map_err(failed)? > 0 {
+                if let Ok(opened) = Engine::open(files::new_store(&disk), options.clone())
+                    && partial::is_resumable(&opened, compacted, &listed)
+                {
+                    return Ok((opened.engine, true));
+                }
+                tracing::info!(
+                    "discarding an interrupted copy of the store: it has no checkpoint at the cluster's compaction revision"
+                );
             }
             files::remove_store(&*disk, COPY_SUFFIX).map_err(failed)?;
             Engine::open(files::new_store(&disk), options).map(|opened| (opened.engine, false))
