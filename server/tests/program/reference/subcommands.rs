@@ -16,9 +16,10 @@ const CONNECTION: &str = "\
 
 Subcommands that connect to a cluster take etcdctl's options and environment variables. `migrate` uses `--from` instead of `--endpoints`.
 
-They use the first voter that has a leader and accepts the login, or else the first voter that responds. Learners are skipped. If that member fails or
-is overloaded, a backup or a read goes on to the other endpoints, once each. `diff`, `restore`, `migrate`, `mirror` and `--wait` keep retrying. A change
-such as `groups add` is sent only once, since a failed request may have taken effect.
+They use the first voter that has a leader and accepts the login, or else the first voter that responds. Learners are skipped, and an endpoint that
+is silent for 2 s is not waited for. If the chosen member fails or is overloaded, a backup or a read is retried on the other endpoints, once
+each. `diff`, `restore`, `migrate`, `mirror` and `--wait` keep retrying. A change such as `groups add` is sent only once, since a failed
+request may have taken effect.
 ";
 
 #[test]
