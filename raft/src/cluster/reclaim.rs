@@ -116,13 +116,19 @@ impl Reclaimer<'_> {
             let written_since = is_in_log.then(|| self.log_start()).flatten();
             tracing::warn!(compacted, reason, written_since, "{REMAINS}");
         }
+        let standbys = self.applied.standbys();
+        let leaves_standbys = !standbys.is_empty() && !standbys.contains(&self.home.member());
+        if leaves_standbys {
+            let reason = "a standby has its own files, and `defrag --cluster` skips it; defragment it at its own client URL";
+            tracing::warn!(compacted, reason, standbys = %format_args!("{standbys:x?}"), "{REMAINS}");
+        }
         let dictionaries = self.engine.dictionaries();
         let prefixes =
             BTreeSet::from_iter(dictionaries.iter().map(|kept| String::from_utf8_lossy(kept.prefix())));
         if !prefixes.is_empty() {
             let reason = "compression dictionaries in use hold fragments of the values under their prefixes";
             tracing::warn!(compacted, reason, ?prefixes, "{REMAINS}");
-        } else if holders.is_empty() && other_reasons.is_empty() {
+        } else if holders.is_empty() && other_reasons.is_empty() && !leaves_standbys {
             tracing::info!(compacted, "defragmentation erased all compacted values");
         }
     }

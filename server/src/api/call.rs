@@ -146,7 +146,9 @@ impl Context {
         self.metrics.clients.count(method.is_unary(), version);
         // A learner serves only serializable ranges, which the range handler checks.
         let for_learners = [Method::MaintenanceStatus, Method::MaintenanceSnapshot, Method::KvRange];
-        if self.store.is_learner() && !for_learners.contains(&method) {
+        // A standby is a learner for good, and has no other way to erase compacted values.
+        let is_for_standby = || method == Method::MaintenanceDefragment && self.store.is_standby();
+        if self.store.is_learner() && !for_learners.contains(&method) && !is_for_standby() {
             return Err(Refusal::NotForLearner);
         }
         let needs_leader = metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");

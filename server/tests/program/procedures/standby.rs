@@ -8,17 +8,18 @@ use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::page;
 use crate::common::program::port;
 use crate::common::scrape::Scrape;
 use crate::corruption::cluster::eventually;
 
-const EXISTING: &str = "--initial-cluster-state=existing";
+pub(super) const EXISTING: &str = "--initial-cluster-state=existing";
 /// The lease's TTL outlasts any test run.
 const TTL: i64 = 3600;
 
 /// Adds and starts member 1 as the standby of member 0.
-async fn add_standby(hosts: &mut Hosts) {
+pub(super) async fn add_standby(hosts: &mut Hosts) {
     let command = format!("sets add-member 0 m1={} --standby", hosts.peer_url(1));
     // The command fails until the cluster version has risen.
     let add = async || (run(hosts, &command).is_ok() || hosts.members(0).await == 2).then_some(());
@@ -27,7 +28,7 @@ async fn add_standby(hosts: &mut Hosts) {
 }
 
 /// Waits until the standby has `key`. It closes its connections while it lags.
-async fn until_replicated(hosts: &Hosts, key: &'static str) {
+pub(super) async fn until_replicated(hosts: &Hosts, key: &'static str) {
     let get = pb::RangeRequest { key: key.into(), serializable: true, ..Default::default() };
     let read =
         async || KvClient::new(hosts.connect(1).await).range(get.clone()).await.ok()?.into_inner().kvs.pop();
@@ -115,4 +116,31 @@ async fn it_is_shown_with_its_lag_and_a_voter_joins_automatically_beside_it() {
     );
     listed(&hosts, 0, "m2", |member| !member.is_learner).await;
     assert_eq!(listed(&hosts, 0, "m1", |_| true).await, standby);
+}
+
+#[tokio::test]
+async fn it_erases_a_value_when_it_is_defragmented_and_the_voter_says_that_it_is_left() {
+    const SECRET: &str = "made-up-secret-7f3a91";
+    let mut hosts = Hosts::found(1);
+    add_standby(&mut hosts).await;
+    hosts.put(0, "/secrets/key", SECRET).await;
+    until_replicated(&hosts, "/secrets/key").await;
+    // A file may vanish meanwhile.
+    let has_secret = |file: &std::path::PathBuf| {
+        std::fs::read(file).is_ok_and(|bytes| bytes.windows(SECRET.len()).any(|it| it == SECRET.as_bytes()))
+    };
+    assert!(hosts.files(1, "").iter().any(has_secret));
+    hosts.put(0, "/secrets/key", "").await;
+    hosts.compact(0, hosts.put(0, "later", "").await).await;
+    let defragment = async |n: usize| {
+        MaintenanceClient::new(hosts.connect(n).await).defragment(pb::DefragmentRequest {}).await.unwrap()
+    };
+    defragment(0).await;
+    assert!(hosts.logs(0, "a standby has its own files").contains("5b5b5b5b"));
+    let erase = async || {
+        defragment(1).await;
+        (!hosts.files(1, "").iter().any(has_secret)).then_some(())
+    };
+    eventually("the erasure", erase).await;
+    hosts.logs(1, "defragmentation erased all compacted values");
 }
