@@ -48,6 +48,7 @@ fn codecs() -> Vec<Codec> {
             |bytes| StoredState::open(Some(bytes)).ok(),
         ),
         Codec::json::<Identity>("Identity"),
+        Codec::json::<crate::state::Predecessor>("Predecessor"),
         Codec::postcard::<Command>("ASK"),
         Codec::postcard::<(Result<At<Response>>, u64)>("ASK.response"),
         Codec::postcard::<(GroupId, Command)>("ASK_GROUP"),

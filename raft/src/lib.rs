@@ -67,13 +67,13 @@ pub use read::{
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use read::{RangeChunk, RangeStream};
 pub use replica::DiskReader;
-pub use state::is_fork_id;
+pub use state::{Predecessor, is_fork_id};
 pub use store::{Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, Rebuild, RebuildPort,
-    Recovered, Recovery, RevisionAt, Salvage, Salvaged, StoppedMember, Survivors, Unstarted, cancel_rebuild,
-    diverged_store, format1, has_complete_copy, is_force_outdated, join, join_with_urls, mark_corrupt,
-    partial_set, renew_damaged, unfinished,
+    Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, PeerSurvey, Rebuild,
+    RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged, StoppedMember,
+    Survivors, Unstarted, cancel_rebuild, diverged_store, format1, has_complete_copy, is_force_outdated,
+    join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{

@@ -13,6 +13,7 @@
 //!   to apply an entry.
 //! * `lag` detects that this member has fallen behind the majority. `outages` finds unresponsive replica
 //!   sets. `standby_lag` measures how far the standbys are behind.
+//! * `rivals` finds a second cluster that was recovered from the same one.
 //! * `activity` gathers client request statistics from all members.
 //! * `events` records recent elections, alarms and other changes. `set_events` adds the changes of replica
 //!   sets and the range moves between them.
@@ -35,6 +36,7 @@ mod peers;
 mod ranges;
 mod reclaim;
 mod retirement;
+mod rivals;
 mod router;
 mod set_events;
 mod space;
@@ -64,6 +66,7 @@ pub(crate) use ranges::SetSummary;
 pub(crate) use ranges::{RangeInputs, RangeManager};
 pub(crate) use reclaim::Reclaimer;
 pub(crate) use retirement::{GroupRetirer, end_retired_groups};
+pub(crate) use rivals::RivalMonitor;
 pub(crate) use router::{Router, RouterInputs};
 pub(crate) use space::SpaceMonitor;
 pub(crate) use standby_lag::StandbyLags;

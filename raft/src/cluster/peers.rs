@@ -11,7 +11,7 @@ use crate::consensus::Memberships;
 use crate::local::identity::Identity;
 use crate::local::{Lineage, Met, StoreConfig, Versions};
 use crate::replica::{AppliedState, Lifecycle};
-use crate::transport::{Ancestry, Known, Links, Us};
+use crate::transport::{Ancestry, Known, Links, Refused, Us};
 use crate::types::Spawners;
 
 /// The transport's source of peer addresses and identities.
@@ -49,7 +49,10 @@ impl Peers {
         spawners: Spawners,
     ) -> Links {
         let Identity { store_id, origin, .. } = &config.identity;
-        let [known, met, ours, announced, theirs, forked, listed] = std::array::from_fn(|_| Arc::clone(self));
+        let [known, met, ours, announced, theirs, forked, listed, removed] =
+            std::array::from_fn(|_| Arc::clone(self));
+        let mut former_clusters = self.lineage.former_clusters.clone();
+        former_clusters.extend(self.applied.predecessors().iter().map(|it| it.cluster_id));
         Links {
             us: Us {
                 cluster_id: origin.cluster_id,
@@ -62,13 +65,18 @@ impl Peers {
                         forked.applied.fork_digest().max(forked.lineage.fork_digest)
                     }),
                     is_listed: Arc::new(move |id| listed.is_member(id) || listed.applied.is_removed(id)),
-                    former_clusters: self.lineage.former_clusters.clone(),
+                    former_clusters,
                 },
                 known: Arc::new(move |id, store| known.identify(id, store)),
                 met: Arc::new(move |id| met.applied.store_of(id).or_else(|| met.met.known(id))),
                 urls: Arc::new(move || ours.urls(ours.member)),
                 reached_at: Arc::new(move |id, urls| _ = announced.announced_urls.lock().insert(id, urls)),
-                shut_out: Arc::new(move |reason| lifecycle.fail(reason.fatal_error())),
+                shut_out: Arc::new(move |reason| {
+                    if let (Refused::RemovedBy(removal), None) = (reason, lifecycle.failure()) {
+                        removal.log(removed.applied.members());
+                    }
+                    lifecycle.fail(reason.fatal_error());
+                }),
             },
             dialer: config.dialer.clone(),
             urls: Arc::new(move |id| theirs.urls(id)),

@@ -59,7 +59,8 @@ pub struct StoreConfig {
     pub progress_interval_ms: u64,
     /// Interval at which the leader compares the members' data hashes, in milliseconds; 0 disables it.
     pub compare_ms: u64,
-    /// The wall clock, in Unix milliseconds. The only decision that depends on it is when a session expires.
+    /// The wall clock, in Unix milliseconds. It decides only when a session expires, and for how long a
+    /// recovered member polls its former peers.
     pub wall_clock: fn() -> u64,
     /// The memory budget for responses that clients are slow to read.
     pub answers: Arc<Budget>,

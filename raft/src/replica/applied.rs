@@ -300,6 +300,11 @@ impl AppliedState {
         self.state.lock().fork_digest()
     }
 
+    /// The clusters that recoveries have replaced by this one, oldest first.
+    pub(crate) fn predecessors(&self) -> Vec<crate::state::Predecessor> {
+        self.state.lock().predecessors.clone()
+    }
+
     /// The store id that a member has published.
     pub(crate) fn store_of(&self, id: u64) -> Option<u64> {
         self.state.lock().stores.get(&id).copied()

@@ -20,6 +20,7 @@ use super::lease::Leases;
 use super::order::Order;
 use super::retire::RetiredGroup;
 use super::sets::Sets;
+use super::successor::Predecessor;
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, Member};
 use crate::types::sets::{FIRST_SET, SetId};
@@ -95,6 +96,9 @@ pub(crate) struct HomeState {
     /// Whether the cluster began with a restore or an import. Only backups read it: releases up to 5bcff03 drop it, so members may differ.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) imported: bool,
+    /// The clusters that recoveries have replaced by this one, oldest first. Releases up to 0.1.4 drop it, so members may differ.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) predecessors: Vec<Predecessor>,
     /// Every voter has the log durably up to this raft index, so none will request those entries.
     pub(crate) log_floor: u64,
     /// The format version in use.
@@ -163,6 +167,7 @@ impl Default for HomeState {
             removed: BTreeMap::new(),
             stores: BTreeMap::new(),
             imported: false,
+            predecessors: Vec::new(),
             log_floor: 0,
             cluster_version: FormatVersion::default(),
             policy: None,

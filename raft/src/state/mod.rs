@@ -1,7 +1,7 @@
 //! Defines the replicated state, a pure function of the log. This layer uses no I/O, clock or raft code.
 //!
 //! * `home` defines the complete state. Its parts are in `lease`, `auth`, `groups`, `sets`, `history`,
-//!   `dictionaries` and `forks`.
+//!   `dictionaries`, `forks` and `successor`.
 //! * `note` defines notes: logged changes of state other than keys, such as leases and users.
 //! * `order` decides whether a committed batch is valid.
 //! * `apply` applies a home log entry. It uses `apply_note` for notes, and `apply_cut` to assign revisions to
@@ -47,3 +47,4 @@ pub(crate) use lease::{Lease, Leases, TTL_SECONDS_MAX};
 pub(crate) use note::Note;
 pub(crate) use order::Order;
 pub(crate) use sets::{Moved, Placement, SetNote, Sets, Slice, assign};
+pub use successor::Predecessor;

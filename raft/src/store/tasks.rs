@@ -8,7 +8,7 @@ use futures_util::future;
 use tokio::sync::mpsc;
 
 use super::Parts;
-use crate::cluster::{Comparer, DictionaryKeeper, GroupRetirer, OutageMonitor, Reconciler};
+use crate::cluster::{Comparer, DictionaryKeeper, GroupRetirer, OutageMonitor, Reconciler, RivalMonitor};
 use crate::consensus::{Group, Retention};
 use crate::leader::{
     Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToHome, run_group_evaluator, run_home_evaluator,
@@ -169,6 +169,14 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
     let (lags, groups, probe) =
         (parts.standby_lags.clone(), parts.groups.clone(), parts.peer_service.probe.clone());
     spawn_until_stopped(parts, async move { lags.run(&groups.home, &probe).await });
+    let rivals = RivalMonitor {
+        applied: parts.applied.clone(),
+        links: parts.links.clone(),
+        wall_clock: parts.config.wall_clock,
+    };
+    if !rivals.former_peers().is_empty() {
+        spawn_until_stopped(parts, rivals.run());
+    }
 }
 
 pub(super) fn spawn_until_stopped<T: Send + 'static>(

@@ -18,12 +18,12 @@ mod loader;
 mod repair;
 mod salvage;
 
-pub use archive::{Archive, Clocks, Recovered, Recovery, RevisionAt, Survivors, partial_set};
+pub use archive::{Archive, Clocks, RecoverOptions, Recovered, Recovery, RevisionAt, Survivors, partial_set};
 pub(crate) use digest::digest;
 pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};
 pub(crate) use install::{ImageSource, Piece, Want, fetch, give_up, release_promises};
 pub use install::{
-    Rebuild, RebuildPort, StoppedMember, cancel_rebuild, diverged_store, has_complete_copy,
+    PeerSurvey, Rebuild, RebuildPort, StoppedMember, cancel_rebuild, diverged_store, has_complete_copy,
     is_force_outdated, join, join_with_urls, mark_corrupt, renew_damaged, unfinished,
 };
 pub(crate) use repair::Repairer;

@@ -24,6 +24,9 @@
 //!
 //! ELECTION TIMEOUT. A response has the sender's election timeout in milliseconds after the announcement, for
 //! leader placement. Releases up to 0.1.4 send none, and ignore it.
+//!
+//! RECOVERIES. In a rejection by a member of a recovered cluster, its [`Descent`] follows the announcement. A
+//! hello to member [`NO_MEMBER`] serves only to get that rejection.
 
 use std::fmt;
 use std::io;
@@ -33,7 +36,7 @@ use std::time::Duration;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
-use super::ancestry::Ancestry;
+use super::ancestry::{Ancestry, Descent, Removal};
 use super::traffic::Traffic;
 use crate::local::identity::has_same_flags;
 use crate::local::{Announcement, Versions, set_disagreement};
@@ -43,6 +46,8 @@ use crate::types::{Error, HOME, TRANSFERS};
 const MAGIC: u32 = 0x4b50_4545;
 /// Version of the hello and of frames; unrelated to format versions.
 const FORMAT: u32 = 3;
+/// An ID that no member has.
+pub(super) const NO_MEMBER: u64 = 0;
 
 /// A peer's membership status, as this member knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,12 +80,16 @@ pub(crate) enum Refused {
     #[error("{0}")]
     #[serde(skip)]
     Version(String),
+    /// A [`Refused::Removed`] as its receiver passes it to [`Us::shut_out`]. Never sent.
+    #[error("member {:x} reports that this member was removed", .0.peer)]
+    #[serde(skip)]
+    RemovedBy(Removal),
 }
 
 impl Refused {
     /// Returns the error that stops this member, for a rejection that is passed to [`Us::shut_out`].
     pub(crate) fn fatal_error(&self) -> Error {
-        if *self == Refused::Removed { Error::Removed } else { Error::Wiped }
+        if matches!(self, Refused::Removed | Refused::RemovedBy(_)) { Error::Removed } else { Error::Wiped }
     }
 }
 
@@ -192,6 +201,12 @@ pub(super) fn election_timeout_of(welcome: &[u8]) -> Option<Duration> {
     Some(Duration::from_millis(timeout_ms))
 }
 
+/// The descent in a handshake response; `None` unless it is a rejection by a member of a recovered cluster.
+pub(super) fn descent_of(welcome: &[u8]) -> Option<Descent> {
+    let ((welcome, _), rest) = postcard::take_from_bytes::<(Welcome, Announcement)>(welcome).ok()?;
+    welcome.err().and_then(|_| Descent::decode(rest))
+}
+
 impl Us {
     /// Encodes the handshake request to member `to`.
     pub(super) fn hello(&self, to: u64) -> Vec<u8> {
@@ -229,7 +244,11 @@ impl Us {
             Err(Refused::Version(reason)) => Err(Refused::For(reason.clone())),
             Err(reason) => Err(reason.clone()),
         };
-        (judged, postcard::to_allocvec(&(welcome, self.versions.announcement())).expect("plain data"))
+        let response = postcard::to_allocvec(&(welcome, self.versions.announcement())).expect("plain data");
+        match self.ancestry.descent(self.cluster_id).filter(|_| judged.is_err()) {
+            Some(descent) => (judged, postcard::to_extend(&descent, response).expect("plain data")),
+            None => (judged, response),
+        }
     }
 
     fn admit(&self, bytes: &[u8]) -> Result<u64, Refused> {
@@ -249,8 +268,18 @@ impl Us {
             if hello.to == self.member_id && self.ancestry.former_clusters.contains(&hello.cluster_id) {
                 return Err(Refused::Removed);
             }
+            if hello.to == NO_MEMBER {
+                return refused(&format!(
+                    "member {:x} was recovered as a new cluster, and checks whether its former peers were recovered too",
+                    hello.from
+                ));
+            }
             let other_data = has_same_flags(hello.cluster_id, self.cluster_id).then_some(
-                "the members were bootstrapped from different data: restore all from the same backup, or import all from the same source, with the same release and --value-compression flags",
+                if self.ancestry.former_clusters.is_empty() {
+                    "the members were bootstrapped from different data: restore all from the same backup, or import all from the same source, with the same release and --value-compression flags"
+                } else {
+                    "this cluster was recovered, and the remote member belongs to another history: stop it, and add it again with an empty data directory and --initial-cluster-state=existing"
+                },
             );
             let why = other_data.or_else(|| set_disagreement(hello.cluster_id, self.cluster_id));
             let why = why.map_or_else(String::new, |why| format!("; {why}"));
@@ -301,7 +330,11 @@ impl Us {
         let (welcome, rest): (Welcome, _) = postcard::take_from_bytes(bytes)
             .map_err(|_| refused(Refused::For("malformed handshake response".to_owned())))?;
         match &welcome {
-            Err(reason @ Refused::Removed) => (self.shut_out)(reason),
+            Err(Refused::Removed) => {
+                let is_recovery =
+                    descent_of(bytes).is_some_and(|it| it.former_clusters.contains(&self.cluster_id));
+                (self.shut_out)(&Refused::RemovedBy(Removal { peer: to, is_recovery }));
+            }
             // The peer may also report this about itself.
             Err(reason @ Refused::Wiped(id)) if *id == self.member_id => (self.shut_out)(reason),
             _ => {}
@@ -496,6 +529,31 @@ mod tests {
             }
         }
         assert_eq!(here.judge(&us(6, 4, 40).hello(1)).0, Err(Refused::Removed), "from before a recovery");
+    }
+
+    #[test]
+    fn a_recovered_member_tells_an_old_member_from_a_removed_one() {
+        let ancestry = Ancestry { former_clusters: [6].into(), ..Ancestry::default() };
+        let here = Us { ancestry, ..us(7, 1, 10) };
+        for (cluster_id, is_recovery) in [(6, true), (7, false)] {
+            let told = Arc::new(parking_lot::Mutex::new(None));
+            let noted = Arc::clone(&told);
+            let shut_out = Arc::new(move |reason: &Refused| *noted.lock() = Some(reason.clone()));
+            let from = Us { shut_out, ..us(cluster_id, 5, 50) };
+            let (_, response) = with_election_timeout(here.judge(&from.hello(1)), Duration::from_secs(1));
+            from.welcomed(1, &response).unwrap_err();
+            assert_eq!(*told.lock(), Some(Refused::RemovedBy(Removal { peer: 1, is_recovery })));
+            let earlier = us(7, 1, 10).judge(&us(7, 5, 50).hello(1)).1;
+            let descent = [0xc3, 0x8a, 0xc9, 0xda, 0x04, 7, 1, 6];
+            assert_eq!(
+                response,
+                [&earlier[..], &descent, &[0xe8, 0x07]].concat(),
+                "release 0.1.4 reads the front"
+            );
+        }
+        assert!(descent_of(&here.judge(&us(7, 2, 20).hello(1)).1).is_none(), "only a rejection has one");
+        let timeout = Duration::from_millis(u64::MAX);
+        assert!(descent_of(&with_election_timeout(us(7, 1, 10).judge(&[]), timeout).1).is_none());
     }
 
     #[test]

@@ -34,6 +34,7 @@ pub(crate) mod fuzz;
 #[cfg(test)]
 pub(crate) mod golden;
 mod hello;
+mod inquiry;
 pub(crate) mod kinds;
 mod link;
 mod links;
@@ -41,8 +42,8 @@ mod port;
 mod relay;
 mod traffic;
 
-pub(crate) use ancestry::Ancestry;
-pub(crate) use hello::{Known, Us};
+pub(crate) use ancestry::{Ancestry, Removal};
+pub(crate) use hello::{Known, Refused, Us};
 pub(crate) use link::{Answer, CallError, Link};
 pub(crate) use links::Links;
 pub(crate) use port::{Admitted, admit, admit_transfer};

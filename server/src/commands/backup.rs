@@ -62,6 +62,10 @@ struct Flags {
     /// once, never in a periodic job
     #[arg(long, conflicts_with_all = ["list", "check"])]
     accept_fresh_start: bool,
+    /// Make this cluster's history the default of restores again, after a recovery that was a mistake. Pass it
+    /// once, never in a periodic job
+    #[arg(long, conflicts_with_all = ["list", "check", "from_data_dir", "dry_run"])]
+    reinstate: bool,
     /// Encrypt to this age public key (age1...); repeatable
     #[arg(long, value_name = "KEY", conflicts_with_all = ["list", "check"])]
     recipient: Vec<String>,
@@ -102,7 +106,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     flags.identity.reject("is for --check; to encrypt, pass --recipient or --recipients-file")?;
     let mut how = SaveOptions::default();
     (how.rate, how.is_clean) = (flags.rate, flags.clean);
-    how.accepts_fresh_start = flags.accept_fresh_start;
+    (how.accepts_fresh_start, how.reinstates) = (flags.accept_fresh_start, flags.reinstate);
     if !flags.recipient.is_empty() || !flags.recipients_file.is_empty() {
         how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file).map_err(failed)?);
     }
@@ -173,12 +177,19 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             "keelson: warning: --accept-fresh-start was not needed; remove it, or a cluster that loses its data will displace these backups"
         );
     }
+    if flags.reinstate && !catalogue.backups().last().is_some_and(Backup::is_reinstated) {
+        return Err(Failure::failed(
+            &"the backup is stored, but its history is not reinstated: the member has no quorum, or lacks changes that an earlier \
+              backup of its cluster has. Start the other members, and try again",
+        ));
+    }
     warn_if_stale(&catalogue);
     let histories: Vec<_> =
         catalogue.standings().iter().filter(|(_, it)| !it.is_stale).map(|(_, it)| it.history).collect();
     if let [earlier @ .., previous, last] = &histories[..]
         && previous != last
         && earlier.contains(last)
+        && !flags.reinstate
     {
         eprintln!(
             "keelson: warning: the cluster has gone back to its history from before a restore, which is the default of restores again"
@@ -189,6 +200,13 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         catalogue.prune_before(keep, how.keep_since_ms).map_err(failed)?;
         let gone = before + 1 - catalogue.backups().len();
         let _ = writeln!(text, "old backups removed: {gone}");
+        for backup in catalogue.protected() {
+            let _ = writeln!(
+                text,
+                "kept as the newest of another history, until you delete it: {}",
+                backup.entry_name()
+            );
+        }
     }
     Ok(text)
 }
@@ -220,9 +238,15 @@ fn save_offline(flags: &Flags, how: &SaveOptions) -> Result<String, Failure> {
 /// Warns if the backup that was just taken has older data than an earlier one.
 fn warn_if_stale(catalogue: &Catalogue) {
     if let Some((last, newest)) = catalogue.stale_last() {
+        let remedy = if catalogue.protected().contains(&last) {
+            "Another cluster has replaced this one, so stop it and its backups. If its data is the one to keep, stop the other \
+             cluster instead, and back this one up once with --reinstate"
+        } else {
+            "Check the source; if its data is the one to keep, back it up to a new location"
+        };
         eprintln!(
             "keelson: warning: this backup is stale: an earlier backup has newer data, and stays the default of a restore: {}. Only \
-             `--at {}` restores this one. Check the source; if its data is the one to keep, back it up to a new location",
+             `--at {}` restores this one. {remedy}",
             line(newest),
             last.restore_point(last.revision)
         );
@@ -311,14 +335,19 @@ pub(super) fn check_all(
 
 fn list(catalogue: &Catalogue) -> String {
     let fresh_start = catalogue.backups().iter().rposition(Backup::is_fresh_start).unwrap_or(0);
-    let lines = catalogue.standings().into_iter().enumerate().map(|(at, (backup, standing))| {
+    let (standings, protected) = (catalogue.standings(), catalogue.protected());
+    let newest = standings.iter().rfind(|(_, standing)| !standing.is_stale).map(|(backup, _)| *backup);
+    let lines = standings.into_iter().enumerate().map(|(at, (backup, standing))| {
         let stale = if standing.is_stale { ", stale" } else { "" };
         let abandoned = match standing.is_abandoned {
             true if at < fresh_start => ", predates a fresh start",
+            true if newest.is_some_and(Backup::is_reinstated) => ", predates a reinstatement",
+            true if newest.is_some_and(|newest| newest.replaces(backup)) => ", predates a recovery",
             true => ", predates a restore or a forced new cluster",
             false => "",
         };
-        format!("{}{stale}{abandoned}\n", line(backup))
+        let kept = if protected.contains(&backup) { ", never pruned" } else { "" };
+        format!("{}{stale}{abandoned}{kept}\n", line(backup))
     });
     lines.collect()
 }

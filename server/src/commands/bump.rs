@@ -2,6 +2,7 @@
 //! restored store as in etcdutl.
 
 use clap::ArgAction;
+use server::backup::OFFLINE_BUMP;
 
 use super::Failure;
 
@@ -27,11 +28,12 @@ impl BumpFlags {
         (self.bump_revision.is_some() || self.mark_compacted.is_some()).then(|| self.amount()).transpose()
     }
 
-    /// The revision bump of a command that implies both flags, with `default` as the amount.
-    pub(super) fn or_implied(&self, default: u64) -> Result<u64, Failure> {
-        let amount = self.bump_revision.unwrap_or(default);
+    /// As [`BumpFlags::given`], for a command that has a default bump, and so implies `--mark-compacted`.
+    pub(super) fn given_or_implied(&self) -> Result<Option<u64>, Failure> {
+        let amount = self.bump_revision.unwrap_or(OFFLINE_BUMP);
         BumpFlags { bump_revision: Some(amount), mark_compacted: self.mark_compacted.or(Some(amount > 0)) }
-            .amount()
+            .amount()?;
+        Ok(self.bump_revision)
     }
 
     /// The number to add to the revision; 0 if no bump is requested.
@@ -45,5 +47,17 @@ impl BumpFlags {
         }
         let reason = "--mark-compacted and a --bump-revision above 0 must be given together";
         Err(Failure { code: 2, ..Failure::failed(&reason) })
+    }
+}
+
+/// Warns if a new store begins below the revision `seen`, which `source` records. Its data ends at `unbumped`,
+/// and was bumped to `revision`. The bump itself cannot depend on `seen`, since all members need the same.
+pub(super) fn warn_if_below(seen: i64, source: &str, (unbumped, revision): (i64, i64)) {
+    if revision < seen {
+        let bump = seen.abs_diff(unbumped).saturating_add(OFFLINE_BUMP);
+        super::output::warn(&format!(
+            "the new store is at revision {revision}, but {source} revision {seen}, so a watch that resumes can skip events. Restart \
+             all clients, or repeat this for every member with --bump-revision {bump} --mark-compacted"
+        ));
     }
 }

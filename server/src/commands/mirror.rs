@@ -1,4 +1,4 @@
-//! `keelson mirror --to ENDPOINTS`: continuously replicates a running cluster to an etcd or a standby
+//! `keelson mirror --to ENDPOINTS`: continuously replicates a running cluster to an etcd or another
 //! Keelson.
 
 use std::cell::Cell;
@@ -39,7 +39,7 @@ The mirror retries for as long as either cluster is unavailable. But while it is
 there, which consumes revisions. So run it near the target, start it as soon as that serves, and restart it before the shortest lease
 expires (15 s with Kubernetes).";
 
-/// Replicate a running cluster to an etcd or a standby Keelson, revision by revision
+/// Replicate a running cluster to an etcd or another Keelson, revision by revision
 #[derive(Debug, Parser)]
 #[command(name = "keelson mirror", bin_name = "keelson mirror", after_help = HOW)]
 struct Flags {

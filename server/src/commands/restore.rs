@@ -101,15 +101,15 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
-    let restored = backup::restore_member(
-        &open(&flags, from)?,
-        flags.at.unwrap_or_default().at,
-        bump,
-        &settings,
-        &mut told,
-    );
+    let catalogue = open(&flags, from)?;
+    let restored =
+        backup::restore_member(&catalogue, flags.at.unwrap_or_default().at, bump, &settings, &mut told);
     drop(progress);
     let (Restored { revision, changes, from }, point) = restored.map_err(|error| Failure::failed(&error))?;
+    let seen = catalogue.backups().iter().map(|backup| backup.revision).fold(0, i64::max);
+    let unbumped =
+        point.split('@').next().and_then(|it| it.parse().ok()).expect("a point starts with a revision");
+    super::bump::warn_if_below(seen, "the backups reach", (unbumped, revision));
     let directory = settings.data_dir.display();
     Ok(format!(
         "restored {changes} changes up to revision {revision} into {directory}, from the backup of {from}\n\

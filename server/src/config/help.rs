@@ -16,7 +16,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("salvage", "Create a data directory from the intact parts of a corrupt one"),
     ("import", "Create a data directory from an etcd snapshot or data directory"),
     ("migrate", "Create a data directory from a running etcd"),
-    ("mirror", "Replicate a running cluster to an etcd or a standby"),
+    ("mirror", "Replicate a running cluster to an etcd or another Keelson"),
     ("diff", "List the keys that changed between two revisions"),
     ("du", "Show what takes the space, by prefix and by Kubernetes resource and namespace"),
     ("history", "List the versions of a key, with revision, time and size"),

@@ -56,10 +56,10 @@ pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
     let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
     let names: Vec<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
     let has_diverged = names.iter().any(|it| it.ends_with(".diverged") && raft::is_store_file(it));
-    let was_recovered = names.iter().any(|it| it.starts_with(swap::KEPT_PREFIX));
+    let was_recovered = names.iter().any(|it| swap::is_kept(it));
     let reasons = [
         was_recovered.then_some(
-            "the store from before a recovery is still in the data directory; delete `before-recovery-*`",
+            "a recovery has left another store in the data directory; delete `before-recovery-*` and `undone-recovery-*`",
         ),
         has_diverged
             .then_some("the files of a diverged store are still in the data directory; delete `*.diverged`"),
@@ -86,8 +86,11 @@ pub(crate) fn has_store(path: &Path) -> bool {
 
 /// Whether Keelson may create, overwrite or remove an entry with this name.
 fn is_ours(name: &str) -> bool {
-    let own = [UNFINISHED, MIGRATING, UNPACKING, ETCD_SOURCE, CHECKPOINT, swap::STAGING];
-    raft::is_store_file(name) || own.contains(&name) || name.strip_suffix(".new") == Some(ETCD_SOURCE)
+    let own = [UNFINISHED, MIGRATING, UNPACKING, ETCD_SOURCE, CHECKPOINT];
+    raft::is_store_file(name)
+        || swap::is_staging(name)
+        || own.contains(&name)
+        || name.strip_suffix(".new") == Some(ETCD_SOURCE)
 }
 
 /// Rejects a directory that holds another program's data.

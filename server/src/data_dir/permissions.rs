@@ -41,7 +41,7 @@ pub(super) fn restrict_for_command(disk: DirDisk) -> DirDisk {
 fn restrict(disk: &DirDisk) -> Vec<PermissionWarning> {
     disk.restrict_permissions(&|name| {
         engine::is_store_file(name)
-            || name.starts_with(super::swap::KEPT_PREFIX)
+            || super::swap::is_kept(name)
             || MEMBER_FILES.contains(&name.strip_suffix(".new").unwrap_or(name))
     })
 }

@@ -6,6 +6,9 @@
 //! 3. The old store's files move to `RECOVERY.tmp/old`, which then becomes `before-recovery-N`.
 //! 4. The new store's files move up, `IDENTITY` last.
 //!
+//! An UNDO takes the same steps in `UNDO.tmp`, and keeps the recovered store in `undone-recovery-N`. Its new
+//! store is `before-recovery-N`, which becomes `UNDO.tmp/new` only after the commit, so it is never discarded.
+//!
 //! After a crash, [`settle`] discards the new store if there is no placeholder, and otherwise continues. All
 //! functions need the directory's lock.
 
@@ -18,48 +21,65 @@ use raft::{Identity, sealed_json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{IDENTITY, LOCK, failed, make};
+use super::{ETCD_SOURCE, IDENTITY, LOCK, failed, make};
 use crate::errors::ServeError;
 
-/// The subdirectory with the files of an unfinished recovery.
-pub(super) const STAGING: &str = "RECOVERY.tmp";
-/// The prefix of the subdirectories with the stores from before each recovery.
-pub(super) const KEPT_PREFIX: &str = "before-recovery-";
-/// The file beside the old store that describes its recovery.
+/// The file beside a kept store that describes the recovery.
 const REPORT: &str = "RECOVERY";
+
+/// The names of the subdirectories for one direction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Swap {
+    /// Has the files of an unfinished swap.
+    staging: &'static str,
+    /// With a number, has a store that was swapped out.
+    kept_prefix: &'static str,
+}
+
+const RECOVERY: Swap = Swap { staging: "RECOVERY.tmp", kept_prefix: "before-recovery-" };
+const UNDO: Swap = Swap { staging: "UNDO.tmp", kept_prefix: "undone-recovery-" };
+
+/// Whether this is the name of a subdirectory with the files of an unfinished swap.
+pub(super) fn is_staging(name: &str) -> bool {
+    [RECOVERY, UNDO].iter().any(|swap| name == swap.staging)
+}
+
+/// Whether this is the name of a subdirectory with a store that was swapped out.
+pub(super) fn is_kept(name: &str) -> bool {
+    [RECOVERY, UNDO].iter().any(|swap| name.starts_with(swap.kept_prefix))
+}
 
 /// Creates the directory for the new store.
 pub(crate) fn begin(path: &Path) -> Result<DirDisk, ServeError> {
-    let staging = path.join(STAGING);
-    let create = || {
-        let owner = path.join(IDENTITY).metadata()?;
-        give(&path.join(LOCK), &owner)?;
-        [&staging, &staging.join("old"), &staging.join("new")].into_iter().try_for_each(|directory| {
-            fs::DirBuilder::new().mode(0o700).create(directory).and_then(|()| give(directory, &owner))
-        })
-    };
-    create().map_err(|error| failed(path, &error))?;
-    make(&staging.join("new"))
+    create_staging(path, RECOVERY, &["old", "new"])?;
+    make(&path.join(RECOVERY.staging).join("new"))
 }
 
 /// Commits the complete new store. [`settle`] then moves it into place.
 pub(crate) fn commit(path: &Path, report: &impl Serialize) -> Result<(), ServeError> {
-    let (staging, identity) = (path.join(STAGING), path.join(IDENTITY));
-    sealed_json::store(&make(&staging.join("old"))?, REPORT, report)?;
-    Identity::store_placeholder(&make(&staging)?)?;
-    let replace = || {
-        let copy = staging.join("old").join(IDENTITY);
-        fs::copy(&identity, &copy)?;
-        give(&staging, &identity.metadata()?)?;
-        [&copy, &staging.join("old"), &staging, path].into_iter().try_for_each(sync)?;
-        fs::rename(staging.join(IDENTITY), &identity)
-    };
-    replace().map_err(|error| failed(path, &error))
+    sealed_json::store(&make(&path.join(RECOVERY.staging).join("old"))?, REPORT, report)?;
+    replace_identity(path, RECOVERY)
 }
 
-/// Finishes a committed recovery, or removes the files of one that was not committed.
+/// Commits the return to the store in [`last_kept`]. [`settle`] then moves it into place.
+pub(crate) fn commit_undo(path: &Path) -> Result<(), ServeError> {
+    create_staging(path, UNDO, &["old"])?;
+    drop(make(&path.join(UNDO.staging).join("old"))?);
+    replace_identity(path, UNDO)
+}
+
+/// Whether an undo was committed, and has not been settled.
+pub(crate) fn is_undoing(path: &Path, disk: &dyn Disk) -> Result<bool, ServeError> {
+    Ok(path.join(UNDO.staging).exists() && Identity::is_placeholder(disk)?)
+}
+
+/// Finishes a committed swap, or removes the files of one that was not committed.
 pub(crate) fn settle(path: &Path, disk: &dyn Disk) -> Result<(), ServeError> {
-    let staging = path.join(STAGING);
+    [RECOVERY, UNDO].into_iter().try_for_each(|swap| settle_one(path, disk, swap))
+}
+
+fn settle_one(path: &Path, disk: &dyn Disk, swap: Swap) -> Result<(), ServeError> {
+    let staging = path.join(swap.staging);
     if !staging.exists() {
         return Ok(());
     }
@@ -70,7 +90,7 @@ pub(crate) fn settle(path: &Path, disk: &dyn Disk) -> Result<(), ServeError> {
             // Also before the first move, since the last process may have ended before its own were durable.
             directories.into_iter().filter(|it| it.exists()).try_for_each(|it| sync(it))?;
             sync(path)?;
-            let moves = next_moves(path)?;
+            let moves = next_moves(path, swap)?;
             moves.iter().try_for_each(|(from, to)| fs::rename(from, to))?;
             is_moving = !moves.is_empty();
         }
@@ -95,43 +115,111 @@ pub fn check_finished(disk: &dyn Disk) -> engine::Result<()> {
     }
 }
 
-/// The directory with the store from before the last recovery.
+/// The directory with the store from before the last recovery. It need not exist.
 pub(crate) fn last_kept(path: &Path) -> PathBuf {
-    path.join(format!("{KEPT_PREFIX}{}", last_number(path)))
+    kept(path, RECOVERY, 0)
+}
+
+/// The directory with the store of the last recovery that was undone.
+pub(crate) fn last_undone(path: &Path) -> PathBuf {
+    kept(path, UNDO, 0)
 }
 
 /// The report of the last recovery, unless its old store was deleted.
 pub(crate) fn last_report<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    sealed_json::decode(&fs::read(last_kept(path).join(REPORT)).ok()?).ok()
+    report(&last_kept(path))
 }
 
-/// The highest N of a directory `before-recovery-N`; 0 if there is none.
-fn last_number(path: &Path) -> u64 {
+/// The reports beside the stores that are kept in `path`, and its own if it is such a store.
+pub(crate) fn reports<T: DeserializeOwned>(path: &Path) -> Vec<T> {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let kept = entries.filter(|it| it.file_name().to_str().is_some_and(is_kept)).map(|it| it.path());
+    kept.chain([path.to_owned()]).filter_map(|directory| report(&directory)).collect()
+}
+
+fn report<T: DeserializeOwned>(directory: &Path) -> Option<T> {
+    sealed_json::decode(&fs::read(directory.join(REPORT)).ok()?).ok()
+}
+
+/// The subdirectory for kept stores whose number is `ahead` of the highest that exists, or of 0.
+fn kept(path: &Path, Swap { kept_prefix, .. }: Swap, ahead: u64) -> PathBuf {
     let number =
-        |entry: fs::DirEntry| entry.file_name().to_str()?.strip_prefix(KEPT_PREFIX)?.parse::<u32>().ok();
-    fs::read_dir(path).into_iter().flatten().flatten().filter_map(number).max().map_or(0, u64::from)
+        |entry: fs::DirEntry| entry.file_name().to_str()?.strip_prefix(kept_prefix)?.parse::<u32>().ok();
+    let last = fs::read_dir(path).into_iter().flatten().flatten().filter_map(number).max();
+    path.join(format!("{kept_prefix}{}", last.map_or(0, u64::from) + ahead))
 }
 
-/// The next renames of a committed recovery, which may become durable in any order; none at its end.
-fn next_moves(path: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
-    let (old, new) = (path.join(STAGING).join("old"), path.join(STAGING).join("new"));
+fn create_staging(path: &Path, swap: Swap, subdirectories: &[&str]) -> Result<(), ServeError> {
+    let staging = path.join(swap.staging);
+    let create = || {
+        let owner = path.join(IDENTITY).metadata()?;
+        give(&path.join(LOCK), &owner)?;
+        let inner = subdirectories.iter().map(|name| staging.join(name));
+        [staging.clone()].into_iter().chain(inner).try_for_each(|directory| {
+            fs::DirBuilder::new().mode(0o700).create(&directory).and_then(|()| give(&directory, &owner))
+        })
+    };
+    create().map_err(|error| failed(path, &error))
+}
+
+/// Copies the files that both stores need, and then replaces the identity by the placeholder.
+fn replace_identity(path: &Path, swap: Swap) -> Result<(), ServeError> {
+    let (staging, identity) = (path.join(swap.staging), path.join(IDENTITY));
+    Identity::store_placeholder(&make(&staging)?)?;
+    let replace = || {
+        let old = staging.join("old");
+        // After a switch in place, a store starts beside etcd's files only with the record of their import.
+        for name in [IDENTITY, ETCD_SOURCE].into_iter().filter(|name| path.join(name).exists()) {
+            fs::copy(path.join(name), old.join(name))?;
+            sync(&old.join(name))?;
+        }
+        give(&staging, &identity.metadata()?)?;
+        [&old, &staging, path].into_iter().try_for_each(sync)?;
+        fs::rename(staging.join(IDENTITY), &identity)
+    };
+    replace().map_err(|error| failed(path, &error))
+}
+
+/// The next renames of a committed swap, which may become durable in any order; none at its end.
+fn next_moves(path: &Path, swap: Swap) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+    let (old, new) = (path.join(swap.staging).join("old"), path.join(swap.staging).join("new"));
+    if swap == UNDO && old.exists() {
+        if !new.exists() {
+            return Ok(vec![(last_kept(path), new)]);
+        }
+        // The report, and whatever the operator has put beside it, would be deleted with the directory.
+        let others = moves(&new, &old, |name| !name.is_some_and(raft::is_store_file))?;
+        if !others.is_empty() {
+            return Ok(others);
+        }
+    }
     let (from, to, last) = if old.exists() {
-        (path, old.as_path(), (old.clone(), path.join(format!("{KEPT_PREFIX}{}", last_number(path) + 1))))
+        (path, old.as_path(), (old.clone(), kept(path, swap, 1)))
     } else {
         (new.as_path(), path, (new.join(IDENTITY), path.join(IDENTITY)))
     };
     // The reserved space holds no data, and the new store needs it.
     let is_moved =
         |name: &str| raft::is_store_file(name) && ![IDENTITY, LOCK, engine::log::RESERVE].contains(&name);
+    let mut moves = moves(from, to, |name| name.is_some_and(is_moved))?;
+    if moves.is_empty() && last.0.exists() {
+        moves.push(last);
+    }
+    Ok(moves)
+}
+
+/// A rename for each entry of `from` that `is_moved`, which gets its name if that is UTF-8.
+fn moves(
+    from: &Path,
+    to: &Path,
+    is_moved: impl Fn(Option<&str>) -> bool,
+) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     let mut moves = Vec::new();
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
-        if name.to_str().is_some_and(is_moved) {
+        if is_moved(name.to_str()) {
             moves.push((from.join(&name), to.join(&name)));
         }
-    }
-    if moves.is_empty() && last.0.exists() {
-        moves.push(last);
     }
     Ok(moves)
 }
@@ -181,7 +269,7 @@ mod tests {
             fs::write(path.join(IDENTITY), "").unwrap();
             drop(begin(path).unwrap());
             fs::write(path.join("config"), "").unwrap();
-            for (files, directory) in [(&old, path), (&new, &path.join(STAGING).join("new"))] {
+            for (files, directory) in [(&old, path), (&new, &path.join(RECOVERY.staging).join("new"))] {
                 files.iter().for_each(|(name, text)| fs::write(directory.join(name), text).unwrap());
             }
             if steps > 0 {
@@ -189,14 +277,55 @@ mod tests {
             }
             for _ in 1..steps {
                 assert!(check_finished(&disk).unwrap_err().to_string().contains("run it again"));
-                let (from, to) = next_moves(path).unwrap().remove(0);
+                let (from, to) = next_moves(path, RECOVERY).unwrap().remove(0);
                 fs::rename(from, to).unwrap();
             }
             settle(path, &disk).unwrap();
             assert_eq!(&read(path), if steps == 0 { &old } else { &new }, "after {steps} steps");
             assert_eq!(last_report(path), (steps > 0).then_some(7));
             assert!(steps == 0 || read(&path.join("before-recovery-1")) == old, "after {steps} steps");
-            assert!(path.join("config").exists() && !path.join(STAGING).exists(), "after {steps} steps");
+            assert!(
+                path.join("config").exists() && !path.join(RECOVERY.staging).exists(),
+                "after {steps} steps"
+            );
+        }
+    }
+
+    #[test]
+    fn a_crash_at_any_step_of_an_undo_loses_no_file() {
+        let old = store("old", &[IDENTITY, "CURRENT", "00000001.seg", "PEERS"]);
+        let new = store("new", &[IDENTITY, "CURRENT", "00000001.seg", "LINEAGE"]);
+        // The commit, the move of the old store's directory, and those of its three other files.
+        for steps in 0..=5 + old.len() + new.len() {
+            let dir = tempfile::tempdir().unwrap();
+            let (path, disk) = (dir.path(), make(dir.path()).unwrap());
+            old.iter().for_each(|(name, text)| fs::write(path.join(name), text).unwrap());
+            fs::write(path.join(ETCD_SOURCE), "").unwrap();
+            drop(begin(path).unwrap());
+            let staged = path.join(RECOVERY.staging).join("new");
+            new.iter().for_each(|(name, text)| fs::write(staged.join(name), text).unwrap());
+            commit(path, &7).and_then(|()| settle(path, &disk)).unwrap();
+            fs::write(last_kept(path).join("notes"), "").unwrap();
+
+            if steps == 0 { create_staging(path, UNDO, &["old"]) } else { commit_undo(path) }.unwrap();
+            for _ in 1..steps {
+                assert!(is_undoing(path, &disk).unwrap() && check_finished(&disk).is_err());
+                let (from, to) = next_moves(path, UNDO).unwrap().remove(0);
+                fs::rename(from, to).unwrap();
+            }
+            settle(path, &disk).unwrap();
+            let (current, other, name) = if steps == 0 {
+                (&new, &old, "before-recovery-1")
+            } else {
+                (&old, &new, "undone-recovery-1")
+            };
+            assert_eq!((&read(path), &read(&path.join(name))), (current, other), "after {steps} steps");
+            assert_eq!((reports(path), last_kept(path).exists()), (vec![7], steps == 0));
+            for file in
+                [path.join(ETCD_SOURCE), path.join(name).join(ETCD_SOURCE), path.join(name).join("notes")]
+            {
+                assert!(file.exists() && !path.join(UNDO.staging).exists(), "{file:?} after {steps} steps");
+            }
         }
     }
 }

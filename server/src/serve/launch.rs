@@ -20,7 +20,6 @@ use crate::errors::ServeError;
 use crate::peers;
 use crate::runtime::thread;
 use crate::settings::Settings;
-use crate::tools::backup::OFFLINE_BUMP;
 use crate::tools::recover;
 use crate::util::clock;
 use crate::util::flag::{Flag, FlagPole};
@@ -207,7 +206,7 @@ impl<'a> Launch<'a> {
         let (path, options) = (self.settings.data_dir.clone(), self.settings.engine.clone());
         let (send, result) = tokio::sync::oneshot::channel();
         thread::start("keelson-recover", move || {
-            drop(send.send(recover::replace_store(&[(&*disk, &path)], &options, OFFLINE_BUMP, &mut |_| ())));
+            drop(send.send(recover::replace_store(&[(&*disk, &path)], &options, None, &mut |_| ())));
         })?;
         let report = self.unless_stopped(result).await?.expect("the thread sends a result")?;
         tracing::warn!(
@@ -215,8 +214,14 @@ impl<'a> Launch<'a> {
             last_write = report.last_write,
             revision = report.revision,
             old_store = %report.old_store.display(),
-            "recovered the cluster; any later write is lost, and clients must list again"
+            "recovered the cluster; any later write is lost, clients must list again, and users of locks and elections must restart"
         );
+        if report.is_bump_unreliable {
+            tracing::warn!(
+                "the clock is wrong or the revision too high, so another recovery of this cluster may have the same revisions; if \
+                 there was one, restart all clients"
+            );
+        }
         Ok(())
     }
 

@@ -1,5 +1,5 @@
 //! `keelson mirror`: replicates a cluster to an etcd or to another Keelson, as the way back from a migration
-//! or as a warm standby.
+//! or for a planned move.
 //!
 //! The target starts from a snapshot of the source. Each later revision of the source becomes one request to
 //! the target, which makes the same changes and so gets the same revision. The histories stay identical, and

@@ -2,24 +2,33 @@
 //!
 //! [`raft::Survivors`] writes the new store, and `data_dir::swap` puts it in place of the old one. The old
 //! stores are only read, so an error before the swap changes nothing.
+//!
+//! * `peers` rejects a recovery while the old cluster, or a successor of it, runs.
+//! * `rehearsal` writes an unrelated cluster to another directory instead.
+//! * `undo` swaps the stores back.
+
+mod peers;
+mod rehearsal;
+mod undo;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk};
-use futures_util::future::join_all;
-use raft::{Recovery, StoppedMember, Survivors};
+use raft::{RecoverOptions, Recovery, StoppedMember, Survivors};
 use serde::{Deserialize, Serialize};
 
+use super::backup::OFFLINE_BUMP;
 use super::import::store_dir;
 use crate::data_dir::shadow::shadow;
 use crate::data_dir::{has_member, swap};
 use crate::errors::ServeError;
-use crate::peers::probe::{Port, probe};
 use crate::settings::Settings;
 use crate::util::clock;
 
 pub use crate::data_dir::swap::check_finished;
+pub use rehearsal::rehearse;
+pub use undo::{Undone, undo};
 
 /// A completed recovery. It is stored beside the old store, so that a repeated command can print it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -37,6 +46,9 @@ pub struct Report {
     pub revision: i64,
     /// The number of replica sets that were merged into one.
     pub sets: usize,
+    /// See [`Recovery::is_bump_unreliable`].
+    #[serde(default)]
+    pub is_bump_unreliable: bool,
     /// The directory that has the survivor's old store.
     #[serde(skip)]
     pub old_store: PathBuf,
@@ -61,67 +73,114 @@ pub async fn run(
     revision_bump: u64,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Report, ServeError> {
+    run_with(survivor, others, settings, Some(revision_bump), progress).await
+}
+
+/// Recovers like [`run`]. A `revision_bump` of `None` is the default of [`RecoverOptions::bump`].
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_with(
+    survivor: &Path,
+    others: &[PathBuf],
+    settings: &Settings,
+    revision_bump: Option<u64>,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Report, ServeError> {
     let path = store_dir(survivor);
     if !has_member(&path) {
         crate::data_dir::validate(&path)?;
         return Err(rejected(&path, "it has no file IDENTITY; specify the --data-dir of a Keelson member"));
     }
-    let lock = |directory: &Path, open: fn(&Path) -> engine::Result<DirDisk>| {
-        open(directory).map_err(|error| {
-            rejected(&path, &format!("{error}; each --data-dir must be that of a different, stopped member"))
-        })
-    };
-    let mut locked = vec![(lock(&path, DirDisk::open)?, path.clone())];
+    let mut locked = vec![(DirDisk::open(&path).map_err(|error| not_locked(&path, &error))?, path.clone())];
     swap::settle(&path, &locked[0].0)?;
     let member = StoppedMember::read(&view(&locked[0].0, &path)?).await?.expect("a view has a store");
     if member.is_freshly_recovered() {
         let bump = |it: &Report| u64::try_from(it.revision - it.highest_revision).unwrap_or(0);
-        if let Some(report) = swap::last_report(&path).filter(|it| bump(it) >= revision_bump) {
+        let wanted = revision_bump.unwrap_or(OFFLINE_BUMP);
+        if let Some(report) = swap::last_report(&path).filter(|it| bump(it) >= wanted) {
             return Ok(Report { old_store: swap::last_kept(&path), was_done: true, ..report });
         }
     } else {
         for other in others.iter().map(|other| store_dir(other)) {
-            locked.push((lock(&other, DirDisk::open_read_only)?, other));
+            locked.push((DirDisk::open_read_only(&other).map_err(|error| not_locked(&path, &error))?, other));
         }
     }
-    let listening = check_quorum_is_lost(member, settings, &path).await?;
+    let listening = peers::check_quorum_is_lost(member, settings, &path).await?;
     let all: Vec<_> = locked.iter().map(|(disk, path)| (disk as &dyn Disk, path.as_path())).collect();
     Ok(Report { listening, ..replace_store(&all, &settings.engine, revision_bump, progress)? })
+}
+
+/// The highest revision at which a recovery of `data_dir` began, as far as the stores that it has kept tell;
+/// 0 if there is none. `data_dir` may itself be such a store.
+#[must_use]
+pub fn highest_revision(data_dir: &Path) -> i64 {
+    swap::reports::<Report>(&store_dir(data_dir)).iter().map(|it| it.revision).fold(0, i64::max)
 }
 
 /// Recovers the first of the locked directories, without contacting any peer.
 pub(crate) fn replace_store(
     directories: &[(&dyn Disk, &Path)],
     options: &engine::Options,
-    revision_bump: u64,
+    revision_bump: Option<u64>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Report, ServeError> {
-    let (disk, path) = directories[0];
-    let mut options = options.clone();
-    options.log.seed = clock::seed();
-    // The member creates its spare files when it starts.
-    (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
-    let mut views = Vec::new();
-    for (disk, path) in directories {
-        views.push((path.display().to_string(), view(*disk, path)?));
-    }
-    let (old, mut keys) = (Arc::clone(&views[0].1), 0);
-    let mut count = || {
-        keys += 1;
-        progress(keys);
-    };
-    let survivors = Survivors::open(views, &options).map_err(|error| explain(path, &error))?;
+    let ((disk, path), source) = (directories[0], Source::open(directories, options, revision_bump)?);
     let committed = swap::begin(path).and_then(|new| {
-        let written =
-            survivors.recover(&*old, (Arc::new(new), options), revision_bump, clock::seed(), &mut count);
-        let report = describe(written.map_err(|error| explain(path, &error))?);
+        let report = source.write(Arc::new(new), progress).map_err(|error| explain(path, &error))?;
         swap::commit(path, &report).map(|()| report)
     });
     let settled = swap::settle(path, disk);
     committed.and_then(|report| settled.map(|()| Report { old_store: swap::last_kept(path), ..report }))
 }
 
-fn describe(Recovery { kept, last_write_ms, revision, member, .. }: Recovery) -> Report {
+/// The old stores, replayed in memory, and how to write the new one.
+struct Source {
+    survivors: Survivors,
+    /// The view of the first directory.
+    first: Arc<dyn Disk>,
+    options: engine::Options,
+    how: RecoverOptions,
+}
+
+impl Source {
+    fn open(
+        directories: &[(&dyn Disk, &Path)],
+        options: &engine::Options,
+        revision_bump: Option<u64>,
+    ) -> Result<Source, ServeError> {
+        let options = offline_options(options);
+        let mut views = Vec::new();
+        for (disk, path) in directories {
+            views.push((path.display().to_string(), view(*disk, path)?));
+        }
+        let first = Arc::clone(&views[0].1);
+        let survivors =
+            Survivors::open(views, &options).map_err(|error| explain(directories[0].1, &error))?;
+        let mut how = RecoverOptions::default();
+        (how.bump, how.now_ms, how.seed) = (revision_bump, clock::wall_time_ms(), clock::seed());
+        Ok(Source { survivors, first, options, how })
+    }
+
+    fn write(self, new: Arc<dyn Disk>, progress: &mut dyn FnMut(u64)) -> raft::Result<Report> {
+        let mut keys = 0;
+        let mut count = || {
+            keys += 1;
+            progress(keys);
+        };
+        self.survivors.recover_with(&*self.first, (new, self.options), self.how, &mut count).map(describe)
+    }
+}
+
+fn offline_options(options: &engine::Options) -> engine::Options {
+    let mut options = options.clone();
+    options.log.seed = clock::seed();
+    // The member creates its spare files when it starts.
+    (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
+    options
+}
+
+fn describe(Recovery { kept, last_write_ms, revision, member, is_bump_unreliable, .. }: Recovery) -> Report {
     let time = |ms: u64| jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
     Report {
         member: member.name,
@@ -134,49 +193,9 @@ fn describe(Recovery { kept, last_write_ms, revision, member, .. }: Recovery) ->
         highest_revision: kept.highest,
         revision,
         sets: kept.sets.len(),
+        is_bump_unreliable,
         ..Report::default()
     }
-}
-
-/// Rejects a recovery if the peers that run would have a quorum with the survivor. Otherwise returns the peer
-/// URLs that accept connections. Those do not prevent it, since a proxy or a hung host may never close them.
-async fn check_quorum_is_lost(
-    member: StoppedMember,
-    settings: &Settings,
-    path: &Path,
-) -> Result<Vec<String>, ServeError> {
-    let tls = settings.listen.peer_tls.as_ref();
-    let urls =
-        member.peers().into_iter().flat_map(|peer| peer.peer_urls.into_iter().map(move |url| (peer.id, url)));
-    let probes = urls.map(|(id, url)| async move { (probe(&url, tls).await, id, url) });
-    let (mut listening, mut unasked, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
-    for (port, id, url) in join_all(probes).await.into_iter().filter(|it| it.0 != Port::Closed) {
-        if let Port::Locked(why) = port {
-            unasked.push(id);
-            reasons.push(format!("{url}: {why}"));
-        }
-        listening.push(url);
-    }
-    // A peer that cannot be asked for lack of a certificate may well be serving.
-    if !unasked.is_empty() && member.is_quorum_with(&unasked) {
-        let (reasons, verb) = (reasons.join("; "), if tls.is_some() { "correct" } else { "pass" });
-        return Err(rejected(
-            path,
-            &format!(
-                "other members accept connections, and may have a quorum ({reasons}). Stop them, or {verb} this member's \
-             --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or its --config-file, so that they can be asked"
-            ),
-        ));
-    }
-    let listed = settings.bootstrap.as_ref().map_or(&[][..], |origin| &origin.members);
-    if member.has_running_cluster(settings.dialer.clone(), settings.election_ms, listed).await? {
-        return Err(rejected(
-            path,
-            "enough other members are running to have a quorum once this one is back. If you start it as usual, no write is lost. \
-             To recover anyway, as after the loss of a replica set, stop all members first",
-        ));
-    }
-    Ok(listening)
 }
 
 fn view(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn Disk>, ServeError> {
@@ -194,6 +213,10 @@ fn explain(path: &Path, error: &raft::Error) -> ServeError {
         other => other.to_string(),
     };
     rejected(path, &reason)
+}
+
+fn not_locked(path: &Path, error: &engine::Error) -> ServeError {
+    rejected(path, &format!("{error}; each --data-dir must be that of a different, stopped member"))
 }
 
 fn rejected(path: &Path, reason: &str) -> ServeError {

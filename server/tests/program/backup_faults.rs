@@ -312,11 +312,12 @@ async fn the_printed_restore_point_gives_other_members_the_same_cluster() {
                 let (is_restored, text) =
                     place.run(&format!("restore --from bk --data-dir new --at {at} {bump}"));
                 assert!(is_restored, "{text}");
+                assert_eq!(text.contains("the backups reach revision 4"), bump.is_empty(), "{text}");
                 let identity =
                     raft::Identity::load(&engine::disk::DirDisk::open(&place.path("new")).unwrap());
                 std::fs::remove_dir_all(place.path("new")).unwrap();
                 (
-                    text.rsplit("--at ").next().unwrap().trim().to_owned(),
+                    text.rsplit("--at ").next().unwrap().lines().next().unwrap().to_owned(),
                     identity.unwrap().unwrap().origin.cluster_id,
                 )
             };

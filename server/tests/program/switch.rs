@@ -331,3 +331,25 @@ fn replica_sets_are_rejected_before_anything_is_written() {
         assert!(!etcd.store(1).exists());
     }
 }
+
+#[test]
+fn the_store_from_before_a_recovery_starts_again_beside_etcds_files() {
+    let etcd = Etcd::new(1, &["a|"]);
+    let member = etcd.start(1);
+    etcd.serves(1, &member, "a");
+    block_on(async { _ = put(etcd.connect(1).await, "b").await });
+    drop(member);
+    let run = |words: &str| {
+        let output = keelson(&[]).args(words.split(' ')).current_dir(etcd.dir.path()).output().unwrap();
+        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    run("recover --data-dir m1");
+    run("recover --data-dir m1 --undo");
+    etcd.serves(1, &etcd.start(1), "ab");
+
+    run("recover --data-dir m1");
+    let recovered = etcd.dir.path().join("recovered");
+    std::fs::rename(etcd.store(1), &recovered).unwrap();
+    std::fs::rename(recovered.join("before-recovery-1"), etcd.store(1)).unwrap();
+    etcd.serves(1, &etcd.start(1), "ab");
+}

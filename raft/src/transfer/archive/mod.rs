@@ -27,11 +27,11 @@ use super::import::Import;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
-use crate::state::{Cut, Note, attachments, holder, is_fork_id};
+use crate::state::{Cut, Note, Predecessor, attachments, holder, is_fork_id};
 use crate::types::request::KeyValue;
 use crate::types::{Error, HOME, Result};
 
-pub use offline::{Recovered, Recovery, Survivors};
+pub use offline::{RecoverOptions, Recovered, Recovery, Survivors};
 pub use sets::partial_set;
 use times::Timeline;
 pub use times::{Clocks, RevisionAt};
@@ -165,6 +165,13 @@ impl Archive {
     #[must_use]
     pub fn forks(&self) -> BTreeMap<u64, i64> {
         self.stored.home.forks()
+    }
+
+    /// The clusters that recoveries have replaced since this one's data was founded or restored, oldest
+    /// first. Releases up to 0.1.4 neither record nor keep them.
+    #[must_use]
+    pub fn predecessors(&self) -> &[Predecessor] {
+        &self.stored.home.predecessors
     }
 
     /// The leader's clock readings at the last batch, or the highest recorded readings if that batch was

@@ -44,6 +44,23 @@ pub async fn is_force_outdated(
     }
 }
 
+/// What the peers of a stopped member report.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerSurvey {
+    /// Too few respond to have a quorum with the member.
+    NoQuorum,
+    /// These peers run, and would have a quorum with the member.
+    Quorum(Vec<Member>),
+    /// This peer reports that the member was removed. So does one that was forced, or that was recovered and
+    /// runs a release up to 0.1.4.
+    Removed(Member),
+    /// This peer was recovered from the member's cluster.
+    Recovered(Member),
+    /// A peer knows the member with another data directory.
+    Wiped,
+}
+
 /// The membership that a stopped member's directory records.
 pub struct StoppedMember {
     disk: Arc<dyn Disk>,
@@ -131,15 +148,28 @@ impl StoppedMember {
         election_ms: u64,
         listed: &[Member],
     ) -> Result<bool> {
+        let votes_alone = self.votes_alone();
+        Ok(match self.survey(dialer, election_ms, listed).await? {
+            PeerSurvey::NoQuorum => false,
+            PeerSurvey::Recovered(_) => !votes_alone,
+            PeerSurvey::Quorum(_) | PeerSurvey::Removed(_) | PeerSurvey::Wiped => true,
+        })
+    }
+
+    /// Polls the peers like [`StoppedMember::has_running_cluster`], and returns what they report.
+    ///
+    /// # Errors
+    /// As [`StoppedMember::read`].
+    pub async fn survey(self, dialer: Dialer, election_ms: u64, listed: &[Member]) -> Result<PeerSurvey> {
         let StoppedMember { disk, identity, lineage, old } = self;
         let versions = Versions::open(&*disk, dialer.build())?;
         let mut directory = Directory::default();
         directory.learn(old.inventory.members.clone(), old.inventory.departed.iter().copied());
         directory.learn_urls(identity.origin.member_id, listed);
         let port = RebuildPort::new((&identity, lineage), (directory, old), (dialer, versions), election_ms);
-        let is_running = has_running_cluster(&port).await;
+        let found = survey(&port).await;
         port.close();
-        Ok(is_running)
+        Ok(found)
     }
 }
 
@@ -147,7 +177,7 @@ fn voters(inventory: &Inventory) -> Voters {
     inventory.groups.get(&HOME).map(|it| it.voters.clone()).unwrap_or_default()
 }
 
-async fn has_running_cluster(port: &RebuildPort) -> bool {
+async fn survey(port: &RebuildPort) -> PeerSurvey {
     let (me, old) = (port.links.us.member_id, port.old());
     let is_only_me = |voters: &Voters| voters.configs.iter().flatten().eq([&me]);
     // After a force, the log names this member as the only voter before it records the removal of the others.
@@ -156,12 +186,20 @@ async fn has_running_cluster(port: &RebuildPort) -> bool {
     loop {
         let peers = port.peers();
         if peers.is_empty() {
-            return false;
+            return PeerSurvey::NoQuorum;
         }
         let sources = Sources::survey(&port.links, Local::Stopped(&old), &peers).await;
-        // Its cluster has removed this member, and continues without it.
-        if port.lifecycle.failure().is_some() && !votes_alone {
-            return true;
+        let (removal, mut members) = {
+            let directory = port.directory.lock();
+            (directory.removal, directory.members())
+        };
+        match removal {
+            Some(it) if it.is_recovery => return PeerSurvey::Recovered(it.peer_among(members)),
+            _ if votes_alone => {}
+            // Its cluster has removed this member, and continues without it.
+            Some(it) => return PeerSurvey::Removed(it.peer_among(members)),
+            None if port.lifecycle.failure().is_some() => return PeerSurvey::Wiped,
+            None => {}
         }
         // A release below format 6 has no inventory, and responds only while it runs.
         let counts = |member: &u64| {
@@ -174,13 +212,14 @@ async fn has_running_cluster(port: &RebuildPort) -> bool {
         let has_majority =
             newest.configs.iter().all(|config| is_majority(config, |member| counted.contains(&member)));
         if counted.len() > 1 && has_majority {
-            return true;
+            members.retain(|it| it.id != me && counted.contains(&it.id));
+            return PeerSurvey::Quorum(members);
         }
         let has_new_peers = port.directory.lock().learn(reports().flat_map(|it| it.members.clone()), []);
         if !has_new_peers && Instant::now() >= deadline {
             let silent = format_args!("{:x?}", sources.silent);
             tracing::warn!(%silent, "too few members respond to form a quorum");
-            return false;
+            return PeerSurvey::NoQuorum;
         }
         tokio::time::sleep(PAUSE).await;
     }

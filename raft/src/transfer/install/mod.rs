@@ -80,7 +80,7 @@ pub(super) use background::prepare;
 pub(crate) use consent::release_promises;
 pub use files::diverged_store;
 pub(super) use files::{Stores, stores};
-pub use forced::{StoppedMember, is_force_outdated};
+pub use forced::{PeerSurvey, StoppedMember, is_force_outdated};
 pub(crate) use join::give_up;
 pub use join::{
     cancel_rebuild, has_complete_copy, join, join_with_urls, mark_corrupt, renew_damaged, unfinished,

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use super::old_store::OldStore;
 use crate::local::{Identity, Lineage, Versions};
 use crate::replica::Lifecycle;
-use crate::transport::{Ancestry, Known, Links, Us, admit_transfer, kinds};
+use crate::transport::{Ancestry, Known, Links, Refused, Removal, Us, admit_transfer, kinds};
 use crate::types::request::Member;
 use crate::types::{Connection, Dialer, Spawners, codec};
 
@@ -21,6 +21,8 @@ use crate::types::{Connection, Dialer, Spawners, codec};
 pub(super) struct Directory {
     members: BTreeMap<u64, Member>,
     departed: BTreeSet<u64>,
+    /// A peer's report that this member was removed. One of a recovery takes precedence.
+    pub(super) removal: Option<Removal>,
 }
 
 impl Directory {
@@ -98,7 +100,7 @@ impl RebuildPort {
         directory.learn([], lineage.abandoned);
         let fork_digest = old.fork_digest.max(lineage.fork_digest);
         let (directory, lifecycle) = (Arc::new(Mutex::new(directory)), Arc::<Lifecycle>::default());
-        let [ours, announced, theirs, listed] = std::array::from_fn(|_| Arc::clone(&directory));
+        let [ours, announced, theirs, listed, removed] = std::array::from_fn(|_| Arc::clone(&directory));
         let (member_id, ending) = (identity.origin.member_id, Arc::clone(&lifecycle));
         let us = Us {
             cluster_id: identity.origin.cluster_id,
@@ -118,7 +120,16 @@ impl RebuildPort {
             reached_at: Arc::new(move |id, peer_urls| {
                 announced.lock().learn([Member { id, peer_urls, ..Member::default() }], []);
             }),
-            shut_out: Arc::new(move |reason| ending.fail(reason.fatal_error())),
+            shut_out: Arc::new(move |reason| {
+                if let Refused::RemovedBy(removal) = reason {
+                    let mut directory = removed.lock();
+                    if directory.removal.is_none_or(|known| !known.is_recovery && removal.is_recovery) {
+                        removal.log(directory.members());
+                        directory.removal = Some(*removal);
+                    }
+                }
+                ending.fail(reason.fatal_error());
+            }),
         };
         let links = Links {
             us,

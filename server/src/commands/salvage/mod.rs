@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
+use server::backup::OFFLINE_BUMP;
 use server::config::Invocation;
 use server::salvage::SalvageOptions;
 use server::serve::Settings;
@@ -70,6 +71,9 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode, Failure> {
     let salvaged = server::salvage::run(&from, &settings, options, &mut written);
     drop(progress);
     let salvaged = salvaged.map_err(|error| Failure::failed(&error))?;
+    let unbumped = salvaged.revision - options.revision_bump.unwrap_or(OFFLINE_BUMP).cast_signed();
+    let seen = server::recover::highest_revision(&from);
+    super::bump::warn_if_below(seen, "a recovery of that directory began at", (unbumped, salvaged.revision));
     let text = if json { report::json(&salvaged) } else { report::text(&salvaged, &settings.data_dir) };
     Ok(output::finish(&text, if salvaged.is_complete() { ExitCode::SUCCESS } else { INCOMPLETE.into() }))
 }

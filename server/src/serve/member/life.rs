@@ -214,8 +214,8 @@ fn end_for(reason: raft::Error) -> Result<End, ServeError> {
     }
     tracing::warn!(error = %reason, "server error");
     tracing::warn!(
-        "this member cannot rejoin on its data directory; keep the directory until you have checked the cluster's data, since it can \
-         hold the newest writes if the cluster was forced or recovered"
+        "this member cannot rejoin on its data directory, unless a peer was forced or recovered by mistake and is stopped; keep the \
+         directory until you have checked the cluster's data, since it can hold the newest writes"
     );
     Ok(End::Over)
 }

@@ -169,9 +169,11 @@ impl Catalogue {
 
     /// Adds a backup whose files are all complete.
     pub(super) fn add(&mut self, backup: Backup) -> Result<()> {
-        self.backups.push(backup);
+        let reinstated = backup.reinstated && !backup.lacked_quorum() || self.continues_reinstated(&backup);
+        self.backups.push(Backup { reinstated, ..backup });
         let stale = self.stale_last().is_some();
-        let backup = Backup { stale, ..self.backups.pop().expect("it was just added") };
+        let reinstated = reinstated && !stale;
+        let backup = Backup { stale, reinstated, ..self.backups.pop().expect("it was just added") };
         let name = backup.name();
         self.storage.store(&name, &backup).map_err(|error| self.unwritten(&name, &error))?;
         self.backups.push(backup);
@@ -180,7 +182,7 @@ impl Catalogue {
 
     /// Keeps the `keep` backups with the newest data, and removes the others and the files that only they
     /// use. Returns the number of backups removed. [Stale](Standing::is_stale) backups are removed first.
-    /// Unless `keep` is 0, the last backup is always kept; if it is stale, that can leave `keep + 1` backups.
+    /// Unless `keep` is 0, the last backup and the [protected](Catalogue::protected) ones are kept as well.
     ///
     /// # Errors
     /// [`BackupError::Folder`].
@@ -191,7 +193,8 @@ impl Catalogue {
     /// The backups that [`Catalogue::prune_before`] would remove after one more backup that is not stale.
     #[must_use]
     pub fn expiring(&self, keep: usize, since_ms: Option<u64>) -> Vec<&Backup> {
-        self.excess(keep.saturating_sub(1), since_ms).into_iter().map(|at| &self.backups[at]).collect()
+        let (excess, protected) = (self.excess(keep.saturating_sub(1), since_ms), self.protected());
+        excess.into_iter().map(|at| &self.backups[at]).filter(|it| !protected.contains(it)).collect()
     }
 
     /// The positions of the backups from before `since_ms` that are not among the `keep` with the newest data.
@@ -206,8 +209,10 @@ impl Catalogue {
 
     /// As [`Catalogue::thin`], but also keeps all backups made at or after `since_ms`, stale or not.
     pub(super) fn thin_before(&mut self, keep: usize, since_ms: Option<u64>) -> Result<usize> {
-        let mut excess = self.excess(keep, since_ms);
-        excess.retain(|at| keep == 0 || at + 1 < self.backups.len());
+        let (mut excess, protected) = (self.excess(keep, since_ms), self.protected());
+        excess.retain(|at| {
+            keep == 0 || at + 1 < self.backups.len() && !protected.contains(&&self.backups[*at])
+        });
         if excess.is_empty() {
             return Ok(0);
         }

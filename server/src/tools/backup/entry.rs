@@ -53,6 +53,13 @@ pub struct Backup {
     /// Each `--force-new-cluster` in the cluster's history; see [`raft::Archive::forks`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) forks: BTreeMap<u64, i64>,
+    /// The clusters that recoveries have replaced by this one, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) predecessors: Vec<Predecessor>,
+    /// Whether the operator has chosen this backup's history over the others in the location. Later backups of
+    /// that history inherit the mark while it is the current one, since this backup will be pruned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) reinstated: bool,
     /// Whether the cluster began with a restore or an import; see [`raft::Archive::was_imported`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) imported: bool,
@@ -91,6 +98,20 @@ pub struct Backup {
     /// `made_ms`.
     #[serde(skip)]
     pub(super) renamed: Option<String>,
+}
+
+/// The part of a [`raft::Predecessor`] by which backups are compared.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Predecessor {
+    /// As [`Backup::stores`].
+    pub(super) stores: BTreeMap<u64, u64>,
+    pub(super) recovered_ms: u64,
+}
+
+impl From<&raft::Predecessor> for Predecessor {
+    fn from(it: &raft::Predecessor) -> Predecessor {
+        Predecessor { stores: it.stores.clone(), recovered_ms: it.recovered_ms }
+    }
 }
 
 /// A file of a backup.
@@ -164,6 +185,12 @@ impl Backup {
         self.fresh_start
     }
 
+    /// Whether the operator has [reinstated](super::SaveOptions::reinstates) its history.
+    #[must_use]
+    pub fn is_reinstated(&self) -> bool {
+        self.reinstated
+    }
+
     /// The value of `--at` that restores `revision` from this backup.
     #[must_use]
     pub fn restore_point(&self, revision: i64) -> String {
@@ -178,13 +205,14 @@ impl Backup {
         Backup { format: if is_encrypted || plain { FORMAT_4 } else { older }, sets, plain, ..self }
     }
 
-    /// Fills in this entry's revisions, clocks, store IDs, forks and `imported` flag from the backup's
-    /// `archive` and `clocks`.
+    /// Fills in this entry's revisions, clocks, store IDs and origins from the backup's `archive` and
+    /// `clocks`.
     pub(super) fn describe(&mut self, archive: &raft::Archive, clocks: raft::Clocks) {
         (self.forks, self.clocks) = (archive.forks(), Some(clocks));
         (self.revision, self.oldest) = (archive.revision(), archive.oldest());
         (self.changed_ms, self.stores) = (archive.wall_time_ms(), archive.stores());
         self.imported = archive.was_imported();
+        self.predecessors = archive.predecessors().iter().map(Predecessor::from).collect();
     }
 
     /// If the backup is encrypted, conceals its IDs: keeps half of the cluster ID and short hashes of the
@@ -192,7 +220,8 @@ impl Backup {
     pub(super) fn concealed(mut self) -> Backup {
         if self.is_encrypted() {
             self.cluster_id &= u64::MAX << 32;
-            for store in self.stores.values_mut() {
+            let earlier = self.predecessors.iter_mut().flat_map(|it| it.stores.values_mut());
+            for store in self.stores.values_mut().chain(earlier) {
                 *store = (hash(&store.to_string()) >> 96) as u64;
             }
         }
@@ -201,7 +230,7 @@ impl Backup {
 
     /// Whether any member has the same store ID in both backups.
     pub(super) fn has_store_of(&self, other: &Backup) -> bool {
-        self.stores.iter().any(|(member, store)| other.stores.get(member) == Some(store))
+        have_common_store(&self.stores, &other.stores)
     }
 
     /// Validates the entry's format version, replica sets and file list.
@@ -242,7 +271,8 @@ impl Backup {
     }
 
     /// The file name of this backup's catalogue entry.
-    pub(super) fn entry_name(&self) -> String {
+    #[must_use]
+    pub fn entry_name(&self) -> String {
         self.renamed.clone().unwrap_or_else(|| self.name())
     }
 
@@ -272,6 +302,11 @@ impl Backup {
     }
 }
 
+/// Whether any member has the same store ID in both maps.
+pub(super) fn have_common_store(ours: &BTreeMap<u64, u64>, theirs: &BTreeMap<u64, u64>) -> bool {
+    ours.iter().any(|(member, store)| theirs.get(member) == Some(store))
+}
+
 /// The first 128 bits of the SHA-256 hash of `text`.
 pub(super) fn hash(text: &str) -> u128 {
     u128::from_be_bytes(*digest(&SHA256, text.as_bytes()).as_ref().first_chunk().expect("32 bytes"))
@@ -299,6 +334,8 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         oldest: 0,
         stores: BTreeMap::new(),
         forks: BTreeMap::new(),
+        predecessors: Vec::new(),
+        reinstated: false,
         imported: false,
         fresh_start: false,
         confirmed: None,

@@ -72,6 +72,7 @@ impl DataDirs {
         (backup.oldest, backup.revision) = (recovered.oldest, recovered.revision);
         (backup.changed_ms, backup.stores) = (recovered.wall_time_ms, recovered.stores.clone());
         (backup.forks, backup.imported) = (recovered.forks.clone(), recovered.was_imported);
+        backup.predecessors = recovered.predecessors.iter().map(Into::into).collect();
         // If its files cannot be removed now, the next backup does that.
         catalogue.admit(&mut backup, how.accepts_fresh_start).inspect_err(|_| _ = catalogue.tidy())?;
         let backup = backup.concealed();

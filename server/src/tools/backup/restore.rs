@@ -182,8 +182,8 @@ impl Catalogue {
         self.find_revision(revision).ok_or_else(|| match all.max_by_key(|backup| !backup.lacked_quorum()) {
             None => self.no_moment("revision"),
             Some(abandoned) => BackupError::NotThere(format!(
-                "revision {revision} exists only in backups taken before a restore or a forced new cluster, and its number may have \
-                 been reused since; specify a time instead, or --at {}",
+                "revision {revision} exists only in backups taken before a restore or a forced new cluster, or before a recovery, \
+                 and its number may have been reused since; specify a time instead, or --at {}",
                 abandoned.restore_point(revision)
             )),
         })

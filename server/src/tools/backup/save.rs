@@ -40,6 +40,9 @@ pub struct SaveOptions {
     /// Adds the backup even if its cluster neither continues the location's data nor began with a restore or
     /// an import.
     pub accepts_fresh_start: bool,
+    /// Makes the cluster's history the current one in the location, even if a recovery or a forced start has
+    /// replaced it. Has no effect without a quorum, or if the backup lacks changes of that same history.
+    pub reinstates: bool,
     /// Makes room before the copy: [thins](Catalogue::thin) the location to this many backups, if the running
     /// cluster is known by then to belong there. They stay deleted if the copy fails.
     pub thin_to: Option<NonZeroUsize>,
@@ -167,7 +170,7 @@ async fn store(
     let encrypts = how.recipients.is_some();
     let backup = next_backup(catalogue, sources[0].cluster_id, made_ms, encrypts)?;
     let sets = sources.iter().filter_map(|source| source.set).filter(|_| !how.is_clean).collect();
-    let backup = Backup { clean: how.is_clean, ..backup };
+    let backup = Backup { clean: how.is_clean, reinstated: how.reinstates, ..backup };
     let listed: Vec<_> =
         sources.iter().map(|source| with_stored_names(source, &backup)).collect::<Result<_>>()?;
     let mut backup = backup.with_format(sets, encrypts);

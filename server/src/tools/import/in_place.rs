@@ -219,6 +219,9 @@ fn check_unchanged(data_dir: &Path, store: &Path) -> Result<(), ServeError> {
     let disk = DirDisk::open_unlocked(store).map_err(ServeError::Open)?;
     let finding = match Record::load(&disk) {
         Ok(Some(record)) if record.database == now => return Ok(()),
+        Ok(_) if !store.join(ETCD_SOURCE).exists() => {
+            format!("may have changed (the file {ETCD_SOURCE} is missing)")
+        }
         Ok(_) => "has changed".to_owned(),
         Err(error) => format!("may have changed ({error})"),
     };

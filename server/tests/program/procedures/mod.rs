@@ -5,6 +5,7 @@
 mod advice;
 mod forced;
 mod hosts;
+mod mistakes;
 mod recover;
 mod retention;
 mod root_password;

@@ -10,19 +10,30 @@ use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::program::keelson;
 use crate::common::soon;
 
-const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,l";
+pub(super) const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,l";
 
 /// Runs a subcommand against member 0. Returns its stdout, or its stderr if it fails.
 pub(super) fn run(hosts: &Hosts, words: &str) -> Result<String, String> {
+    run_at(hosts, 0, words).map(|(stdout, _)| stdout)
+}
+
+/// Runs a subcommand against member `n`. Returns its stdout and stderr, or its stderr if it fails.
+pub(super) fn run_at(hosts: &Hosts, n: usize, words: &str) -> Result<(String, String), String> {
     let mut command = keelson(&[]);
-    command.args(words.split(' ')).env("ETCDCTL_ENDPOINTS", hosts.address(0).to_string());
+    command.args(words.split(' ')).env("ETCDCTL_ENDPOINTS", hosts.address(n).to_string());
     let output = command.current_dir(hosts.root()).output().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    if output.status.success() { Ok((stdout, stderr)) } else { Err(stderr) }
+}
+
+/// The number that follows `marker` in a command's output.
+pub(super) fn number_after(output: &str, marker: &str) -> i64 {
+    let rest = output.split_once(marker).unwrap_or_else(|| panic!("no {marker} in {output}")).1;
+    rest.split(|letter: char| !letter.is_ascii_digit()).next().unwrap().parse().unwrap()
 }
 
 /// The compaction revision with which member 0 ends a watch from `start_revision`; 0 if it sends events.
-async fn resume_watch(hosts: &Hosts, start_revision: i64) -> i64 {
+pub(super) async fn resume_watch(hosts: &Hosts, start_revision: i64) -> i64 {
     let create = pb::WatchCreateRequest {
         key: "a".into(),
         range_end: "z".into(),
@@ -52,6 +63,7 @@ async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
         for n in [1, 2] {
             let error = run(&hosts, "recover --data-dir m0").unwrap_err();
             assert!(error.contains("have a quorum") && hosts.files(0, "recovery").is_empty(), "{error}");
+            assert!(error.contains(&format!("m2 ({})", hosts.peer_url(2))), "{error}");
             hosts.kill(n);
         }
         let report = run(&hosts, "recover --data-dir m0").unwrap();
@@ -63,7 +75,9 @@ async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
 
         hosts.start(0, 3, flags);
         let first = hosts.put(0, "new", "yes").await;
-        assert_eq!((first, resume_watch(&hosts, seen + 1).await), (kept + 1_000_000_001, first - 1));
+        let revision = number_after(&report, "new revision: ");
+        assert!((kept + 1_000_000_000..100_000_000_000_000).contains(&revision), "{report}");
+        assert_eq!((first, resume_watch(&hosts, seen + 1).await), (revision + 1, revision));
         assert_eq!(resume_watch(&hosts, first).await, 0);
         for n in [1, 2] {
             hosts.spawn(n, 3, flags);
@@ -105,7 +119,9 @@ async fn the_configuration_stays_and_backups_go_on() {
     hosts.kill(0);
 
     assert!(run(&hosts, "recover --data-dir m0 --bump-revision 0").unwrap().contains("not bumped"));
-    assert!(run(&hosts, "recover --data-dir m0").unwrap().contains("new revision: 1000000003"));
+    let bumped = run(&hosts, "recover --data-dir m0 --bump-revision 500").unwrap();
+    assert_eq!(number_after(&bumped, "new revision: "), 503);
+    assert!(number_after(&run(&hosts, "recover --data-dir m0").unwrap(), "new revision: ") > 1_000_000_503);
     hosts.start(0, 1, &flags);
     assert_eq!((hosts.get(0, "key").await.as_deref(), configuration(&hosts)), (Some("leased"), before));
     let users = AuthClient::new(hosts.connect(0).await).user_list(pb::AuthUserListRequest {}).await.unwrap();

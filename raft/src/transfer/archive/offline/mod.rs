@@ -5,8 +5,9 @@
 //! an election would choose. Each member's store is replayed along that log until it lacks a write of its own
 //! set (`survivor`), so the stores may end at different revisions. The new store holds either the history up
 //! to the lowest of those revisions, or each set's newest keys without history. `recovery` writes the
-//! store of a member instead of a backup.
+//! store of a member instead of a backup, and `bump` chooses its revision.
 
+mod bump;
 mod recovery;
 mod survivor;
 
@@ -22,11 +23,11 @@ use super::sets::{holding_sets, merge_histories};
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
-use crate::state::HomeState;
+use crate::state::{HomeState, Predecessor};
 use crate::transfer::import::Import;
 use crate::types::sets::SetId;
 use crate::types::{Error, Result};
-pub use recovery::Recovery;
+pub use recovery::{RecoverOptions, Recovery};
 use survivor::Survivor;
 
 /// The replayed stores of stopped members, from which an offline backup or a recovery is made.
@@ -55,6 +56,8 @@ pub struct Recovered {
     pub was_imported: bool,
     /// Each `--force-new-cluster` in the cluster's history; see [`Archive::forks`].
     pub forks: BTreeMap<u64, i64>,
+    /// The clusters that the survivors' cluster has replaced; see [`Archive::predecessors`].
+    pub predecessors: Vec<Predecessor>,
     /// For each set, the revision up to which its survivor has every write; `None` without a survivor.
     pub sets: BTreeMap<SetId, Option<i64>>,
     /// Number of transactions in the survivors' group logs beyond the revisions in `sets`. They are left out.
@@ -219,6 +222,7 @@ impl Survivors {
             stores: end.member_stores(),
             was_imported: end.imported,
             forks: end.forks(),
+            predecessors: end.predecessors.clone(),
             sets,
             unapplied: self
                 .all

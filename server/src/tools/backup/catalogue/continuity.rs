@@ -9,7 +9,8 @@
 //! * It continues the data of an existing backup. That includes a cluster after `--force-new-cluster`, which
 //!   keeps its store IDs.
 //! * Its cluster began with a restore or an import.
-//! * The operator passes `--accept-fresh-start`. A *fresh start* is a backup that fits neither case above.
+//! * A backup records that a recovery has replaced its cluster. It is then stale, and displaces nothing.
+//! * The operator passes `--accept-fresh-start`. A *fresh start* is a backup that fits no case above.
 
 use raft::has_same_flags;
 
@@ -26,7 +27,9 @@ impl Catalogue {
     pub fn displaced(&self) -> Option<&Backup> {
         let newest = self.newest_readable()?;
         let own = || self.backups.iter().filter(|backup| backup.has_store_of(newest));
-        if own().any(|backup| backup.fresh_start) || !own().any(|it| it.began_with_data() == Some(false)) {
+        if own().any(|it| it.fresh_start || it.reinstated)
+            || !own().any(|it| it.began_with_data() == Some(false))
+        {
             return None;
         }
         let earlier = self.standings().into_iter().take_while(|(backup, _)| !backup.has_store_of(newest));
@@ -59,7 +62,9 @@ impl Catalogue {
         let newest = self.newest_readable()?;
         let lost = if next.has_store_of(newest) {
             self.displaced()?
-        } else if next.may_follow(newest) || self.backups.iter().any(|backup| next.has_store_of(backup)) {
+        } else if next.may_follow(newest)
+            || self.backups.iter().any(|it| next.has_store_of(it) || it.replaces(next))
+        {
             return None;
         } else {
             newest

@@ -1,13 +1,17 @@
 //! Determines which backup in a location has the newest data, which is not always the one taken last. It
 //! reads only the catalogue entries.
 //!
-//! A *history* is one sequence of revisions. A new history begins with a restore, with `--force-new-cluster`,
-//! or when a cluster starts again without its data. A backup is *stale* if a backup taken earlier has newer
-//! data: either later changes of the same history, or a history that has replaced the stale backup's history.
+//! A *history* is one sequence of revisions. A new history begins with a restore, a recovery, with
+//! `--force-new-cluster`, or when a cluster starts again without its data. A backup is *stale* if a backup taken
+//! earlier has newer data: either later changes of the same history, or a history that has replaced the stale
+//! backup's history.
+//!
+//! Recoveries and forced starts record what they replace. Only where there is no such record is the order of
+//! two histories inferred from their backups. The operator overrules both by *reinstating* a history.
 //!
 //! INVARIANT: the first backup is never stale, and the last non-stale backup has the newest data.
 
-use super::super::entry::Backup;
+use super::super::entry::{Backup, have_common_store};
 use super::super::{BackupError, Result};
 use super::Catalogue;
 
@@ -17,7 +21,7 @@ use super::Catalogue;
 pub struct Standing {
     /// An identifier that is equal for all backups of the same history.
     pub history: usize,
-    /// Whether a restore, a fresh start or a forced new cluster has replaced its history.
+    /// Whether another history has replaced its history.
     pub is_abandoned: bool,
     /// Whether an earlier backup has newer data.
     pub is_stale: bool,
@@ -27,11 +31,34 @@ impl Catalogue {
     /// All backups with their standing, in the order in which they were made.
     #[must_use]
     pub fn standings(&self) -> Vec<(&Backup, Standing)> {
-        // The backup with the newest data of each history.
+        self.histories().0
+    }
+
+    /// The newest backup of each history that may yet turn out to be the right one, because only a recovery or
+    /// a reinstatement has ranked it below the current one. Pruning keeps these.
+    #[must_use]
+    pub fn protected(&self) -> Vec<&Backup> {
+        let ((_, mut tips), Some(newest)) = (self.histories(), self.newest_readable()) else {
+            return Vec::new();
+        };
+        tips.retain(|tip| {
+            !std::ptr::eq(*tip, newest) && (newest.reinstated || newest.replaces(tip) || tip.replaces(newest))
+        });
+        tips
+    }
+
+    /// Whether `next` belongs to the current history, and that was reinstated.
+    pub(super) fn continues_reinstated(&self, next: &Backup) -> bool {
+        self.newest_readable().is_some_and(|newest| newest.reinstated && next.is_in_history_of(newest))
+    }
+
+    /// The standings, and the backup with the newest data of each history.
+    fn histories(&self) -> (Vec<(&Backup, Standing)>, Vec<&Backup>) {
         let (mut tips, mut current, mut all): (Vec<&Backup>, _, _) = (Vec::new(), 0, Vec::new());
         for backup in &self.backups {
             let is_in = |history: &usize| tips.get(*history).is_some_and(|tip| backup.is_in_history_of(tip));
             let known = std::iter::once(current).chain((0..tips.len()).rev()).find(is_in);
+            let is_replaced = tips.iter().any(|tip| tip.replaces(backup));
             let is_stale = match known {
                 Some(history) if backup.is_behind(tips[history]) => true,
                 Some(history) => {
@@ -39,10 +66,14 @@ impl Catalogue {
                     let is_in_use = !backup.lacked_quorum()
                         && (backup.confirmed.is_none() || backup.revision > tips[history].revision);
                     tips[history] = backup;
-                    history != current && (!is_in_use || tips[current].forked_from(backup).is_some())
+                    let is_overruled = is_replaced
+                        || tips[current].reinstated
+                        || tips[current].forked_from(backup).is_some();
+                    history != current && !backup.reinstated && (!is_in_use || is_overruled)
                 }
                 None => {
-                    let is_stale = tips.get(current).is_some_and(|tip| backup.stale || backup.predates(tip));
+                    let is_older = |tip: &&Backup| backup.stale || is_replaced || backup.predates(tip);
+                    let is_stale = !backup.reinstated && tips.get(current).is_some_and(is_older);
                     tips.push(backup);
                     is_stale
                 }
@@ -54,7 +85,7 @@ impl Catalogue {
             all.push((backup, Standing { history, is_abandoned: false, is_stale }));
         }
         all.iter_mut().for_each(|(_, standing)| standing.is_abandoned = standing.history != current);
-        all
+        (all, tips)
     }
 
     /// The backup with the newest data: the last one that is not [stale](Standing::is_stale).
@@ -95,6 +126,20 @@ impl Catalogue {
 }
 
 impl Backup {
+    /// Whether a recovery has replaced the history of `other` by that of this backup. That holds for the
+    /// cluster that was recovered, and for an earlier recovery of the same cluster.
+    #[must_use]
+    pub fn replaces(&self, other: &Backup) -> bool {
+        let descends =
+            |new: &Backup, stores| new.predecessors.iter().any(|it| have_common_store(&it.stores, stores));
+        let recovered_ms = |backup: &Backup| backup.predecessors.last().map(|it| it.recovered_ms);
+        let has_common_origin = || other.predecessors.iter().any(|it| descends(self, &it.stores));
+        descends(self, &other.stores)
+            || recovered_ms(self) > recovered_ms(other)
+                && has_common_origin()
+                && !descends(other, &self.stores)
+    }
+
     /// If `--force-new-cluster` forked this backup's history from that of `older`, returns the last revision
     /// that both certainly share.
     pub(in super::super) fn forked_from(&self, older: &Backup) -> Option<i64> {
@@ -142,14 +187,15 @@ impl Backup {
     /// Whether this backup's history is older than the history of `tip`. Used for the first backup of a
     /// history.
     fn predates(&self, tip: &Backup) -> bool {
+        let follows = self.forked_from(tip).is_some() || self.replaces(tip);
         tip.forked_from(self).is_some()
-            || self.lacked_quorum() && self.forked_from(tip).is_none() && self.changed_ms < tip.changed_ms
+            || self.lacked_quorum() && !follows && self.changed_ms < tip.changed_ms
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::entry::empty;
+    use super::super::super::entry::{Predecessor, empty};
     use super::*;
 
     /// A revision, then flags: `r` restored, `f` forced, `q` no quorum, `o` by an old release, `l` its last
@@ -195,6 +241,68 @@ mod tests {
             let catalogue = Catalogue::open_read_only(dir.path()).unwrap();
             assert_eq!(catalogue.newest().unwrap().number, newest, "{why}");
             assert_eq!(Vec::from_iter(catalogue.backups().iter().map(|it| it.number)), kept, "{why}");
+        }
+    }
+
+    /// Clusters and revisions. A is the original, B and later C were recovered from it, and D from B, with a
+    /// clock that was behind. R was restored. Flags: `!` with `--reinstate`, `q` no quorum.
+    fn add_of_cluster(catalogue: &mut Catalogue, number: u64, text: &str, encrypts: bool) {
+        let cluster = text.as_bytes()[0];
+        let predecessor =
+            |cluster: u8, recovered_ms| Predecessor { stores: [(1, cluster.into())].into(), recovered_ms };
+        let backup = Backup {
+            revision: text[1..2].parse().unwrap(),
+            changed_ms: if text.contains('q') { 0 } else { number },
+            stores: [(1, cluster.into())].into(),
+            predecessors: match cluster {
+                b'B' => vec![predecessor(b'A', 10)],
+                b'C' => vec![predecessor(b'A', 20)],
+                b'D' => vec![predecessor(b'A', 10), predecessor(b'B', 5)],
+                _ => Vec::new(),
+            },
+            imported: cluster != b'A',
+            reinstated: text.contains('!'),
+            confirmed: Some(!text.contains('q')),
+            ..empty(number, number, crate::config::ids::cluster_id(&[1]) ^ u64::from(cluster - b'A'))
+        };
+        let mut backup = backup.with_format(Vec::new(), encrypts);
+        catalogue.admit(&mut backup, false).unwrap();
+        catalogue.add(backup.concealed()).unwrap();
+    }
+
+    #[test]
+    fn a_recovery_replaces_a_history_until_that_is_reinstated() {
+        for (made, newest, kept, why) in [
+            ("A1 B5 B6 B7", 4, &[1, 4][..], "the old history keeps its newest backup"),
+            ("A1 B5 A2 A3 A4", 2, &[2, 5], "the old site goes on"),
+            ("A1 B5 A2 B6 B7", 5, &[3, 5], "and its newest backup stays"),
+            ("B5 A2 A3", 1, &[1, 3], "it had no backup before"),
+            ("A1 B5q", 2, &[1, 2], "the record outranks the time of the last change"),
+            ("A1 B5 A2! A3 A4", 5, &[2, 5], "the reinstatement outlasts its backup"),
+            ("A1 B5 A1! B6 B7 A2", 6, &[5, 6], "the recovered cluster goes on"),
+            ("A1 B5 A2! B6! A3", 4, &[4, 5], "and is reinstated in turn"),
+            ("A1 B5 A2!q", 2, &[2, 3], "only a quorum reinstates"),
+            ("A3 B5 A2!", 2, &[1, 2, 3], "and only the newest data of its history"),
+            ("A1 B5 A2! C7 A3", 4, &[2, 4, 5], "a new recovery ends a reinstatement"),
+            ("A1 B5 C7 B6", 3, &[1, 3, 4], "the first attempt boots"),
+            ("A1 C7 B5", 2, &[1, 2, 3], "and had no backup before"),
+            ("A1 B5 D7 B6 A2", 3, &[3, 4, 5], "descent outranks clocks"),
+            ("A1 B5 R2 R3", 4, &[4], "a restore ends the protection"),
+        ] {
+            for encrypts in [false, true] {
+                let dir = tempfile::tempdir().unwrap();
+                let mut catalogue = Catalogue::open(dir.path()).unwrap();
+                for (number, text) in (1..).zip(made.split(' ')) {
+                    add_of_cluster(&mut catalogue, number, text, encrypts);
+                    catalogue.prune(1).unwrap();
+                }
+                assert_eq!(catalogue.newest().unwrap().number, newest, "{why}");
+                assert_eq!(Vec::from_iter(catalogue.backups().iter().map(|it| it.number)), kept, "{why}");
+                assert!(
+                    catalogue.protected().iter().all(|it| !catalogue.expiring(1, None).contains(it)),
+                    "{why}"
+                );
+            }
         }
     }
 
