@@ -10,6 +10,7 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::checks::{self, MEMBER_BOUND};
+use super::cluster::Kind;
 use super::plan::pick;
 use super::process::Process;
 use super::run::Life;
@@ -149,6 +150,9 @@ impl Life {
         if restarts {
             if loss.survivors.len() == 1 && 2 * old.len() > loss.members {
                 self.write_to_old_cluster(&old, loss).await?;
+                if loss.remedy == Remedy::Recover && self.cluster.software.kind == Kind::Current {
+                    self.back_up_old_cluster(&old).await?;
+                }
             }
             self.cluster.start(survivor)?;
         }

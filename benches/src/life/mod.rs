@@ -11,13 +11,14 @@
 //! * While one member has a fault, an intact majority serves within a bound. Afterwards every member does.
 //! * No member exits unless it was stopped or removed, and the lease does not expire.
 //! * A standby catches up after every step and fault.
-//! * Users keep their rights, and old members that return after a recovery change nothing.
+//! * Users keep their rights, and old members that return after a recovery change nothing, nor do their backups.
 //!
 //! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`process`], [`cluster`] (the
 //! members), [`workload`] (the clients), [`checks`], [`kept`], [`run`] (the main loop), and its parts
 //! [`faults`], [`tools`], [`auth`], [`beginnings`], [`steps`], [`restore`], [`loss`], [`force`],
-//! [`recover`] and [`standby`].
+//! [`recover`], [`attempt`], [`renames`] and [`standby`].
 
+mod attempt;
 mod auth;
 mod beginnings;
 mod checks;
@@ -31,6 +32,7 @@ mod network;
 mod plan;
 mod process;
 mod recover;
+mod renames;
 mod restore;
 pub(crate) mod run;
 mod standby;

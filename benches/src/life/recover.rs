@@ -2,6 +2,7 @@
 //!
 //! It keeps every revision that the survivors have served, the lease, the groups and the cluster version. No
 //! watch resumes across it, and backups go on to the same location. A run that is killed can be repeated.
+//! It may follow a first [attempt](super::attempt).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,15 +11,20 @@ use std::time::Duration;
 use rand::Rng;
 
 use super::checks::{self, Listing, MEMBER_BOUND};
-use super::cluster::path_flag;
+use super::cluster::{Kind, path_flag};
 use super::loss::{Loss, Remedy};
 use super::plan::{Step, pick};
+use super::renames::{Direction, RenameTrap};
 use super::restore::BUMP;
 use super::run::Life;
 use super::tools::{number_after, unexpected};
 use super::workload::Workload;
-use super::{Result, disk, kept};
+use super::{Result, disk, kept, setup_failed};
 use crate::rounds::record::Finding;
+
+/// A recovery renames about this many files into the data directory, from its commit to the new identity, and
+/// at least as many out of it.
+const RENAMES: u32 = 8;
 
 /// The state beside keys and users that a recovery keeps.
 #[derive(Debug)]
@@ -35,8 +41,11 @@ impl Life {
         if self.backup.is_none() {
             self.back_up().await?;
         }
-        let bump = pick(&mut self.random, &[None, None, Some(100_000)]);
-        self.report("step", format!("{step:?}: bump {}", bump.unwrap_or(BUMP)));
+        // Whether there is a first attempt, and whether a client uses it.
+        let attempt = pick(&mut self.random, &[None, None, Some(false), Some(true), Some(true)]);
+        let attempt = attempt.filter(|_| self.cluster.software.kind == Kind::Current);
+        let bump = pick(&mut self.random, &[None, None, Some(100_000)]).filter(|_| attempt != Some(true));
+        self.report("step", format!("{step:?}: bump {bump:?}"));
         let metadata = self.metadata().await?;
         let loss = if step == Step::LoseSite {
             self.lose_site().await?
@@ -44,6 +53,10 @@ impl Life {
             self.lose_quorum(Remedy::Recover).await?
         };
         let survivor = loss.survivors[0];
+        let attempted = match attempt {
+            Some(is_used) => self.attempt_and_undo(&loss, is_used).await?,
+            None => None,
+        };
         let printed = self.run_recover(&loss, bump).await?;
 
         self.faults.plan(fault);
@@ -53,7 +66,14 @@ impl Life {
         let listing = checks::first_list(&mut self.cluster, survivor).await?;
         let highest = self.workload.highest_seen();
         self.check_kept_keys(&loss, printed, bump.unwrap_or(BUMP), &listing)?;
-        for from in [1, loss.served, loss.served + 1, highest + 1, listing.0 - 1] {
+        if let Some(seen) = attempted.filter(|seen| seen + 1 >= listing.0) {
+            return Err(Finding::new(
+                "revisions",
+                format!("{} is served, after an attempt reached {seen}", listing.0),
+            ));
+        }
+        let resumed = [1, loss.served, loss.served + 1, highest + 1, listing.0 - 1];
+        for from in resumed.into_iter().chain(attempted.map(|seen| seen + 1)) {
             checks::watch_is_compacted(&mut self.cluster, survivor, from, listing.0).await?;
         }
         self.workload = Workload::new(listing.0, listing.1);
@@ -82,18 +102,22 @@ impl Life {
         Ok(())
     }
 
-    fn recover_command(&mut self, number: u16) -> Vec<String> {
+    pub(super) fn recover_command(&mut self, number: u16) -> Vec<String> {
         self.cluster.member(number).has_force_flag = false;
         [vec!["recover".to_owned()], self.cluster.flags(number)].concat()
     }
 
-    /// Runs the command to its end, perhaps after killed runs. Returns the last kept revision and the new one
-    /// as printed, unless a killed run had already done the work.
-    async fn run_recover(&mut self, loss: &Loss, bump: Option<i64>) -> Result<Option<(i64, i64)>> {
-        let store = self.cluster.store_directory(loss.survivors[0]);
-        let mut command = self.recover_command(loss.survivors[0]);
+    /// The flags for the directories of the other sets' survivors.
+    pub(super) fn other_sets(&self, loss: &Loss) -> Vec<String> {
         let others = loss.survivors[1..].iter().map(|number| &self.cluster.abandoned[number].data);
-        command.extend(others.map(|directory| path_flag("data-dir", directory)));
+        others.map(|directory| path_flag("data-dir", directory)).collect()
+    }
+
+    /// Runs the command to its end, perhaps after killed runs. Returns the last kept revision and the new one
+    /// as printed.
+    async fn run_recover(&mut self, loss: &Loss, bump: Option<i64>) -> Result<(i64, i64)> {
+        let store = self.cluster.store_directory(loss.survivors[0]);
+        let mut command = [self.recover_command(loss.survivors[0]), self.other_sets(loss)].concat();
         command.extend(bump.map(|bump| format!("--bump-revision={bump}")));
 
         let (kills, before) = (pick(&mut self.random, &[0, 0, 1, 2]), old_stores(&store));
@@ -110,26 +134,35 @@ impl Life {
         }
         if kills > 0 && output.contains("already recovered") {
             self.report("outcome", "AlreadyRecovered");
-            return Ok(None);
         }
-        Ok(Some((number_after(&output, "last write: revision ")?, number_after(&output, "new revision: ")?)))
+        Ok((number_after(&output, "last write: revision ")?, number_after(&output, "new revision: ")?))
     }
 
-    /// Kills the command after a few changes of the files in `store`. A timer would mostly miss those.
+    /// Kills the command after a few changes of the files in `store`, which a timer would mostly miss, or right
+    /// after one of its renames.
     async fn kill_midway(&mut self, command: &[String], store: &Path) -> Result {
-        let (mut changes, mut last) = (self.random.random_range(1..=3), disk::entries(store));
+        let direction = pick(
+            &mut self.random,
+            &[None, Some(Direction::OutOf), Some(Direction::Into), Some(Direction::Into)],
+        );
+        let count = self.random.random_range(1..=if direction.is_some() { RENAMES } else { 3 });
+        let (mut changes, mut last) = (count, disk::entries(store));
         let mut process = self.start_offline(command)?;
+        let trap = direction.map(|direction| RenameTrap::set(store, direction, process.pid())).transpose();
+        let mut trap = trap.map_err(|error| setup_failed("inotify", error))?;
         let changed = async {
             while changes > 0 && process.exit_status().is_none() {
+                process.signal(libc::SIGCONT);
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 let now = disk::entries(store);
-                changes -= u32::from(now != last);
+                changes -= u32::from(trap.as_mut().map_or(now != last, RenameTrap::has_sprung));
                 last = now;
             }
         };
         self.cluster.wait("`keelson recover` makes progress", MEMBER_BOUND, changed).await?;
+        let place = direction.map_or_else(String::new, |direction| format!("AtRename{direction:?}"));
         match process.exit_status() {
-            None => self.report("outcome", "RecoverKilled"),
+            None => self.report("outcome", format!("RecoverKilled{place}: after {count}")),
             Some(status) if status.success() => {}
             Some(_) => {
                 let detail = format!("`keelson recover` failed: {}", process.read_output());
@@ -143,11 +176,10 @@ impl Life {
     fn check_kept_keys(
         &self,
         loss: &Loss,
-        printed: Option<(i64, i64)>,
+        (last, new): (i64, i64),
         bump: i64,
         (revision, rows): &Listing,
     ) -> Result {
-        let (last, new) = printed.unwrap_or((revision - bump, *revision));
         if last < loss.served {
             let detail = format!("revision {last} is kept, the survivors had served {}", loss.served);
             return Err(Finding::new("lost", detail));
@@ -157,7 +189,7 @@ impl Life {
             return Err(Finding::new("revisions", detail));
         }
         // A cluster that went on without the survivor may have replaced the end of the survivor's log.
-        self.workload.rewind(if printed.is_some() && loss.stranger.is_none() { last } else { loss.served });
+        self.workload.rewind(if loss.stranger.is_none() { last } else { loss.served });
         let history = checks::history(&self.workload);
         kept::check(&history, &self.workload.recorder.calls(), last, rows).map_or(Ok(()), Err)?;
         self.workload.rewind(history.head());

@@ -17,13 +17,13 @@ use super::{Result, checks};
 use crate::rounds::check;
 use crate::rounds::record::Finding;
 
-/// The revision bump that the manual uses for a restore, and the default of `keelson recover`.
+/// The revision bump that the manual uses for a restore, and the least default of `keelson recover`.
 pub(super) const BUMP: i64 = 1_000_000_000;
 
 pub(super) struct Backup {
-    location: PathBuf,
+    pub(super) location: PathBuf,
     /// The backup contains at least this revision.
-    revision: i64,
+    pub(super) revision: i64,
 }
 
 /// Where the data of a new cluster comes from.
