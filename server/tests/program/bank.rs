@@ -5,6 +5,7 @@
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use client::{Client, ClientBuilder, Error, Isolation};
 use server::pb::authpb::Permission;
@@ -16,6 +17,9 @@ use crate::common::program::{Lines, Running, port};
 use crate::common::{Connection, soon, until};
 
 const ACCOUNTS: usize = 8;
+/// Transfers by which a teller may be ahead of the slowest. Nearly all concurrent transfers conflict, and only the
+/// loser pauses before its retry. So a teller that never waited could keep the others from committing.
+const LEAD_MAX: usize = 3;
 const PASSWORD: &str = "correct horse";
 const READY: &str = "ready to serve client requests";
 
@@ -109,6 +113,10 @@ async fn transfer_until(stop: Arc<AtomicBool>, client: Client, teller: usize, do
     let mut may_be_applied = false;
     while may_be_applied || !stop.load(Ordering::Relaxed) {
         let turn = done[teller].load(Ordering::Relaxed);
+        if done.iter().any(|other| other.load(Ordering::Relaxed) + LEAD_MAX <= turn) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            continue;
+        }
         let transfer = client.transact_send(isolation, async |mut transaction| {
             let accounts = Vec::from_iter(transaction.prefix("bank/accounts/").await?);
             assert_eq!(accounts.iter().map(|(_, value)| number(value)).sum::<i64>(), 100 * ACCOUNTS as i64);
