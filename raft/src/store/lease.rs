@@ -43,6 +43,13 @@ impl Store {
         Ok(At { revision, answer: ttl_seconds })
     }
 
+    /// Whether this member knows a leader to send renewals to. Unlike [`Store::reported_leader`], that includes
+    /// one that was elected while this member's disk is stalled.
+    #[must_use]
+    pub fn has_leader_for_renewals(&self) -> bool {
+        self.reported_leader().is_some() || self.home().has_unpersisted_leader()
+    }
+
     /// Returns a lease's remaining TTL and, if `keys` is set, its attached keys.
     ///
     /// # Errors
@@ -68,7 +75,8 @@ impl Store {
             self.build_list(|store| (store.parts.applied.lease_ids(), store.revision())).await?;
         if self.check_root().is_err() {
             for step in ids.chunks(STEP_LEASES) {
-                self.check_leases(step)?;
+                let (store, leases) = (self.clone(), step.to_vec());
+                self.parts.remote.disk.step((), move || store.check_leases(&leases)).await?;
                 for id in step.iter().filter(|_| self.parts.applied.is_divided()) {
                     self.parts.router.check_lease(&self.caller, Access::Read, *id).await?;
                 }

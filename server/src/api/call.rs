@@ -195,6 +195,7 @@ impl Context {
             stopping: self.stopping.clone(),
             shedding: Some(self.shedding.clone()),
             leaderless: needs_leader.then(|| (self.leaderless.clone(), self.store.clone())),
+            has_leader: |store| store.reported_leader().is_some(),
         }
     }
 }
@@ -217,14 +218,19 @@ pub(super) struct Endings {
     /// The flag for the loss of the leader, and the store that confirms it; `None` if the client does not
     /// require a leader.
     leaderless: Option<(Flag, Store)>,
+    has_leader: fn(&Store) -> bool,
 }
 
 impl Endings {
     /// Keeps the stream open while the member sheds its clients. Used for snapshots and backups, which check
-    /// their own freshness and cannot resume on another member, and for lease renewals, which do not depend
-    /// on this member's log.
+    /// their own freshness and cannot resume on another member.
     pub(super) fn without_shedding(self) -> Endings {
         Endings { shedding: None, ..self }
+    }
+
+    /// Keeps a stream of lease renewals open while this member's disk is stalled, since they do not depend on it.
+    pub(super) fn for_renewals(self) -> Endings {
+        Endings { has_leader: Store::has_leader_for_renewals, ..self.without_shedding() }
     }
 
     /// Waits until the stream must end, and returns the reason. Cancel-safe.
@@ -235,9 +241,10 @@ impl Endings {
                 None => std::future::pending().await,
             }
         }
+        let has_leader = self.has_leader;
         let leaderless = async {
             match &mut self.leaderless {
-                Some((flag, store)) => until_leaderless(flag, || store.reported_leader().is_some()).await,
+                Some((flag, store)) => until_leaderless(flag, || has_leader(store)).await,
                 None => std::future::pending().await,
             }
         };

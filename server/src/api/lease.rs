@@ -101,7 +101,7 @@ impl LeaseApi {
     ) -> Result<Response<BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>>, Status> {
         let call = self.0.begin(Method::LeaseKeepAlive, request.metadata())?;
         let session = Session {
-            endings: self.0.endings(call.needs_leader).without_shedding(),
+            endings: self.0.endings(call.needs_leader).for_renewals(),
             context: Arc::clone(&self.0),
             call,
             credentials: request.extensions().get().cloned().unwrap_or_default(),

@@ -94,6 +94,40 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
 }
 
 #[tokio::test]
+async fn a_keepalive_that_requires_a_leader_outlasts_the_stalled_disk_of_a_former_leader() {
+    let (dir, syncs) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| SlowSyncs::new(Duration::ZERO)));
+    let ports = [(); 6].map(|()| [port(), port()]);
+    let members =
+        [0, 1, 2].map(|n| Running::begin(syncs[n].apply(&mut member(dir.path(), &ports, n, &[0, 1, 2], ""))));
+    members.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
+    let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], ports[n][0]));
+    let mut statuses = Vec::new();
+    for n in 0..3 {
+        let mut maintenance = MaintenanceClient::new(Connection::new(address(n)).await);
+        statuses.push(soon(maintenance.status(StatusRequest {})).await.unwrap().into_inner());
+    }
+    let leader =
+        statuses.iter().position(|status| status.header.unwrap().member_id == statuses[0].leader).unwrap();
+
+    let mut leases = LeaseClient::new(Connection::new(address(leader)).await);
+    let id = soon(leases.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 })).await.unwrap().into_inner().id;
+    let (renew, renewals) = tokio::sync::mpsc::unbounded_channel();
+    let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(renewals));
+    // etcd's Go client always sets this.
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let mut renewed = soon(leases.lease_keep_alive(request)).await.unwrap().into_inner();
+
+    syncs[leader].set_delay(Duration::from_secs(3600));
+    let other = Connection::new(address((leader + 1) % 3)).await;
+    until(async || put(other.clone()).await.is_ok()).await;
+    // A stream that requires a leader ends after three election timeouts without one.
+    let ended = tokio::time::timeout(Duration::from_secs(5), renewed.message()).await;
+    assert!(ended.is_err(), "{ended:?}");
+    renew.send(LeaseKeepAliveRequest { id }).unwrap();
+    assert_eq!(soon(renewed.message()).await.unwrap().unwrap().ttl, 600);
+}
+
+#[tokio::test]
 async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_version() {
     let (dir, syncs) = (tempfile::tempdir().unwrap(), SlowSyncs::new(Duration::ZERO));
     let ports = [(); 6].map(|()| [port(), port()]);

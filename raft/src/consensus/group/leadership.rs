@@ -55,6 +55,11 @@ impl Group {
         current.map(|heard| heard.leader).or_else(|| self.leader())
     }
 
+    /// Whether this member has heard from a leader whose term it has not persisted yet.
+    pub(crate) fn has_unpersisted_leader(&self) -> bool {
+        self.heard.lock().is_some_and(|heard| heard.term > self.known_term())
+    }
+
     /// Records an append request of the `leader` of `term`.
     pub(super) fn note_contact(&self, term: u64, leader: u64) {
         let mut heard = self.heard.lock();
