@@ -78,7 +78,7 @@ mod values;
 #[doc(hidden)]
 pub use self::{
     bulk::{Extent, Scratch, SortKey, Sorted, Sorter},
-    cached::cached_only,
+    cached::{Caches, Preloaded, cached_only, unless_cold},
     disk::sharing::CheckpointFile,
     engine::{
         BlockId, BlockSummary, Engine, Erasure, HeldCheckpoint, Holder, Image, IndexHole, KeptVersion,

@@ -5,6 +5,9 @@
 //! that cover several values and the gaps between them. These gaps may be far wider than would pay off in a
 //! read from the page cache.
 //!
+//! A reader of a large share of the store also reads the surroundings of each value, since it will want them
+//! later. For any other reader that would only use up the volume's bandwidth, and evict cached pages.
+//!
 //! The caller chooses the threads that read, and holds a [`crate::values::Pin`] so that the files are not removed.
 
 use std::ops::Range;
@@ -23,6 +26,10 @@ pub(super) const ALIGN: u64 = 64 << 10;
 const GAP_MAX: u64 = 64 << 10;
 /// Maximum length of an extent that covers several values, bytes.
 const EXTENT_MAX: u64 = 512 << 10;
+/// About how many bytes a reader of a part of the store may read for each byte that it wants.
+const READ_AMPLIFICATION_MAX: u64 = 16;
+/// Bytes that a shorter value counts as in that ratio. Its own read would take a whole page.
+const VALUE_BYTES_MIN: u64 = 1 << 10;
 
 /// Number of values that [`is_cold`] tests.
 pub(crate) const PROBES: usize = 64;
@@ -54,6 +61,18 @@ impl Extent {
     #[must_use]
     pub fn plan(values: Vec<(usize, Pointer)>) -> Vec<Extent> {
         Extent::plan_with(values, ALIGN, GAP_MAX)
+    }
+
+    /// As [`Extent::plan`], for a reader that wants `total` such values from a store of `store_bytes`.
+    pub(crate) fn plan_part(values: Vec<(usize, Pointer)>, total: u64, store_bytes: u64) -> Vec<Extent> {
+        let bytes: u64 = values.iter().map(|(_, pointer)| u64::from(pointer.len)).sum();
+        let mean_bytes = bytes.checked_div(values.len() as u64).unwrap_or(0).max(VALUE_BYTES_MIN);
+        let allowed_bytes = mean_bytes * READ_AMPLIFICATION_MAX;
+        if total.saturating_mul(allowed_bytes) >= store_bytes {
+            Extent::plan(values)
+        } else {
+            Extent::plan_with(values, 1, allowed_bytes.min(GAP_MAX))
+        }
     }
 
     /// As [`Extent::plan`], for values in the page cache: only close neighbours share an extent.

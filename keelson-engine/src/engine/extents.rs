@@ -9,12 +9,25 @@ use bytes::Bytes;
 
 use super::Engine;
 use crate::bulk::{self, Extent, FILE_END, Scratch, ValueFiles};
+use crate::cached::Preloaded;
 use crate::compression::StoredValue;
 use crate::error::Result;
 use crate::mvcc::{HistoryPages, PastVersion};
 use crate::types::{Pointer, Value};
 
 impl Engine {
+    /// An empty set of preloaded reads. Like a [`crate::Pin`], it keeps files from being removed.
+    #[must_use]
+    pub fn preloaded(&self) -> Preloaded {
+        Preloaded::new(self.pin())
+    }
+
+    /// Plans the disk reads for `values`, which are some of the `total` values that one reader wants.
+    #[must_use]
+    pub fn plan_extents(&self, values: Vec<(usize, Pointer)>, total: u64) -> Vec<Extent> {
+        Extent::plan_part(values, total, self.db_size_bytes())
+    }
+
     /// Reads and verifies the values of an extent, and returns each with the caller's index for it. They are
     /// copied, so that the gaps between them are not kept in memory.
     ///

@@ -309,12 +309,10 @@ pub(super) fn segment_of(pointer: &Pointer) -> Result<u32> {
 }
 
 fn read_part(segment: &Segment, offset: u64, len: usize) -> Result<Bytes> {
-    let (file, name) = segment.readable()?;
+    let (file, name) = segment.shared()?;
     if offset + len as u64 > segment.durable_end() {
         let reason = "value is beyond the synced end of the log";
         return Err(Error::Corrupt { file: name.to_owned(), offset, reason });
     }
-    let mut bytes = vec![0; len];
-    cached::read_at(file, offset, &mut bytes).map_err(|error| read_error(name, offset, &error))?;
-    Ok(Bytes::from(bytes))
+    cached::read_part(file, offset, len).map(Bytes::from).map_err(|error| read_error(name, offset, &error))
 }

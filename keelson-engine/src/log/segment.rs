@@ -121,8 +121,13 @@ impl Segment {
     /// # Errors
     /// [`Error::Corrupt`] if the segment has no file, which no valid location leads to.
     pub(super) fn readable(&self) -> Result<(&dyn File, &str)> {
+        self.shared().map(|(file, name)| (file.as_ref(), name))
+    }
+
+    /// As [`Segment::readable`], for a caller that may keep the file.
+    pub(super) fn shared(&self) -> Result<(&Arc<dyn File>, &str)> {
         match self.place() {
-            Some(place) => Ok((place.file.as_ref(), &place.name)),
+            Some(place) => Ok((&place.file, &place.name)),
             None => Err(missing(self.uid, 0)),
         }
     }

@@ -126,9 +126,8 @@ impl Run {
             let reason = "value offset is outside the run";
             return Err(Error::Corrupt { file: self.name.clone(), offset, reason });
         }
-        let mut bytes = vec![0; len];
-        cached::read_at(&*self.file, offset, &mut bytes).map_err(|source| Error::io(&self.name, &source))?;
-        Ok(Bytes::from(bytes))
+        let bytes = cached::read_part(&self.file, offset, len);
+        bytes.map(Bytes::from).map_err(|source| Error::io(&self.name, &source))
     }
 }
 

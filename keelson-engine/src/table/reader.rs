@@ -108,7 +108,7 @@ impl Table {
         let Some(trailer_at) = len.checked_sub(TRAILER_LEN as u64) else {
             return Err(Error::Corrupt { file: name, offset: len, reason: "file is truncated" });
         };
-        let crc = crc32fast::hash(&read(&*file, &name, trailer_at, TRAILER_LEN)?);
+        let crc = crc32fast::hash(&read(&file, &name, trailer_at, TRAILER_LEN)?);
         Table::of(file, TableRecord { uid, len, crc, level: 0 }, new_cache(0))
     }
 
@@ -123,7 +123,7 @@ impl Table {
         if len != record.len || len < (HEADER_LEN + TRAILER_LEN) as u64 {
             return Err(corrupt(len.min(record.len), "file size does not match the manifest"));
         }
-        let header = read(&*file, &name, 0, HEADER_LEN)?;
+        let header = read(&file, &name, 0, HEADER_LEN)?;
         let header = decode_header(MAGIC, &header).map_err(|reason| corrupt(0, reason))?;
         if !matches!(header.format, FORMAT | FORMAT_EXTENDED) {
             return Err(Error::Refused(format!(
@@ -132,19 +132,19 @@ impl Table {
             )));
         }
         let trailer_at = len - TRAILER_LEN as u64;
-        let trailer = read(&*file, &name, trailer_at, TRAILER_LEN)?;
+        let trailer = read(&file, &name, trailer_at, TRAILER_LEN)?;
         if crc32fast::hash(&trailer) != record.crc {
             return Err(corrupt(trailer_at, "trailer checksum mismatch"));
         }
         let section = decode_trailer(&trailer).map_err(|reason| corrupt(trailer_at, reason))?;
-        let footer = read_section(&*file, &name, section, trailer_at)?;
+        let footer = read_section(&file, &name, section, trailer_at)?;
         let footer = Footer::decode(&footer).map_err(|reason| corrupt(section.offset, reason))?;
         if footer.uid != record.uid || header.uid != record.uid {
             return Err(corrupt(section.offset, "file belongs to another table"));
         }
-        let filter = read_section(&*file, &name, footer.filter, trailer_at)?;
+        let filter = read_section(&file, &name, footer.filter, trailer_at)?;
         let filter = Filter::decode(filter).map_err(|reason| corrupt(footer.filter.offset, reason))?;
-        let index = read_section(&*file, &name, footer.index, trailer_at)?;
+        let index = read_section(&file, &name, footer.index, trailer_at)?;
         let index = BlockIndex::decode(&index, HEADER_LEN as u64, footer.filter.offset)
             .map_err(|reason| corrupt(footer.index.offset, reason))?;
         if index.totals_before(index.blocks.len()) != footer.sums {
@@ -197,7 +197,7 @@ impl Table {
     pub(crate) fn read_block(&self, at: usize) -> Result<Block> {
         let entry = &self.index.blocks[at];
         let section = Section { offset: entry.offset, len: entry.len, crc: entry.crc };
-        let bytes = read_section(&*self.file, &self.name, section, self.record.len)?;
+        let bytes = read_section(&self.file, &self.name, section, self.record.len)?;
         Block::new(bytes).map_err(|reason| self.corrupt(at, reason))
     }
 
@@ -227,7 +227,7 @@ impl Table {
 
     /// As [`Table::slice`], always from the file.
     pub(super) fn read_slice(&self, at: usize) -> Result<Bytes> {
-        read_section(&*self.file, &self.name, self.footer.timeline[at].section, self.record.len)
+        read_section(&self.file, &self.name, self.footer.timeline[at].section, self.record.len)
     }
 
     /// The error of a slice that does not decode.
@@ -325,13 +325,11 @@ pub(crate) fn detached(version: &Version) -> Version {
     version
 }
 
-fn read(file: &dyn File, name: &str, offset: u64, len: usize) -> Result<Vec<u8>> {
-    let mut bytes = vec![0; len];
-    cached::read_at(file, offset, &mut bytes).map_err(|source| Error::io(name, &source))?;
-    Ok(bytes)
+fn read(file: &Arc<dyn File>, name: &str, offset: u64, len: usize) -> Result<Vec<u8>> {
+    cached::read_part(file, offset, len).map_err(|source| Error::io(name, &source))
 }
 
-fn read_section(file: &dyn File, name: &str, section: Section, end: u64) -> Result<Bytes> {
+fn read_section(file: &Arc<dyn File>, name: &str, section: Section, end: u64) -> Result<Bytes> {
     let corrupt = |reason| Error::Corrupt { file: name.to_owned(), offset: section.offset, reason };
     let within = section.offset.checked_add(u64::from(section.len)).is_some_and(|to| to <= end);
     if !within {

@@ -2,37 +2,46 @@
 //! crosses a quota's soft limit.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{Direction, Engine, KeyRange, Space};
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
 
 use super::turns::Pacer;
 use crate::eval::after;
-use crate::replica::{Size, Usage, keys_under};
-use crate::types::Result;
+use crate::replica::{DiskReads, Size, Unread, Usage, keys_under};
 use crate::types::policy::{Quota, QuotaUsage};
+use crate::types::{Error, Result};
 
 /// Maximum number of keys that one step of a quota count reads.
 const STEP_KEYS: usize = 512;
+/// Number of unread keys that one disk reader thread looks up at a time, and the number of such threads.
+const UNREAD_PER_READER: usize = 32;
+const READERS_MAX: usize = 4;
 /// Interval of the checks of soft limits, and the pause after a failed read.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Counts the keys of every uncounted prefix in `usage`; never returns. It must run on the home shard, so
-/// that no entry is applied during a step.
-pub(crate) async fn keep_counted(engine: &Engine, usage: &Usage, pacer: &Pacer) {
-    let mut exceeded = BTreeSet::new();
+/// Counts the keys of every uncounted prefix in `usage`, and looks up its unread keys; never returns. It must
+/// run on the home shard, so that no entry is applied during a step.
+pub(crate) async fn keep_counted(engine: &Arc<Engine>, disk: &DiskReads, usage: &Usage, pacer: &Pacer) {
+    let (mut exceeded, mut checked_at) = (BTreeSet::new(), Instant::now());
     loop {
-        while usage.next_uncounted().is_some() {
-            let _turn = pacer.turn().await;
-            let Some((prefix, from)) = usage.next_uncounted() else { break };
-            match step(engine, &prefix, from) {
-                Ok((size, next)) => usage.add_counted(&prefix, size, next),
-                Err(error) => {
-                    tracing::debug!(prefix, %error, "failed to count the keys under a quota; retrying");
-                    break;
-                }
+        let advanced = async {
+            let has_corrected = correct(engine, disk, usage).await?;
+            Ok::<_, Error>(count(engine, disk, usage, pacer).await? || has_corrected)
+        };
+        match advanced.await {
+            Ok(true) if checked_at.elapsed() < CHECK_EVERY => continue,
+            Ok(true) => {
+                checked_at = Instant::now();
+                log_soft_limits(usage, &mut exceeded);
+                continue;
             }
+            Ok(false) => {}
+            Err(error) => tracing::debug!(%error, "failed to count the keys under a quota; retrying"),
         }
         log_soft_limits(usage, &mut exceeded);
         if usage.is_active() {
@@ -47,14 +56,47 @@ pub(crate) async fn keep_counted(engine: &Engine, usage: &Usage, pacer: &Pacer) 
 ///
 /// # Errors
 /// [`crate::Error::Storage`].
-pub(crate) async fn measure(engine: &Engine, quota: &Quota, pacer: &Pacer) -> Result<QuotaUsage> {
+pub(crate) async fn measure(
+    engine: &Engine,
+    disk: &DiskReads,
+    quota: &Quota,
+    pacer: &Pacer,
+) -> Result<QuotaUsage> {
     let (mut total, mut next) = (Size::default(), Some(Bytes::from(quota.prefix.clone())));
     while let Some(from) = next {
-        let _turn = pacer.turn().await;
-        let counted = step(engine, &quota.prefix, from)?;
+        let read = || step(engine, &quota.prefix, from.clone());
+        let counted = disk.step_in_place(engine, pacer.turn().await, read).await?;
         (total, next) = (total + counted.0, counted.1);
     }
     Ok(total.usage_of(quota.clone(), true))
+}
+
+/// Takes one step of the count of an uncounted prefix. Returns `false` if there is none.
+async fn count(engine: &Engine, disk: &DiskReads, usage: &Usage, pacer: &Pacer) -> Result<bool> {
+    if usage.next_uncounted().is_none() {
+        return Ok(false);
+    }
+    let count = || {
+        let Some((prefix, from)) = usage.next_uncounted() else { return Ok(false) };
+        let (size, next) = step(engine, &prefix, from)?;
+        usage.add_counted(&prefix, size, next);
+        Ok(true)
+    };
+    disk.step_in_place(engine, pacer.turn().await, count).await
+}
+
+/// Looks up the previous sizes of some unread keys, and corrects their quota. Returns `false` if there are none.
+async fn correct(engine: &Arc<Engine>, disk: &DiskReads, usage: &Usage) -> Result<bool> {
+    let Some((prefix, unread)) = usage.next_unread(READERS_MAX * UNREAD_PER_READER) else { return Ok(false) };
+    let read = |part: &[Unread]| {
+        let (engine, part) = (Arc::clone(engine), part.to_vec());
+        disk.run(move || Ok(Vec::from_iter(part.iter().map(|unread| unread.read(&engine)))))
+    };
+    let sizes = try_join_all(Vec::from_iter(unread.chunks(UNREAD_PER_READER).map(read))).await?;
+    for (unread, size) in unread.iter().zip(sizes.into_iter().flatten()) {
+        usage.correct(&prefix, unread, size);
+    }
+    Ok(true)
 }
 
 /// Measures up to `STEP_KEYS` keys under `prefix`, starting at `from`. Returns their size, and the key at

@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 
 use super::router::Router;
 use crate::consensus::GroupSet;
-use crate::replica::{AppliedState, HOME_SHARD, Lifecycle, Replacement};
+use crate::replica::{AppliedState, DiskReads, HOME_SHARD, Lifecycle, Replacement};
 use crate::transfer::{Piece, Want, digest, fetch};
 use crate::transport::Links;
 use crate::types::request::{Alarm, AlarmKind};
@@ -33,6 +33,7 @@ pub(crate) struct Comparer {
     /// Time between comparisons; zero disables them.
     pub(crate) interval: Duration,
     pub(crate) engine: Arc<Engine>,
+    pub(crate) disk: DiskReads,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
@@ -68,7 +69,7 @@ impl Comparer {
         let (revision, compacted) = (self.engine.revision(), self.engine.compacted());
         let want = Want::Digest { revision, compacted };
         let requests = join_all(others.iter().map(|other| fetch(&self.links, *other, &want, TIMEOUT)));
-        let (own, responses) = tokio::join!(digest(&self.engine, revision, compacted), requests);
+        let (own, responses) = tokio::join!(digest(&self.engine, &self.disk, revision, compacted), requests);
         let mut sums = BTreeMap::from([(me, own?)]);
         sums.extend(others.into_iter().zip(responses).filter_map(|(id, response)| match response {
             Some(Piece::Digest(sum)) => Some((id, sum)),

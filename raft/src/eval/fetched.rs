@@ -108,18 +108,6 @@ impl Fetched {
         self.rows.insert((when, bounds(keys)), (limit, rows.collect()));
     }
 
-    /// The length of a key's newest value, if an evaluation has read that key, alone or in a range. It
-    /// records no need.
-    pub(crate) fn value_len(&self, key: &[u8]) -> Option<usize> {
-        let alone = self.keys.get(&None).and_then(|keys| keys.get(key)?.as_ref());
-        let in_range = || {
-            let mut ranges = self.rows.iter().filter(|((when, _), _)| when.is_none());
-            ranges
-                .find_map(|(_, (_, rows))| rows.get(rows.binary_search_by(|row| row.key[..].cmp(key)).ok()?))
-        };
-        alone.or_else(in_range).map(|row| row.value.len())
-    }
-
     fn when(&self, revision: i64) -> When {
         (revision < self.revision).then_some(revision)
     }

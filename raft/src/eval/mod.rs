@@ -31,5 +31,5 @@ pub(crate) use range::{RowFilter, comes_in_pieces, key_range, range, read_revisi
 pub(crate) use touched::Touched;
 pub(crate) use view::{EngineView, Row, RowValue, View, after};
 pub(crate) use write::{
-    Context, Outcome, deletes_many, evaluate, evaluate_read_only, is_refuted, lone_deletion,
+    Changed, Context, Outcome, deletes_many, evaluate, evaluate_read_only, is_refuted, lone_deletion,
 };

@@ -32,10 +32,19 @@ pub(crate) struct Outcome {
     /// The effects, in order; empty if nothing changes, and then no revision is taken. They have no checksums:
     /// see [`engine::batch::Encoder::checksummed_txn`].
     pub(crate) ops: Vec<Op>,
-    /// What each op leaves of its key.
-    pub(crate) rows: Vec<Option<Row>>,
+    /// The change of each op's key.
+    pub(crate) rows: Vec<Changed>,
     /// The answer, as one of a transaction's operations would get it.
     pub(crate) answer: TxnOpAnswer,
+}
+
+/// A key before and after one operation.
+#[derive(Debug)]
+pub(crate) struct Changed {
+    /// The length of the previous value; `None` if the key did not exist.
+    pub(crate) old_value_bytes: Option<usize>,
+    /// `None` if the key is deleted.
+    pub(crate) row: Option<Row>,
 }
 
 /// What evaluation needs to know beside the keys.
@@ -333,7 +342,7 @@ struct Run<'a, V> {
     own: Overlay,
     indexed: usize,
     ops: Vec<Op>,
-    rows: Vec<Option<Row>>,
+    rows: Vec<Changed>,
     allowance: Allowance,
 }
 
@@ -361,15 +370,15 @@ impl<'a, V: View> Run<'a, V> {
     /// Makes the writes so far visible to the next operation.
     fn index_writes(&mut self) {
         let revision = self.own_revision();
-        for (op, row) in self.ops[self.indexed..].iter().zip(&self.rows[self.indexed..]) {
+        for (op, Changed { row, .. }) in self.ops[self.indexed..].iter().zip(&self.rows[self.indexed..]) {
             self.own.put(&op.key, revision, row.clone());
         }
         self.indexed = self.ops.len();
     }
 
-    fn record(&mut self, op: Op, row: Option<Row>) {
+    fn record(&mut self, op: Op, old_value_bytes: Option<usize>, row: Option<Row>) {
         self.ops.push(op);
-        self.rows.push(row);
+        self.rows.push(Changed { old_value_bytes, row });
     }
 
     fn put(&mut self, put: &Put) -> Result<PutAnswer> {
@@ -388,7 +397,7 @@ impl<'a, V: View> Run<'a, V> {
             Some(row) if put.ignore_value => self.view.load(&row.value)?,
             _ => put.value.clone(),
         };
-        let modified = self.own_revision();
+        let (modified, old_value_bytes) = (self.own_revision(), previous.as_ref().map(|row| row.value.len()));
         let (create, version) = previous.map_or((modified, 1), |row| (row.create, row.version + 1));
         let row = Row {
             key: put.key.clone(),
@@ -406,7 +415,7 @@ impl<'a, V: View> Run<'a, V> {
             value,
             value_at: 0,
         };
-        self.record(Op { key: put.key.clone(), old_lease, change }, Some(row));
+        self.record(Op { key: put.key.clone(), old_lease, change }, old_value_bytes, Some(row));
         Ok(answer)
     }
 
@@ -427,7 +436,12 @@ impl<'a, V: View> Run<'a, V> {
             if delete.prev_kv {
                 answer.prev_kvs.push(self.view.pair(&row)?);
             }
-            self.record(Op { key: row.key, old_lease: row.lease, change: Change::Delete }, None);
+            let old_value_bytes = Some(row.value.len());
+            self.record(
+                Op { key: row.key, old_lease: row.lease, change: Change::Delete },
+                old_value_bytes,
+                None,
+            );
         }
         Ok(answer)
     }

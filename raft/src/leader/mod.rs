@@ -10,11 +10,13 @@
 //! * `terms` runs the evaluator in each term in which this member leads.
 //! * `admission` checks alarms, the database quota and back-pressure. `quotas` enforces hard limits by key
 //!   prefix.
+//! * `cold` parks the requests whose reads need the disk.
 //! * `pipeline` decides when a batch may be proposed while others are in flight.
 //!
 //! Routing a request to the leader is left to `cluster::router`.
 
 mod admission;
+mod cold;
 mod group;
 mod home;
 mod inbox;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use engine::batch::{Change, Op};
 
-use crate::eval::{Touched, View};
+use crate::eval::{Changed, Outcome, Touched};
 use crate::replica::{Shares, Size, Usage};
 use crate::types::sets::SetId;
 use crate::types::{Error, Result, Write};
@@ -26,32 +26,15 @@ pub(super) struct QuotaGuard {
     elsewhere: BTreeMap<String, Vec<(u64, SetId, Size)>>,
 }
 
-/// The size and replica set of a key before a write changes it.
-pub(super) struct Previous {
-    /// The length of the key's value; `None` if the key does not exist.
-    pub(super) value_bytes: Option<usize>,
-    /// The key's replica set, if that is not this member's.
-    pub(super) other_set: Option<SetId>,
-}
-
 /// The effect of one write on one quota.
 struct Demand {
-    /// The change in usage in each replica set, keyed by [`Previous::other_set`].
+    /// The change in usage in each replica set, where `None` is this member's.
     changes: BTreeMap<Option<SetId>, Size>,
     /// The applied usage, including `shares`.
     used: Size,
     shares: Shares,
     hard_bytes: Option<u64>,
     hard_keys: Option<u64>,
-}
-
-impl Previous {
-    /// Looks up the state of `op`'s key before the change, in the `view` that `op` was evaluated on. The key
-    /// must be in this member's set.
-    pub(super) fn local(view: &impl View, op: &Op) -> Result<Previous> {
-        let row = if op.change.weight() > 0 { None } else { view.get(&op.key, view.revision())? };
-        Ok(Previous { value_bytes: row.map(|row| row.value.len()), other_set: None })
-    }
 }
 
 /// For each other replica set, the prefixes with a hard limit whose usage `write` may increase there. The
@@ -77,22 +60,22 @@ pub(super) fn shares_needed(
 }
 
 impl QuotaGuard {
-    /// Checks the changes `ops` of a write against the hard quotas, and counts them as in flight. Marks order
+    /// Checks the changes of a write against the hard quotas, and counts them as in flight. Marks order
     /// an evaluator's writes: `mark` is this write's, and all writes up to `applied_mark` are applied on this
-    /// member.
+    /// member. `other_set` returns a key's replica set, if that is not this member's.
     ///
     /// # Errors
-    /// [`Error::NoSpace`] if a hard limit would be exceeded; any error of `previous`.
+    /// [`Error::NoSpace`] if a hard limit would be exceeded.
     pub(super) fn admit(
         &mut self,
         usage: &Usage,
-        previous: impl Fn(&Op) -> Result<Previous>,
-        ops: &[Op],
+        other_set: impl Fn(&[u8]) -> Option<SetId>,
+        outcome: &Outcome,
         applied_mark: u64,
         mark: u64,
     ) -> Result<()> {
         self.settle(applied_mark);
-        let demands = demands(usage, previous, ops)?;
+        let demands = demands(usage, other_set, outcome);
         for (prefix, Demand { changes, used, shares, hard_bytes, hard_keys }) in &demands {
             let change = changes.values().fold(Size::default(), |sum, change| sum + *change);
             let in_flight = self.sums.get(prefix).copied().unwrap_or_default();
@@ -141,16 +124,14 @@ impl QuotaGuard {
     }
 }
 
-/// The effects of `ops` on the hard quotas, by prefix.
+/// The effects of a write on the hard quotas, by prefix.
 fn demands(
     usage: &Usage,
-    previous: impl Fn(&Op) -> Result<Previous>,
-    ops: &[Op],
-) -> Result<BTreeMap<String, Demand>> {
+    other_set: impl Fn(&[u8]) -> Option<SetId>,
+    outcome: &Outcome,
+) -> BTreeMap<String, Demand> {
     let (mut demands, mut prefixes) = (BTreeMap::new(), Vec::new());
-    // A nested transaction may change a key twice.
-    let mut written: BTreeMap<&[u8], Size> = BTreeMap::new();
-    for op @ Op { key, change, .. } in ops {
+    for (Op { key, change, .. }, Changed { old_value_bytes, .. }) in outcome.ops.iter().zip(&outcome.rows) {
         usage.for_hard_quotas_of(key, |quota, used, shares| {
             demands.entry(quota.prefix.clone()).or_insert_with(|| Demand {
                 changes: BTreeMap::new(),
@@ -166,12 +147,11 @@ fn demands(
         }
         let after =
             Size::of(key, if let Change::Put { value, .. } = change { Some(value.len()) } else { None });
-        let Previous { value_bytes, other_set } = previous(op)?;
-        let before = written.insert(key, after).unwrap_or(Size::of(key, value_bytes));
+        let (before, other_set) = (Size::of(key, *old_value_bytes), other_set(key));
         for prefix in prefixes.drain(..) {
             let sum = demands.get_mut(&prefix).expect("added above").changes.entry(other_set).or_default();
             *sum = *sum + after - before;
         }
     }
-    Ok(demands)
+    demands
 }

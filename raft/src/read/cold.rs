@@ -25,8 +25,8 @@ use crate::types::{Error, Result};
 
 /// Maximum number of queued or running disk reads for one read-ahead.
 const READS_MAX: usize = 4;
-/// The CPU time charged to a list for each read, in microseconds: the kernel allocates, fills and copies at
-/// least 64 KiB of pages.
+/// The CPU time charged to a list for each read, in microseconds: the kernel allocates, fills and copies
+/// about 64 KiB of pages.
 const READ_COST_US: u64 = 150;
 /// Number of page cache misses after which a read-ahead stops trying the cache. Every `HITS_PER_MISS` hits
 /// allow one more miss.
@@ -40,6 +40,8 @@ pub(super) struct Limits {
     /// Memory limit. The last row may exceed it.
     pub(super) bytes: usize,
     pub(super) keys_only: bool,
+    /// Number of keys in the list's range, including those of later pages.
+    pub(super) range_keys: u64,
 }
 
 /// The result of [`load`].
@@ -129,5 +131,5 @@ fn plan(mut cursor: Cursor, limits: Limits) -> Result<(Loaded, Vec<Extent>)> {
     }
     rows.truncate(values.len());
     rows.shrink_to_fit();
-    Ok((Loaded { rows, values, cursor, bytes }, Extent::plan(pointers)))
+    Ok((Loaded { rows, values, cursor, bytes }, engine.plan_extents(pointers, limits.range_keys)))
 }

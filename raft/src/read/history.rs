@@ -77,8 +77,11 @@ impl HistoryRead {
     /// [`Merged::open`].
     pub(crate) async fn open(histories: &Arc<Histories>, pacer: &Pacer, revision: i64) -> Result<Self> {
         let remote = &histories.remote;
-        if let Some(own) = HistoryRead::of_one_set(&remote.engine, &remote.applied, pacer, revision) {
-            return own;
+        let (engine, applied, own_pacer) =
+            (Arc::clone(&remote.engine), Arc::clone(&remote.applied), pacer.clone());
+        let open = move || HistoryRead::of_one_set(&engine, &applied, &own_pacer, revision).transpose();
+        if let Some(own) = remote.disk.step((), open).await? {
+            return Ok(own);
         }
         let merged = Merged::open(histories, pacer, revision).await?;
         let Merged { revision, newest, compacted, has_keys, .. } = merged;
@@ -92,7 +95,7 @@ impl HistoryRead {
         })
     }
 
-    /// Opens the history up to `revision` from the local index, without waiting. `None` if other replica sets
+    /// Opens the history up to `revision` from the local index; may block on the disk. `None` if other replica sets
     /// hold part of the history.
     pub(crate) fn of_one_set(
         engine: &Arc<Engine>,

@@ -6,12 +6,14 @@
 //! counting revisions as the state machine does. The log is kept only from the compaction revision on, or
 //! from where the member got a snapshot, so an older version has no time.
 
-use engine::batch::{Decoder, Item, Malformed};
-use engine::{Engine, KeyRange};
+use std::sync::Arc;
 
-use super::space::step;
+use engine::KeyRange;
+use engine::batch::{Decoder, Item, Malformed};
+
+use super::space::read_step;
 use crate::admission::Pacer;
-use crate::replica::AppliedState;
+use crate::remote::Remote;
 use crate::state::{Cut, HistoryPoint, Note};
 use crate::types::space::{KeyHistory, KeyVersion, ROWS_MAX};
 use crate::types::{Error, HOME, Result};
@@ -25,11 +27,11 @@ const STEP_BYTES: usize = 64 * 1024;
 /// # Errors
 /// [`Error::FutureRevision`], [`Error::Storage`].
 pub(crate) async fn key_history(
-    (engine, applied, pacer): (&Engine, &AppliedState, &Pacer),
+    (remote, pacer): (&Remote, &Pacer),
     (key, revision, limit): (&[u8], i64, usize),
     intervals: &[KeyRange],
 ) -> Result<KeyHistory> {
-    let (survey, limit) = (engine.survey(), limit.min(ROWS_MAX));
+    let (survey, limit) = (remote.engine.survey(), limit.min(ROWS_MAX));
     let mut history =
         KeyHistory { revision: survey.revision(), compacted: survey.compacted(), ..KeyHistory::default() };
     if revision > history.revision {
@@ -39,10 +41,11 @@ pub(crate) async fn key_history(
         return Ok(history);
     }
     let upto = if revision > 0 { revision } else { history.revision };
-    let found = step(pacer, || survey.versions(key, upto, limit + 1)).await?;
+    let versions = || Ok(survey.versions(key, upto, limit + 1)?);
+    let found = read_step((&remote.engine, &remote.disk), pacer, versions).await?;
     drop(survey);
     history.has_more = found.len() > limit;
-    let mut clock = Clock { engine, applied, at: None, times: Vec::new() };
+    let mut clock = Clock { remote, at: None, times: Vec::new() };
     for meta in found.into_iter().take(limit).rev() {
         history.versions.push(KeyVersion {
             revision: meta.modified.main,
@@ -62,16 +65,15 @@ pub(crate) async fn key_history(
 /// # Errors
 /// [`Error::Storage`].
 pub(crate) async fn revision_time_ms(
-    (engine, applied, pacer): (&Engine, &AppliedState, &Pacer),
+    (remote, pacer): (&Remote, &Pacer),
     revision: i64,
 ) -> Result<Option<u64>> {
-    Clock { engine, applied, at: None, times: Vec::new() }.time_ms(pacer, revision).await
+    Clock { remote, at: None, times: Vec::new() }.time_ms(pacer, revision).await
 }
 
 /// Looks up in the log when revisions were proposed. Lookups must be in ascending order.
 struct Clock<'a> {
-    engine: &'a Engine,
-    applied: &'a AppliedState,
+    remote: &'a Remote,
     /// The log position at which the last call of `read` ended.
     at: Option<HistoryPoint>,
     /// For each batch from the last call of `read`: the revision after the batch, and when it was proposed,
@@ -85,13 +87,13 @@ impl Clock<'_> {
             if let Some((_, time_ms)) = self.times.iter().find(|(last, _)| *last >= revision) {
                 return Ok(Some(*time_ms).filter(|time_ms| *time_ms > 0));
             }
-            let point = match self.applied.history_points(revision) {
+            let point = match self.remote.applied.history_points(revision) {
                 Ok((Some(point), _)) => point,
                 Ok((None, _)) | Err(Error::Compacted) => return Ok(None),
                 Err(error) => return Err(error),
             };
             let from = self.at.filter(|at| at.index > point.index).unwrap_or(point);
-            if !step(pacer, || self.read(from)).await? {
+            if !self.read(pacer, from).await? {
                 return Ok(None);
             }
         }
@@ -99,10 +101,13 @@ impl Clock<'_> {
 
     /// Reads about `STEP_BYTES` of log entries from `at`, and records when they were proposed. Returns
     /// `false` if they have been purged.
-    fn read(&mut self, mut at: HistoryPoint) -> Result<bool> {
+    async fn read(&mut self, pacer: &Pacer, mut at: HistoryPoint) -> Result<bool> {
         // Not the published index, which may be behind the engine's revision.
-        let end = self.applied.state_index() + 1;
-        let entries = self.engine.log().entries(HOME, at.index, end, STEP_BYTES)?;
+        let end = self.remote.applied.state_index() + 1;
+        let (log, first) = (Arc::clone(self.remote.engine.log()), at.index);
+        let read = move || Ok(log.entries(HOME, first, end, STEP_BYTES)?);
+        let entries = self.remote.disk.step(pacer.turn().await, read).await?;
+        tokio::task::yield_now().await;
         if entries.first().is_none_or(|entry| entry.index != at.index) {
             return Ok(false);
         }

@@ -343,7 +343,8 @@ impl RangePieces {
         let bytes = self.budget.load_bytes();
         let _reserved = self.budget.hold(bytes);
         let keys = self.keys_needed(keys.max(bytes / LOAD_BYTES_PER_KEY));
-        let limits = Limits { keys, bytes, keys_only: self.keys_only };
+        let limits =
+            Limits { keys, bytes, keys_only: self.keys_only, range_keys: self.count.cast_unsigned() };
         let Loaded { rows, values, cursor, bytes } =
             cold::load(self.cursor.clone(), limits, self.pacer.clone()).await?;
         if rows.is_empty() {

@@ -12,6 +12,7 @@ use engine::{Direction, Engine, KeyMeta, Space};
 use super::Remote;
 use super::query::{Found, Page, Query, Subject};
 use crate::admission::{Pacer, Turn};
+use crate::replica::ReadKind;
 use crate::state::{attachment_key, attachments};
 use crate::types::sets::SentRow;
 use crate::types::{Error, Result};
@@ -56,7 +57,15 @@ impl Remote {
         turn: Option<Turn>,
     ) -> Result<Found> {
         let engine = Arc::clone(&self.engine);
-        let found = match self.disk.step(turn, move || Self::look_up(&engine, revision, &subject)).await {
+        let kind = if matches!(subject, Subject::Keys(_)) { ReadKind::Get } else { ReadKind::Long };
+        let look_up = move || Self::look_up(&engine, revision, &subject);
+        let cached = self.disk.attempt(kind, None, &look_up);
+        drop(turn);
+        let found = match cached {
+            Ok(found) => found,
+            Err(miss) => miss.run(look_up).await,
+        };
+        let found = match found {
             Err(Error::Compacted) => return Ok(Found::Compacted),
             found => found?,
         };

@@ -17,7 +17,7 @@
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
 //! | `shards` | the channel to each shard | the store |
 //! | `offload` | each shard's share of the work that any shard can do | the shards with such work |
-//! | `disk_reads` | the queue of reads that missed the page cache | long reads |
+//! | `disk_reads` | the queues of reads that missed the page cache | all readers |
 //! | `flushes` | the progress of the engine's maintenance | the store |
 //! | `sync_times` | how long the log's syncs take | the log thread |
 //! | `holds` | log entries and raft snapshots retained for peers | their requests |
@@ -60,7 +60,7 @@ pub(crate) use batch::Batch;
 pub(crate) use compression::ValueCompression;
 pub(crate) use corruption::{CorruptFiles, Replacement};
 pub use disk_reads::DiskReader;
-pub(crate) use disk_reads::DiskReads;
+pub(crate) use disk_reads::{DiskReads, Miss, ReadKind};
 pub(crate) use event_holders::EventHolders;
 pub(crate) use flushes::Flushes;
 pub(crate) use groups::{GroupProgress, OtherGroups, Position, Unnumbered, position_of, unless_retired};
@@ -79,4 +79,4 @@ pub(crate) use reports::Report;
 pub(crate) use shards::{HOME_SHARD, HubPort, Shards};
 pub(crate) use sync_times::{SyncTimes, is_much_slower};
 pub(crate) use tail::{Recent, Tail};
-pub(crate) use usage::{Share, Shares, Size, Usage, keys_under};
+pub(crate) use usage::{Share, Shares, Size, Unread, Usage, keys_under};

@@ -5,24 +5,31 @@
 //! cursor, which costs a lookup for each update or deletion under a quota. Keys from the cursor on are left
 //! to the scan.
 //!
+//! The state machine does not wait for the disk. If its lookup misses the caches, it assumes a size for the old
+//! value, and queues the key as [`Unread`]. The counting task corrects the usage, which is inexact until then.
+//!
 //! Each other replica set that owns a part of a prefix contributes a SHARE: the usage that it last reported.
 //!
-//! INVARIANT: a quota's locally counted usage is exactly the size of this set's keys before the cursor, in
-//! the engine's newest revision.
+//! INVARIANT: once a quota has no unread keys, its locally counted usage is exactly the size of this set's keys
+//! before the cursor, in the engine's newest revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Add, Sub};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use engine::{Engine, KeyRange, Space, Value, Write};
+use engine::{Caches, Engine, KeyRange, Space, Value, Write};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use super::disk_reads::PROBES_MAX;
 use crate::state::Placement;
 use crate::types::policy::{Quota, QuotaUsage};
 use crate::types::sets::SetId;
+
+/// Maximum number of unread keys of all quotas. Beyond it, a quota's count starts again.
+const UNREAD_MAX: usize = 65_536;
 
 /// A key count and a byte count, either as a total or as a delta.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -50,6 +57,32 @@ pub(crate) struct Share {
 /// responded yet.
 pub(crate) type Shares = BTreeMap<SetId, Option<Share>>;
 
+/// A changed key whose previous size is not known yet.
+#[derive(Clone)]
+pub(crate) struct Unread {
+    /// Unique among all unread keys.
+    number: u64,
+    key: Bytes,
+    /// The revision before the change.
+    revision: i64,
+    /// Whether the key moved to another set, which does not take a revision.
+    is_transfer: bool,
+    /// The size that was subtracted from the usage in place of the previous size.
+    assumed: Size,
+}
+
+impl Unread {
+    /// Looks up the key's previous size; `None` if it is compacted or corrupt. Blocks on the disk.
+    pub(crate) fn read(&self, engine: &Engine) -> Option<Size> {
+        let meta = if self.is_transfer {
+            engine.keys_before_transfers(&KeyRange::single(&self.key), self.revision, 1).ok()?.pop()
+        } else {
+            engine.get(Space::Kv, &self.key, self.revision).ok()?
+        };
+        Some(Size::of(&self.key, Some(meta?.value?.len())))
+    }
+}
+
 /// The usage of each prefix quota.
 #[derive(Default)]
 pub(crate) struct Usage {
@@ -67,6 +100,8 @@ struct Table {
     first_uncounted: usize,
     /// The revision of the last writes that were added. The engine reaches it a moment later.
     revision: i64,
+    /// The number for the next [`Unread`].
+    next_unread: u64,
 }
 
 struct Entry {
@@ -76,6 +111,8 @@ struct Entry {
     size: Size,
     /// The key at which counting continues; `None` once all keys are counted.
     cursor: Option<Bytes>,
+    /// The keys for which `size` awaits a correction, oldest first.
+    unread: VecDeque<Unread>,
     shares: Shares,
     /// Whether several sets own a part of the prefix.
     spans_sets: bool,
@@ -135,15 +172,16 @@ impl Usage {
         let sorted: BTreeMap<&String, &Quota> = quotas.iter().map(|quota| (&quota.prefix, quota)).collect();
         for (prefix, quota) in sorted {
             let parent = table.covering(prefix.as_bytes()).next();
-            let (size, cursor, shares) = before.remove(prefix).map_or_else(
-                || (Size::default(), Some(prefix.clone().into()), Shares::new()),
-                |old| (old.size, old.cursor, old.shares),
+            let (size, cursor, unread, shares) = before.remove(prefix).map_or_else(
+                || (Size::default(), Some(prefix.clone().into()), VecDeque::new(), Shares::new()),
+                |old| (old.size, old.cursor, old.unread, old.shares),
             );
             table.entries.push(Entry {
                 quota: quota.clone(),
                 parent,
                 size,
                 cursor,
+                unread,
                 shares,
                 spans_sets: false,
             });
@@ -199,7 +237,7 @@ impl Usage {
         let mut table = self.table.lock();
         let revision = revision.max(table.revision);
         let share =
-            |entry: &mut Entry| Share { revision, epoch, size: entry.size, is_exact: entry.cursor.is_none() };
+            |entry: &mut Entry| Share { revision, epoch, size: entry.size, is_exact: entry.is_counted() };
         prefixes.iter().map(|prefix| table.entry(prefix).map(share)).collect()
     }
 
@@ -223,7 +261,8 @@ impl Usage {
         if !self.is_active() {
             return;
         }
-        let (mut changes, mut unread) = (Vec::new(), Vec::new());
+        let (mut changes, mut unread, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+        let queued: usize = self.table.lock().entries.iter().map(|entry| entry.unread.len()).sum();
         // The size of each key after the earlier writes of this call.
         let mut written: BTreeMap<&[u8], Size> = BTreeMap::new();
         for write in writes.iter().filter(|write| write.space == Space::Kv) {
@@ -241,26 +280,66 @@ impl Usage {
                 continue;
             }
             let after = Size::of(key, write.value.as_ref().map(Value::len));
+            let look_up = || engine.get(Space::Kv, key, engine.revision());
+            let caches = if queued + unread.len() < PROBES_MAX { Caches::All } else { Caches::Engine };
             let before = match written.insert(key, after) {
-                Some(before) => Ok(before),
-                None if write.weight > 0 => Ok(Size::default()),
-                None => engine
-                    .get(Space::Kv, key, engine.revision())
-                    .map(|old| Size::of(key, old.and_then(|old| old.value).as_ref().map(Value::len))),
+                Some(before) => before,
+                None if write.weight > 0 => Size::default(),
+                None => match engine::unless_cold(caches, None, look_up) {
+                    Some(Ok(old)) => Size::of(key, old.and_then(|old| old.value).as_ref().map(Value::len)),
+                    None if queued + unread.len() < UNREAD_MAX => {
+                        let assumed = Size::of(key, Some(write.value.as_ref().map_or(0, Value::len)));
+                        unread.extend(counted.iter().map(|index| (*index, key, assumed)));
+                        assumed
+                    }
+                    // The engine reports corruption by itself.
+                    Some(Err(_)) | None => {
+                        lost.push(key);
+                        continue;
+                    }
+                },
             };
-            match before {
-                Ok(before) => changes.extend(counted.into_iter().map(|index| (index, after - before))),
-                // The engine reports corruption by itself.
-                Err(_) => unread.push(key),
-            }
+            changes.extend(counted.into_iter().map(|index| (index, after - before)));
         }
         let mut table = self.table.lock();
         for (index, change) in changes {
             table.entries[index].size = table.entries[index].size + change;
         }
+        for (index, key, assumed) in unread {
+            let (number, key, before) = (table.next_unread, Bytes::copy_from_slice(key), engine.revision());
+            let unread = Unread { number, key, revision: before, is_transfer: before == revision, assumed };
+            table.entries[index].unread.push_back(unread);
+            table.next_unread += 1;
+            self.uncounted.notify_one();
+        }
         table.revision = revision;
         drop(table);
-        unread.into_iter().for_each(|key| self.recount(key, key));
+        lost.into_iter().for_each(|key| self.recount(key, key));
+    }
+
+    /// The prefix of the quota with the oldest unread key, and up to `limit` of its oldest unread keys.
+    pub(crate) fn next_unread(&self, limit: usize) -> Option<(String, Vec<Unread>)> {
+        let table = self.table.lock();
+        let waiting = table.entries.iter().filter_map(|entry| Some((entry.unread.front()?.number, entry)));
+        let (_, entry) = waiting.min_by_key(|(number, _)| *number)?;
+        Some((entry.quota.prefix.clone(), entry.unread.iter().take(limit).cloned().collect()))
+    }
+
+    /// Corrects a quota's usage by the result of [`Unread::read`] for its oldest unread key. Does nothing if
+    /// its count has started again meanwhile.
+    pub(crate) fn correct(&self, prefix: &str, unread: &Unread, size: Option<Size>) {
+        let mut table = self.table.lock();
+        let Some(entry) = table.entry(prefix) else { return };
+        if entry.unread.pop_front_if(|oldest| oldest.number == unread.number).is_none() {
+            return;
+        }
+        match size {
+            Some(size) => entry.size = entry.size + unread.assumed - size,
+            None => {
+                drop(table);
+                self.recount(&unread.key, &unread.key);
+            }
+        }
     }
 
     /// Restarts the count of every quota with keys from `first` to `last`. Call it when those keys have
@@ -271,6 +350,7 @@ impl Usage {
             let prefix = entry.quota.prefix.as_bytes();
             if first.starts_with(prefix) || (first..=last).contains(&prefix) {
                 (entry.size, entry.cursor) = (Size::default(), Some(Bytes::copy_from_slice(prefix)));
+                entry.unread = VecDeque::new();
             }
         }
         table.first_uncounted = 0;
@@ -297,7 +377,7 @@ impl Usage {
         }
     }
 
-    /// Waits until a quota may need counting. Only one task may wait.
+    /// Waits until a quota may need counting or a correction. Only one task may wait.
     pub(crate) async fn until_uncounted(&self) {
         self.uncounted.notified().await;
     }
@@ -308,8 +388,12 @@ impl Entry {
         self.shares.values().flatten().fold(self.size, |total, share| total + share.size)
     }
 
+    fn is_counted(&self) -> bool {
+        self.cursor.is_none() && self.unread.is_empty()
+    }
+
     fn is_exact(&self) -> bool {
-        self.cursor.is_none() && self.shares.values().all(|share| share.is_some_and(|share| share.is_exact))
+        self.is_counted() && self.shares.values().all(|share| share.is_some_and(|share| share.is_exact))
     }
 
     fn is_hard(&self) -> bool {

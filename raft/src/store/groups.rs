@@ -67,7 +67,8 @@ impl Store {
         let owners: Vec<_> = self.parts.applied.ranges().all().collect();
         let mut ranges = Vec::with_capacity(owners.len());
         for (keys, group) in owners {
-            ranges.push(self.counted(keys, group)?);
+            let store = self.clone();
+            ranges.push(self.parts.remote.disk.step((), move || store.counted(keys.clone(), group)).await?);
             if ranges.len() % STEP_RANGES == 0 {
                 tokio::task::yield_now().await;
             }

@@ -12,6 +12,7 @@ use crate::eval::{
     comes_in_pieces, evaluate_read_only, key_range, range, read_revision, rows_to_read,
 };
 use crate::read::{RangePieces, RangeRead};
+use crate::replica::ReadKind;
 use crate::types::request::{
     At, Compare, CompareTarget, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Range, RangeAnswer, Txn,
     TxnAnswer, TxnOp, TxnOpAnswer,
@@ -278,8 +279,8 @@ impl Store {
         self.parts.gate.admit_read(profile, self.sender(), &self.shard.lanes)
     }
 
-    /// Evaluates a read in one step at the newest revision; `None` if other replica sets have keys too. With a pacer, it waits for its turn
-    /// and does not block on the disk.
+    /// Evaluates a read in one step at the newest revision; `None` if other replica sets have keys too. With a pacer, it waits for its turn.
+    /// If it needs the disk, a reader thread evaluates it.
     async fn read_own<R: Clone + Send + Sync + 'static, T: Send + 'static>(
         &self,
         pacer: Option<&Pacer>,
@@ -290,11 +291,19 @@ impl Store {
             let newest = || read_newest(&store.parts.engine, |view| read(store, request, view));
             store.parts.applied.read_undivided(newest).transpose()
         };
-        let Some(pacer) = pacer else { return own(self, request) };
+        let disk = &self.parts.remote.disk;
+        // Boxed, so that the future of a cached get stays small.
+        let Some(pacer) = pacer else {
+            let miss = match disk.attempt(ReadKind::Get, None, || own(self, request)) {
+                Ok(response) => return response,
+                Err(miss) => miss,
+            };
+            let (store, request) = (self.clone(), request.clone());
+            return Box::pin(miss.run(move || own(&store, &request))).await;
+        };
         let turn = pacer.turn().await;
         let (store, request) = (self.clone(), request.clone());
-        // Boxed, so that the future of a get stays small.
-        Box::pin(self.parts.remote.disk.step(turn, move || own(&store, &request))).await
+        Box::pin(disk.step(turn, move || own(&store, &request))).await
     }
 
     /// Checks the caller's permission for a list, and returns the revision to read at.

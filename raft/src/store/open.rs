@@ -92,9 +92,10 @@ impl Store {
         tokio::spawn(evaluators.start_created_groups(Arc::downgrade(&parts), started.created));
         start_cluster_tasks(&parts);
         let store = Store { parts, shard, caller: Caller::Member, client: Client::default(), trace: None };
+        let disk = store.parts.remote.disk.clone();
         let (engine, usage, pacer) =
             (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
-        spawn_until_stopped(&store.parts, async move { keep_counted(&engine, &usage, &pacer).await });
+        spawn_until_stopped(&store.parts, async move { keep_counted(&engine, &disk, &usage, &pacer).await });
         spawn_until_stopped(&store.parts, store.clone().free_corrupt_files());
         Ok(store)
     }

@@ -71,7 +71,8 @@ impl Store {
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
     pub async fn measure_quota(&self, quota: &Quota) -> Result<QuotaUsage> {
         self.check_root()?;
-        let mut usage = measure(&self.parts.engine, quota, &self.pacer(Method::List)).await?;
+        let mut usage =
+            measure(&self.parts.engine, &self.parts.remote.disk, quota, &self.pacer(Method::List)).await?;
         self.parts.remote.count_other_sets(&mut usage).await;
         Ok(usage)
     }

@@ -54,6 +54,6 @@ impl Store {
     pub async fn revision_time_ms(&self, revision: i64) -> Result<Option<u64>> {
         self.check_root()?;
         let pacer = self.pacer(Method::Snapshot);
-        revision_time_ms((&self.parts.engine, &self.parts.applied, &pacer), revision).await
+        revision_time_ms((&self.parts.remote, &pacer), revision).await
     }
 }

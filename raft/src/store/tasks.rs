@@ -55,6 +55,7 @@ impl Evaluators {
         let (queue, inbox) = Inbox::channel();
         let progress = parts.other_groups.progress.get(id).expect("the state machine added it");
         let inputs = GroupInputs {
+            disk: parts.remote.disk.clone(),
             config: parts.config.clone(),
             engine: parts.engine.clone(),
             applied: parts.applied.clone(),
@@ -157,6 +158,7 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
     spawn_until_stopped(parts, async move { release_promises(&images, &links).await });
     let comparer = Comparer {
         interval: Duration::from_millis(parts.config.compare_ms),
+        disk: parts.remote.disk.clone(),
         engine: parts.engine.clone(),
         applied: parts.applied.clone(),
         groups: parts.groups.clone(),

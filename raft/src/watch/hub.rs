@@ -41,7 +41,7 @@ use crate::types::{Counters, Error, Result};
 const READ_BYTES: usize = 1024 * 1024;
 
 /// The same for a watcher that catches up.
-pub(super) const PIECE_BYTES: usize = 256 * 1024;
+const PIECE_BYTES: usize = 256 * 1024;
 
 /// Watchers that are served before the hub yields, at the end of a batch. Each yield costs their streams a write to a socket.
 const STEP_DELIVERIES: usize = 8 * STEP_WATCHERS;

@@ -19,6 +19,8 @@ use crate::types::{Counters, Error, HOME, Result};
 
 /// Number of bytes of a large revision that are read at a time.
 const READ_BYTES: usize = 256 * 1024;
+/// Maximum number of changes whose previous values one job of a disk reader thread reads.
+const COLD_CHANGES_MAX: usize = 256;
 
 /// A revision whose events are not all in memory.
 #[derive(Debug, Clone)]
@@ -109,20 +111,16 @@ impl EventPieces {
         if self.read.is_empty() && !self.read_on().await? {
             return Ok(None);
         }
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        while bytes < bytes_max
-            && let Some(change) = self.read.front()
-        {
-            let prev_kv = if self.prev_kv && !change.is_creation() {
-                before(&self.gateway.sources, change)?
-            } else {
-                None
-            };
-            let event = Event { prev_kv, ..Event::of(change) };
-            bytes += event.size();
-            events.push(event);
-            self.read.pop_front();
-        }
+        let (sources, prev_kv) = (&self.gateway.sources, self.prev_kv);
+        let events = match sources.disk.try_cached(|| events_of(sources, &self.read, prev_kv, bytes_max)) {
+            Some(events) => events?,
+            None => {
+                let changes = Vec::from_iter(self.read.iter().take(COLD_CHANGES_MAX).cloned());
+                let shared = Arc::clone(sources);
+                sources.disk.run(move || events_of(&shared, &changes, prev_kv, bytes_max)).await?
+            }
+        };
+        self.read.drain(..events.len());
         Ok(Some(events))
     }
 
@@ -135,7 +133,9 @@ impl EventPieces {
                 if index == change.entries.end {
                     return Ok(false);
                 }
-                let (parts, next) = read_parts(&self.gateway.sources, change, index)?;
+                let (sources, large) = (Arc::clone(&self.gateway.sources), change.clone());
+                let read = move || read_parts(&sources, &large, index);
+                let (parts, next) = self.gateway.sources.disk.step((), read).await?;
                 self.next = Some(next);
                 let wanted = parts.iter().flat_map(|(_, ops)| ops).filter(|op| self.range.contains(&op.key));
                 // Nothing is merged with them, so they need no sub revision.
@@ -174,6 +174,26 @@ impl Large {
             | Large::Previous { revision } => *revision,
         }
     }
+}
+
+/// The events of the first `changes`, with about `bytes_max` bytes of keys and values.
+fn events_of<'a>(
+    sources: &Sources,
+    changes: impl IntoIterator<Item = &'a KeyChange>,
+    prev_kv: bool,
+    bytes_max: usize,
+) -> Result<Vec<Event>> {
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    for change in changes {
+        if bytes >= bytes_max {
+            break;
+        }
+        let prev_kv = if prev_kv && !change.is_creation() { before(sources, change)? } else { None };
+        let event = Event { prev_kv, ..Event::of(change) };
+        bytes += event.size();
+        events.push(event);
+    }
+    Ok(events)
 }
 
 /// A part of a large deletion: its raft index and its changes.

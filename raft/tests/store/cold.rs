@@ -110,6 +110,18 @@ async fn a_list_never_blocks_and_reads_ahead_as_far_as_its_budget_allows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_list_of_a_small_prefix_reads_little_more_than_its_size() {
+    let cold = Cold::new(256 << 20).await;
+    let prefix = Range { key: bytes("k10"), range_end: bytes("k11"), ..Range::default() };
+    let before = cold.disk.read_bytes.load(Ordering::Relaxed);
+    let ((list, _), ..) = cold.serve(async { read(open(&cold.server, prefix).await, 20_000).await }).await;
+    let size: usize = list.kvs.iter().map(|pair| pair.value.len()).sum();
+    assert!(list.kvs.into_iter().map(|pair| pair.value).eq((100..110).map(value)));
+    let read_bytes = cold.disk.read_bytes.load(Ordering::Relaxed) - before;
+    assert!(read_bytes <= 16 * size as u64, "{read_bytes} bytes read for {size}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_list_has_several_reads_in_flight_and_cancels_them() {
     let cold = Cold::new(256 << 20).await;
     let (mut pieces, ..) = cold.serve(open(&cold.server, all())).await;
@@ -155,7 +167,9 @@ async fn a_watch_waits_for_history_and_previous_values_without_blocking() {
             ..WatchCreate::default()
         });
         assert!(next(&mut stream).await.created);
-        cold.server.put(&name, "new").await;
+        if start_revision == 0 {
+            cold.serve(cold.server.put(&name, "new")).await;
+        }
         cold.take_reads();
         silent(&mut stream).await;
         assert_eq!(cold.take_reads(), 0, "from revision {start_revision}");
@@ -185,7 +199,7 @@ async fn one_prefetch_of_previous_values_serves_many_responses() {
     stream.create(WatchCreate { key, range_end, prev_kv: true, ..WatchCreate::default() });
     assert!(next(&mut stream).await.created);
     for key in 0..KEYS {
-        cold.server.put(&format!("k{key:03}"), "new").await;
+        cold.serve(cold.server.put(&format!("k{key:03}"), "new")).await;
     }
     let (mut previous, mut waits) = (Vec::new(), 0);
     while previous.len() < KEYS as usize {
@@ -205,10 +219,11 @@ async fn a_lagging_watcher_prefetches_across_pieces_of_history() {
     for prev_kv in [false, true] {
         let cold = Cold::new(256 << 20).await;
         for key in 0..EVENTS {
-            cold.server.put(&format!("k{key:03}"), "new").await;
+            cold.serve(cold.server.put(&format!("k{key:03}"), "new")).await;
             // This value fills one chunk of the history.
-            cold.server.put("other", &"x".repeat(300_000)).await;
+            cold.serve(cold.server.put("other", &"x".repeat(300_000))).await;
         }
+        cold.jobs.set(0);
         let (mut stream, Range { key, range_end, .. }) = (cold.server.store.watch_stream(), all());
         let start_revision = KEYS.cast_signed() + 2;
         stream.create(WatchCreate { key, range_end, start_revision, prev_kv, ..WatchCreate::default() });

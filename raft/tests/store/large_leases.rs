@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join3};
 use raft::request::{CompareResult, CompareTarget, Put, Range, TxnOp};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::guards::clusters;
 use crate::harness::cluster::Cluster;
@@ -57,6 +57,32 @@ async fn only_the_writes_that_touch_its_keys_wait_for_a_large_revocation() {
         let want =
             [("b03", true), ("b50-", false), (&key("02"), true), (&key("03"), true), (&key("50-"), false)];
         assert_eq!(left, want.map(|(key, is_new)| (bytes(key), is_new)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_does_not_lock_its_guard_while_it_waits_for_a_large_revocation() {
+    for is_cancelled in [false, true] {
+        for (cluster, prefix) in clusters().await {
+            attach(&cluster, prefix, 600).await;
+            let (store, key) = (cluster.store(2), format!("{prefix}01"));
+            let guard = compare("b", CompareResult::Greater, CompareTarget::Version(0));
+            let guarded = async {
+                sleep(Duration::from_millis(60)).await;
+                let request = store.txn(txn(vec![guard], vec![TxnOp::Put(put(&key, ""))], vec![]));
+                timeout(Duration::from_millis(if is_cancelled { 40 } else { 5_000 }), request).await.ok()
+            };
+            let owner = async {
+                sleep(Duration::from_millis(110)).await;
+                cluster.server(1).put("b", "").await
+            };
+            let (revoked, guarded, owner) = join3(store.lease_revoke(LEASE), guarded, owner).await;
+            let revoked = revoked.expect("revoked").revision;
+            assert!(owner < revoked, "the guard was written at {owner}, after the revocation at {revoked}");
+            let written = guarded.map(|response| response.expect("it is served").revision);
+            assert_eq!(written, (!is_cancelled).then_some(revoked + 1));
+            assert_eq!(cluster.server(1).get(&key, 0).await.map(|kv| kv.create_revision), written);
+        }
     }
 }
 

@@ -10,6 +10,7 @@ mod availability;
 mod catch_up;
 mod cluster;
 mod cold;
+mod cold_requests;
 mod compression;
 mod cuts;
 mod deprecated;

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -12,6 +12,7 @@ use server::pb::etcdserverpb::PutRequest;
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Running, keelson, member, port};
+use crate::common::surroundings::deny_here;
 use crate::common::{Connection, soon};
 
 /// A request as `nc` sends it.
@@ -25,27 +26,10 @@ fn probe(port: u16, path: &str) -> String {
     response
 }
 
-/// Makes a system call fail with `errno`, by a seccomp filter.
+/// Makes a system call of the command's process fail with `errno`.
 fn deny(command: &mut Command, call: libc::c_long, errno: i32) {
-    let step = |code: u32, jf, k| libc::sock_filter { code: code.try_into().unwrap(), jt: 0, jf, k };
-    let mut filter = [
-        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        step(libc::BPF_JMP | libc::BPF_JEQ, 1, call.try_into().unwrap()),
-        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | errno.cast_unsigned()),
-        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
-    ];
-    let install = move || {
-        let program = libc::sock_fprog { len: 4, filter: filter.as_mut_ptr() };
-        // SAFETY: `program` and its filter outlive the calls.
-        let is_installed = unsafe {
-            libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) == 0
-                && libc::prctl(libc::PR_SET_SECCOMP, u64::from(libc::SECCOMP_MODE_FILTER), &raw const program)
-                    == 0
-        };
-        if is_installed { Ok(()) } else { Err(io::Error::last_os_error()) }
-    };
-    // SAFETY: `install` neither allocates nor locks.
-    unsafe { command.pre_exec(install) };
+    // SAFETY: `deny_here` neither allocates nor locks.
+    unsafe { command.pre_exec(move || deny_here(call, errno)) };
 }
 
 #[tokio::test]

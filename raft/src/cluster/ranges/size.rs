@@ -12,6 +12,7 @@ use bytes::Bytes;
 use engine::{Direction, Engine, KeyRange, Space, Value};
 
 use super::plan::Point;
+use crate::replica::DiskReads;
 use crate::types::Result;
 use crate::types::ranges::PREFIX_BYTES_MAX;
 
@@ -40,6 +41,7 @@ pub(super) struct Size {
 /// Reads the newest revision of the index, in steps.
 pub(super) struct IndexReader<'a> {
     engine: &'a Engine,
+    disk: &'a DiskReads,
     /// Number of keys read since the last yield.
     spent: usize,
 }
@@ -53,9 +55,9 @@ struct Cell {
     doubt: u64,
 }
 
-impl IndexReader<'_> {
-    pub(super) fn new(engine: &Engine) -> IndexReader<'_> {
-        IndexReader { engine, spent: 0 }
+impl<'a> IndexReader<'a> {
+    pub(super) fn new(engine: &'a Engine, disk: &'a DiskReads) -> Self {
+        IndexReader { engine, disk, spent: 0 }
     }
 
     /// Counts the live keys in `keys`.
@@ -64,7 +66,8 @@ impl IndexReader<'_> {
     /// [`crate::Error::Storage`].
     pub(super) async fn count(&mut self, keys: &KeyRange) -> Result<u64> {
         self.spend(SEEK_KEYS).await;
-        Ok(self.engine.count(Space::Kv, keys, self.engine.revision())?)
+        let engine = self.engine;
+        self.disk.step_in_place(engine, (), || Ok(engine.count(Space::Kv, keys, engine.revision())?)).await
     }
 
     /// Measures a range that has `count` keys.
@@ -134,8 +137,13 @@ impl IndexReader<'_> {
 
     async fn scan(&mut self, keys: &KeyRange, direction: Direction, limit: usize) -> Result<Vec<Point>> {
         self.spend(SEEK_KEYS + limit).await;
-        let mut found = Vec::with_capacity(limit);
-        self.engine.scan(Space::Kv, keys, self.engine.revision(), direction, limit, &mut found)?;
+        let engine = self.engine;
+        let scan = || {
+            let mut found = Vec::with_capacity(limit);
+            engine.scan(Space::Kv, keys, engine.revision(), direction, limit, &mut found)?;
+            Ok(found)
+        };
+        let found = self.disk.step_in_place(engine, (), scan).await?;
         let points = found.into_iter().map(|meta| {
             let stored_len = |value: &Value| match value {
                 Value::Inline(bytes) => bytes.len(),

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::KeyRange;
 use engine::log::GroupId;
-use engine::{Engine, KeyRange};
 use tokio::time::Instant;
 
 use super::RangeInputs;
@@ -22,6 +22,7 @@ use super::plan::{Condition, GroupView, LOAD_UNIT, Layout, Plan, RangeView, plan
 use super::size::{IndexReader, Size};
 use super::summary::RangeSummary;
 use crate::cluster::Tiebreakers;
+use crate::remote::Remote;
 use crate::state::{Placement, Ranges, meet};
 use crate::types::ranges::{RangePolicy, RangeStats};
 use crate::types::sets::FIRST_SET;
@@ -98,7 +99,7 @@ impl Survey {
         let map = &placement.ranges;
         let (policy, now) = (map.automatic.policy(), Instant::now());
         self.follow(map, now);
-        self.measure(&io.engine, &policy, measurements).await?;
+        self.measure(&io.remote, &policy, measurements).await?;
         let (stats, ranges): (Vec<_>, Vec<_>) =
             self.ranges.iter().map(|range| self.view(range, &placement, &policy, now)).unzip();
         let own = self
@@ -161,9 +162,10 @@ impl Survey {
         }
     }
 
-    async fn measure(&mut self, engine: &Engine, policy: &RangePolicy, measurements: usize) -> Result<()> {
+    async fn measure(&mut self, remote: &Remote, policy: &RangePolicy, measurements: usize) -> Result<()> {
         let split_bytes = policy.split_bytes;
-        let (mut index, revision) = (IndexReader::new(engine), engine.revision());
+        let (mut index, revision) =
+            (IndexReader::new(&remote.engine, &remote.disk), remote.engine.revision());
         let mut oldest_first: Vec<&mut Tracked> = self.ranges.iter_mut().collect();
         oldest_first.sort_by_key(|range| range.size.1);
         for (place, range) in oldest_first.into_iter().enumerate() {

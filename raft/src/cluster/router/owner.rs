@@ -4,13 +4,16 @@
 //! to the home leader instead if it spans several groups, or names a lease that the group may not use yet
 //! (see `state::groups::openings`). A write that would change nothing is served on this member, as a read.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use engine::log::GroupId;
 
 use super::{RETRY_PAUSE, Router};
 use crate::consensus::Group;
-use crate::eval::{Context, EngineView, Permit, Touched, View, evaluate};
-use crate::remote::forwarded_result;
+use crate::eval::{Context, EngineView, Outcome, Permit, Touched, View, evaluate};
+use crate::remote::{Remote, forwarded_result};
+use crate::replica::ReadKind;
 use crate::transport::{Relay, kinds};
 use crate::types::auth::Caller;
 use crate::types::request::{At, Put};
@@ -136,28 +139,47 @@ impl Router {
     /// change a key.
     async fn serve_as_read(&self, caller: &Caller, write: &Write) -> Result<Option<At<Response>>> {
         self.io.confirmer.confirm().await?;
-        let (engine, applied) = (&self.io.engine, &self.io.applied);
-        if applied.auth().is_enabled() {
-            Permit { auth: &applied.auth().read(), caller, engine }.write(write)?;
-        }
-        let lease_exists = |id| applied.lease(id).is_some();
-        let context = |compacted| Context {
-            compacted,
-            lease_exists: &lease_exists,
-            holds_up: true,
-            response_bytes_max: self.io.remote.response_bytes_max,
+        let remote = &self.io.remote;
+        let own = match remote.disk.attempt(ReadKind::Write, None, || evaluate_own(remote, caller, write)) {
+            Ok(own) => own?,
+            Err(miss) => {
+                let (remote, caller, write) = (Arc::clone(remote), caller.clone(), write.clone());
+                miss.run(move || evaluate_own(&remote, &caller, &write)).await?
+            }
         };
-        let own = applied.read_undivided(|| {
-            let view = EngineView::latest(engine);
-            evaluate(&view, write, &context(applied.compacted()))
-                .map(|answer| At { revision: view.revision(), answer })
-        });
         let At { revision, answer: outcome } = match own {
-            Some(outcome) => outcome?,
+            Some(outcome) => outcome,
             None => {
-                self.io.remote.evaluate(|view, compacted| evaluate(view, write, &context(compacted))).await?
+                remote.evaluate(|view, compacted| evaluate_applied(remote, view, compacted, write)).await?
             }
         };
         Ok(outcome.ops.is_empty().then_some(At { revision, answer: Response::Op(outcome.answer) }))
     }
+}
+
+/// Authorizes `write`, and evaluates it on this member's index; `None` if other replica sets have keys too.
+fn evaluate_own(remote: &Remote, caller: &Caller, write: &Write) -> Result<Option<At<Outcome>>> {
+    let Remote { engine, applied, .. } = remote;
+    if applied.auth().is_enabled() {
+        // Cloned, so that no disk read holds the lock.
+        let auth = applied.auth().read().clone();
+        Permit { auth: &auth, caller, engine }.write(write)?;
+    }
+    let own = || {
+        let view = EngineView::latest(engine);
+        let outcome = evaluate_applied(remote, &view, applied.compacted(), write);
+        outcome.map(|answer| At { revision: view.revision(), answer })
+    };
+    applied.read_undivided(own).transpose()
+}
+
+/// Evaluates `write` on `view`, with the applied leases.
+fn evaluate_applied(remote: &Remote, view: &impl View, compacted: i64, write: &Write) -> Result<Outcome> {
+    let context = Context {
+        compacted,
+        lease_exists: &|id| remote.applied.lease(id).is_some(),
+        holds_up: true,
+        response_bytes_max: remote.response_bytes_max,
+    };
+    evaluate(view, write, &context)
 }

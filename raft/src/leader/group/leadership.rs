@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::GroupEvaluator;
 use super::lock_queue::LockQueue;
 use crate::consensus::Group;
+use crate::leader::cold::ColdRequests;
 use crate::leader::inbox::{Inbox, Queued, TURN_REQUESTS_MAX};
 use crate::leader::pipeline::DEPTH_MIN;
 use crate::leader::quotas::QuotaGuard;
@@ -80,6 +81,7 @@ impl Evaluator for GroupEvaluator {
             if check_at <= now {
                 (check_at, is_maintenance_due) = (now + check_interval(&self.io.config), true);
                 self.inbox.drop_abandoned();
+                self.cold.drop_abandoned();
                 // If responses are usually prompt, a late commit is the first sign of a lost quorum.
                 if self.group.has_slow_quorum() && now - progress_at < self.group.silence_max() {
                     self.respond_to_probes();
@@ -110,11 +112,12 @@ impl Evaluator for GroupEvaluator {
                     is_retry_due = !self.blocked.is_empty();
                     Ok(())
                 }
+                () = self.cold.until_loaded(), if self.cold.is_loading() => Ok(()),
                 () = std::future::ready(()), if has_room && is_maintenance_due => {
                     is_maintenance_due = false;
                     self.maintain().await
                 }
-                () = std::future::ready(()), if has_room && is_retry_due => {
+                () = std::future::ready(()), if has_room && (is_retry_due || self.cold.has_loaded()) => {
                     is_retry_due = false;
                     self.inbox.take_ready(&mut requests);
                     self.measured_turn(&mut requests).await
@@ -147,6 +150,7 @@ impl Evaluator for GroupEvaluator {
         self.backlog_bytes = 0;
         self.pending.clear();
         self.blocked.clear();
+        self.cold = ColdRequests::default();
         self.lock_queue = LockQueue::default();
     }
 }

@@ -34,6 +34,7 @@ use engine::Engine;
 use tokio::time::Instant;
 
 use super::admission::Admission;
+use super::cold::ColdRequests;
 use super::inbox::{Inbox, Queued};
 use super::messages::ToHome;
 use super::pipeline::Pipeline;
@@ -42,7 +43,7 @@ use super::terms::run_terms;
 use crate::consensus::{Group, Proposed, Retention};
 use crate::local::StoreConfig;
 use crate::replica::OtherGroups;
-use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage, ValueCompression};
+use crate::replica::{AppliedState, DiskReads, GroupProgress, Lifecycle, Shards, Usage, ValueCompression};
 use crate::state::Order;
 use crate::types::{Lock, Reply, Settled, TxnId};
 use lock_queue::LockQueue;
@@ -53,6 +54,7 @@ use visible::Visible;
 pub(crate) struct GroupInputs {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<Engine>,
+    pub(crate) disk: DiskReads,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) other_groups: Arc<OtherGroups>,
     pub(crate) progress: Arc<GroupProgress>,
@@ -91,6 +93,7 @@ struct GroupEvaluator {
     responses: Vec<(Reply, Settled)>,
     /// Writes that wait for keys, in order, each with its barrier (see `lock_queue`).
     blocked: Vec<(Queued, Option<TxnId>)>,
+    cold: ColdRequests,
     lock_queue: LockQueue,
     /// When this member last reported that it is out of space.
     reported_shortage: Option<Instant>,
@@ -136,6 +139,7 @@ pub(crate) async fn run_group_evaluator(
         visible: Visible::default(),
         responses: Vec::new(),
         blocked: Vec::new(),
+        cold: ColdRequests::default(),
         lock_queue: LockQueue::default(),
         reported_shortage: None,
         floor_wanted: (0, 0),

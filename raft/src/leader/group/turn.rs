@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::pending::Dependence;
 use super::writes::Verdict;
 use super::{Backlogged, GroupEvaluator};
-use crate::eval::{Outcome, Touched};
+use crate::eval::{Changed, Outcome, Touched};
 use crate::leader::inbox::{Queued, expected_stored_bytes, is_abandoned};
 use crate::leader::pipeline::BUSY_REQUESTS;
 use crate::leader::terms::BATCH_BYTES;
@@ -47,7 +47,7 @@ impl Default for GroupBatch {
 }
 
 impl GroupEvaluator {
-    /// Evaluates the deferred requests, then all of `requests`, and proposes their effects.
+    /// Evaluates the deferred and the preloaded requests, then all of `requests`, and proposes their effects.
     pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
         self.prepare_to_receive(requests).await?;
         self.refresh().await;
@@ -60,10 +60,16 @@ impl GroupEvaluator {
             (self.io.admission.fill(), GroupBatch { encoder, replies, originals: Vec::new() });
         self.lock_queue.start_turn(&self.locks, &self.locked_leases);
         let (mut slices, contended) = (Vec::new(), OnceCell::new());
-        let all = std::mem::take(&mut self.blocked)
-            .into_iter()
-            .chain(requests.drain(..).map(|queued| (queued, None)));
-        for ((request, reply), barrier) in all.filter(|(queued, _)| !is_abandoned(queued)) {
+        let (mut blocked, mut requests) = (std::mem::take(&mut self.blocked).into_iter(), requests.drain(..));
+        loop {
+            let ((request, reply), barrier, mut preloaded) =
+                if let Some((queued, barrier)) = blocked.find(|(queued, _)| !is_abandoned(queued)) {
+                    (queued, barrier, None)
+                } else if let Some((queued, preloaded)) = self.cold.next(&mut requests) {
+                    (queued, None, preloaded)
+                } else {
+                    break;
+                };
             // A leadership transfer is handled after the turn, and no other internal request is sent here.
             let Request::Command(command, frames) = request else { continue };
             let (caller, write) = match command.split_caller() {
@@ -101,9 +107,11 @@ impl GroupEvaluator {
                 }
                 _ if is_held || has_locked_lease => None,
                 Dependence::Revisions => None,
-                Dependence::Contents => Some(self.evaluate(&caller, &write, &touched, fill))
-                    .filter(|verdict| matches!(verdict, Ok(Verdict::Propose(_) | Verdict::Frozen))),
-                Dependence::None => Some(self.evaluate(&caller, &write, &touched, fill)),
+                Dependence::Contents => Some(self.evaluate(&caller, &write, &touched, fill, &mut preloaded))
+                    .filter(|verdict| {
+                        matches!(verdict, Ok(Verdict::Propose(_) | Verdict::Frozen | Verdict::Cold(_)))
+                    }),
+                Dependence::None => Some(self.evaluate(&caller, &write, &touched, fill, &mut preloaded)),
             };
             match verdict {
                 None | Some(Ok(Verdict::Frozen)) => {
@@ -113,6 +121,11 @@ impl GroupEvaluator {
                     let barrier = self.lock_queue.block(touched.keys, awaits_revocation, barrier);
                     let request = Request::Command(Command::Write(write).by(caller), frames);
                     self.blocked.push(((request, Some(reply)), barrier));
+                }
+                Some(Ok(Verdict::Cold(read))) => {
+                    let request = Request::Command(Command::Write(write).by(caller), frames);
+                    self.cold
+                        .park((request, Some(reply)), read.load(&self.io.engine, &self.io.config, preloaded));
                 }
                 Some(Ok(Verdict::Propose(outcome))) => {
                     self.add(&mut batch, &caller, outcome, frames, reply.returning(write))
@@ -204,7 +217,7 @@ impl GroupEvaluator {
     ) {
         let Outcome { ops, rows, answer } = outcome;
         self.io.compression.encode(&mut batch.encoder, &ops, frames, self.io.applied.auth(), Some(caller));
-        for (op, row) in ops.iter().zip(rows) {
+        for (op, Changed { row, .. }) in ops.iter().zip(rows) {
             self.pending.put(self.order.seq + 1, &op.key, row);
         }
         let txn = u32::try_from(batch.replies.len()).expect("a batch has about a MiB");

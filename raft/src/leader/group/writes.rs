@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use engine::Preloaded;
 use engine::batch::{Change, Op};
 use tokio::time::Instant;
 
@@ -15,7 +16,8 @@ use crate::eval::{
     Context, EngineView, Outcome, Permit, Row, Touched, View as _, deletes_many, evaluate, first_attached,
 };
 use crate::leader::admission::{Demand, Fill};
-use crate::leader::quotas::Previous;
+use crate::leader::cold::ColdRead;
+use crate::replica::{Miss, ReadKind};
 use crate::state::{BEFORE, is_single};
 use crate::types::auth::Caller;
 use crate::types::policy::Policy;
@@ -33,6 +35,8 @@ pub(super) enum Verdict {
     Redirect(Response),
     /// The write reads or changes a key of a lease that is being revoked, and must wait.
     Frozen,
+    /// The write needs the disk, and is parked.
+    Cold(ColdRead),
 }
 
 impl GroupEvaluator {
@@ -46,6 +50,7 @@ impl GroupEvaluator {
         write: &Write,
         touched: &Touched,
         fill: Fill,
+        preloaded: &mut Option<Preloaded>,
     ) -> Result<Verdict> {
         let (as_read, at_home) =
             (Ok(Verdict::Redirect(Response::Nothing)), Ok(Verdict::Redirect(Response::Home)));
@@ -55,28 +60,62 @@ impl GroupEvaluator {
         }
         // A deposed leader may not know of a new permission. The sender confirms leadership before it rejects
         // the write.
-        if !self.is_authorized(caller, write) {
-            return as_read;
+        match self.attempt(preloaded, || self.is_authorized(caller, write)) {
+            Ok(true) => {}
+            Ok(false) => return as_read,
+            Err(miss) => return Ok(Verdict::Cold(ColdRead { miss, dry_run: None })),
         }
+        let cold = |miss| Ok(Verdict::Cold(ColdRead { miss, dry_run: Some(Command::Write(write.clone())) }));
         if touched.needs_home || !self.has_history(touched) || !self.may_attach(caller, &touched.leases) {
             return at_home;
         }
-        match self.is_frozen(touched) {
-            Ok(false) => {}
-            Ok(true) => return Ok(Verdict::Frozen),
-            Err(Error::Compacted) => return Err(Error::NoLeader),
-            Err(error) => return Err(error),
+        match self.attempt(preloaded, || self.is_frozen(touched)) {
+            Ok(Ok(false)) => {}
+            Ok(Ok(true)) => return Ok(Verdict::Frozen),
+            Ok(Err(Error::Compacted)) => return Err(Error::NoLeader),
+            Ok(Err(error)) => return Err(error),
+            Err(miss) => return cold(miss),
         }
         // Only the home leader knows whether a revision that this member lacks is in the future.
         if touched.required_revision > self.io.engine.revision() {
             return at_home;
         }
         self.admit(caller, write, fill)?;
+        let outcome = match self.attempt(preloaded, || self.outcome(write)) {
+            Ok(Some(Ok(outcome))) => outcome,
+            // The read reports the error.
+            Ok(Some(Err(_))) => return as_read,
+            Ok(None) => return at_home,
+            Err(miss) => return cold(miss),
+        };
+        let has_lease =
+            |op: &Op| op.old_lease != 0 || matches!(op.change, Change::Put { lease, .. } if lease != 0);
+        if outcome.ops.is_empty() {
+            as_read
+        } else if outcome.ops.iter().any(has_lease) && self.io.applied.cluster_version() < FormatVersion::V3 {
+            // Up to version 2, the home leader relies on making all changes of attachments.
+            at_home
+        } else {
+            if self.io.usage.is_active() {
+                let applied_seq = self.io.progress.numbered.borrow().0.order.seq;
+                self.quotas.admit(&self.io.usage, |_| None, &outcome, applied_seq, self.order.seq + 1)?;
+            }
+            Ok(Verdict::Propose(outcome))
+        }
+    }
+
+    fn attempt<T>(
+        &self,
+        preloaded: &mut Option<Preloaded>,
+        read: impl FnOnce() -> T,
+    ) -> std::result::Result<T, Miss> {
+        self.io.disk.attempt(ReadKind::Write, preloaded.as_mut(), read)
+    }
+
+    /// Evaluates a write on the newest state, without any effect. `None` if it is a large deletion.
+    fn outcome(&self, write: &Write) -> Option<Result<Outcome>> {
         let applied = EngineView::latest(&self.io.engine);
         let view = self.pending.over(&applied);
-        if deletes_many(&view, write, self.io.config.part_keys) {
-            return at_home;
-        }
         // A lease that is open and not locked exists.
         let context = Context {
             compacted: self.visible.compacted,
@@ -84,27 +123,7 @@ impl GroupEvaluator {
             holds_up: true,
             response_bytes_max: self.io.config.response_bytes_max(),
         };
-        // The read reports the error.
-        let Ok(Outcome { ops, rows, answer }) = evaluate(&view, write, &context) else { return as_read };
-        let has_lease =
-            |op: &Op| op.old_lease != 0 || matches!(op.change, Change::Put { lease, .. } if lease != 0);
-        if ops.is_empty() {
-            as_read
-        } else if ops.iter().any(has_lease) && self.io.applied.cluster_version() < FormatVersion::V3 {
-            // Up to version 2, the home leader relies on making all changes of attachments.
-            at_home
-        } else {
-            if self.io.usage.is_active() {
-                let applied_seq = self.io.progress.numbered.borrow().0.order.seq;
-                let previous = |op: &Op| Previous::local(&view, op);
-                match self.quotas.admit(&self.io.usage, previous, &ops, applied_seq, self.order.seq + 1) {
-                    // A compaction has passed the view.
-                    Err(Error::Compacted) => return Err(Error::NoLeader),
-                    admitted => admitted?,
-                }
-            }
-            Ok(Verdict::Propose(Outcome { ops, rows, answer }))
-        }
+        (!deletes_many(&view, write, self.io.config.part_keys)).then(|| evaluate(&view, write, &context))
     }
 
     /// Whether a touched key is attached to one of `frozen_leases`. Ownership must be checked first, since keys

@@ -84,9 +84,7 @@ impl HomeEvaluator {
     ) -> Result<()> {
         let mut notes = Vec::new();
         let admitted = self.admit(caller, command, self.io.admission.fill(), &mut notes);
-        for note in notes {
-            batch.encoder.note(&note.encode());
-        }
+        batch.add_notes(&notes);
         admitted
     }
 }

@@ -34,6 +34,14 @@ pub(super) struct Building {
     replies: Vec<(Reply, Settled)>,
 }
 
+impl Building {
+    pub(super) fn add_notes(&mut self, notes: &[Note]) {
+        for note in notes {
+            self.encoder.note(&note.encode());
+        }
+    }
+}
+
 /// A response, and whether the request changed keys.
 pub(super) type Evaluated = Result<(Response, bool)>;
 
@@ -73,9 +81,7 @@ impl HomeEvaluator {
         notes: &[Note],
         reply: Option<Reply>,
     ) {
-        for note in notes {
-            batch.encoder.note(&note.encode());
-        }
+        batch.add_notes(notes);
         let Some(reply) = reply else { return };
         let wrote = !notes.is_empty() || matches!(evaluated, Ok((_, true)));
         // The read that follows `Nothing` confirms leadership itself.

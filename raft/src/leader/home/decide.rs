@@ -3,19 +3,41 @@
 
 use std::time::Duration;
 
+use engine::KeyRange;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
-use super::machines::{Keys, LargeDeletion, Supply};
+use super::fetches::Arrival;
+use super::machines::{Keys, LargeDeletion, Supply, Transaction};
+use super::reads::Prepared;
+use super::turn::as_received;
 use crate::eval::Fetched;
+use crate::leader::cold::ColdRead;
 use crate::leader::terms::BATCH_BYTES;
+use crate::replica::ReadKind;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Counters, Error, Response, Result};
+use crate::types::{Command, Counters, Error, Frames, Response, Result};
 
 /// Time after which a batch takes no more decisions. Its size is no bound for transactions that read many keys
 /// and write few.
 const DECIDING_MAX: Duration = Duration::from_millis(20);
+
+/// The next step of a transaction that holds all its locks.
+enum Decision {
+    Reject(Error),
+    /// A revocation must lock these keys too.
+    NextPhase(Vec<KeyRange>),
+    /// The transaction must wait for the running large deletion.
+    Wait,
+    /// The transaction is a large deletion.
+    Large(Keys),
+    /// The transaction fits into the batch. `has_lost` if it is a write whose comparison has failed.
+    Evaluate {
+        prepared: Result<Prepared>,
+        has_lost: bool,
+    },
+}
 
 impl HomeEvaluator {
     /// The cross-group transactions that can end now, because they hold all their locks or are past their
@@ -74,80 +96,127 @@ impl HomeEvaluator {
     }
 
     /// Ends a transaction, applying its effects if `is_locked`. If the transaction is a large deletion, only
-    /// starts that deletion. If it conflicts with one that is running, defers it. A write whose comparison fails
-    /// responds, but may keep its locks.
+    /// starts that deletion. If it conflicts with one that is running, or needs the disk, it is decided later.
+    /// A write whose comparison fails responds, but may keep its locks.
     async fn decide_one(&mut self, number: u64, is_locked: bool, batch: &mut Building) -> Result<()> {
+        let mut preloaded = self.across.take_preloaded(number);
         let running = self.across.get(number).expect("it runs");
         let failure = self.failure_of(number, is_locked);
         if running.is_slice() {
             self.decide_slice(number, failure.or((!is_locked).then_some(Error::Timeout)), batch);
             return Ok(());
         }
-        let is_locked = is_locked && failure.is_none();
-        // Permissions may have changed while it waited.
-        let authorized = self.authorize(&running.caller, &running.command);
-        let is_accepted = is_locked && authorized.is_ok() && !self.is_corrupt();
-        if let Some(lease) = running.revokes().filter(|_| is_accepted)
-            && let Some(keys) = self.keys_of_next_phase(lease, running)?
-        {
-            self.across.start_next_phase(number, keys);
+        if !is_locked || failure.is_some() {
+            let reply = self.across.take_reply(number);
+            self.end_across(number, batch);
+            // After a timeout the reply is dropped, which tells the client that the request had no effect.
+            if let Some(error) = failure {
+                self.record(batch, Err(error), &[], reply);
+            }
             return Ok(());
         }
-        let opens = running.opens(&self.layout.sets);
         let (caller, command) = (running.caller.clone(), running.command.clone());
-        let first_range = running.keys.first().cloned();
-        let deleted = match running.revokes() {
-            _ if !is_accepted => None,
-            Some(lease) => running.is_large_revocation().then_some(Keys::OfLease(lease)),
-            None => self.large_deletion_of(&command),
+        let decision = match self
+            .io
+            .remote
+            .disk
+            .attempt(ReadKind::Write, preloaded.as_mut(), || self.examine(running))
+        {
+            Ok(decision) => decision?,
+            Err(miss) => {
+                let read = ColdRead { miss, dry_run: Some(command) };
+                let load = read.load(&self.io.engine, &self.io.config, preloaded);
+                let supply = std::mem::take(&mut self.fetches.current);
+                self.fetches.running.spawn(async move { Arrival::Preloaded(number, load.await, supply) });
+                self.across.set_supply(number, Supply::Awaited);
+                return Ok(());
+            }
         };
-        if let Some(large) = self.large.as_ref().filter(|_| is_accepted) {
-            let outcome = || self.outcome(command.as_write()?).ok();
-            if deleted.is_some()
-                || outcome().is_some_and(|outcome| outcome.ops.iter().any(|op| large.blocks(op)))
-            {
+        let (opens, first_range) = (running.opens(&self.layout.sets), running.keys.first().cloned());
+        let (prepared, has_lost, rejection) = match decision {
+            Decision::NextPhase(keys) => {
+                self.across.start_next_phase(number, keys);
+                return Ok(());
+            }
+            Decision::Wait if command.as_write().is_some() => {
+                let request = as_received(caller, command, true, Frames::default());
+                self.withdrawn.push((request, self.across.take_reply(number)));
+                self.end_across(number, batch);
+                return Ok(());
+            }
+            Decision::Wait => {
                 self.across.defer(number);
                 return Ok(());
             }
-        }
-        let reply = self.across.take_reply(number);
-        if let Some(keys) = deleted {
-            if let Err(error) = self.admit_large(&caller, &command, batch) {
-                self.end_across(number, batch);
-                self.record(batch, Err(error), &[], reply);
+            Decision::Large(keys) => {
+                let reply = self.across.take_reply(number);
+                if let Err(error) = self.admit_large(&caller, &command, batch) {
+                    self.end_across(number, batch);
+                    self.record(batch, Err(error), &[], reply);
+                    return Ok(());
+                }
+                // Batches in flight may change the same keys.
+                self.propose_and_drain(batch).await?;
+                self.large =
+                    Some(LargeDeletion::new(keys, reply, Some(number), self.io.config.response_bytes_max()));
+                self.across.defer(number);
                 return Ok(());
             }
-            // Batches in flight may change the same keys.
-            self.propose_and_drain(batch).await?;
-            let large = LargeDeletion::new(keys, reply, Some(number), self.io.config.response_bytes_max());
-            self.large = Some(if self.layout.sets.is_divided() { large.fetching() } else { large });
-            self.across.defer(number);
-            return Ok(());
-        }
-        let has_lost = is_accepted && !self.layout.sets.is_divided() && self.is_outdated(&command);
+            Decision::Reject(error) => (Ok(Prepared::Nothing), false, Some(error)),
+            Decision::Evaluate { prepared, has_lost } => (prepared, has_lost, None),
+        };
+        let reply = self.across.take_reply(number);
         if !(has_lost && self.across.keep_locks(number, Instant::now())) {
             self.end_across(number, batch);
         }
-        // After a timeout the reply is dropped, which tells the client that the request had no effect.
-        if is_locked {
-            Counters::add(&self.io.counters.across_decided, 1);
-            let mut notes = Vec::new();
-            let evaluated = if let Command::Range(RangeChange::Move { to, .. }) = command {
-                self.move_keys(first_range.expect("a move locks its range"), to, &mut notes)
-                    .map(|()| (Response::Done, false))
-            } else {
-                authorized
-                    .and_then(|()| self.admit(&caller, &command, self.io.admission.fill(), &mut notes))
-                    .and_then(|()| self.evaluate(&caller, command, batch, &mut notes))
-            };
-            for (group, leases) in opens.into_iter().filter(|_| matches!(evaluated, Ok((_, true)))) {
-                self.open_leases_for(group, &leases, &mut notes);
-            }
-            self.record(batch, evaluated, &notes, reply);
-        } else if let Some(error) = failure {
-            self.record(batch, Err(error), &[], reply);
+        Counters::add(&self.io.counters.across_decided, 1);
+        let mut notes = Vec::new();
+        let evaluated = if let Command::Range(RangeChange::Move { to, .. }) = command {
+            self.move_keys(first_range.expect("a move locks its range"), to, &mut notes)
+                .map(|()| (Response::Done, false))
+        } else {
+            rejection
+                .map_or_else(|| self.admit(&caller, &command, self.io.admission.fill(), &mut notes), Err)
+                .and(prepared)
+                .and_then(|prepared| self.evaluate(&caller, command, prepared, batch, &mut notes))
+        };
+        for (group, leases) in opens.into_iter().filter(|_| matches!(evaluated, Ok((_, true)))) {
+            self.open_leases_for(group, &leases, &mut notes);
         }
+        self.record(batch, evaluated, &notes, reply);
         Ok(())
+    }
+
+    /// Does all reads for a transaction that holds its locks, and chooses its next step. Changes nothing.
+    fn examine(&self, running: &Transaction) -> Result<Decision> {
+        let command = &running.command;
+        // Permissions may have changed while it waited.
+        if let Err(error) = self.authorize(&running.caller, command) {
+            return Ok(Decision::Reject(error));
+        }
+        if self.is_corrupt() && (command.as_write().is_some() || running.revokes().is_some()) {
+            return Ok(Decision::Reject(Error::CorruptAlarm));
+        }
+        if let Some(lease) = running.revokes()
+            && let Some(keys) = self.keys_of_next_phase(lease, running)?
+        {
+            return Ok(Decision::NextPhase(keys));
+        }
+        let deleted = match running.revokes() {
+            Some(lease) => running.is_large_revocation().then_some(Keys::OfLease(lease)),
+            None => self.large_deletion_of(command),
+        };
+        if let Some(keys) = deleted {
+            return Ok(if self.large.is_some() { Decision::Wait } else { Decision::Large(keys) });
+        }
+        let prepared = self.prepare(command);
+        if let (Some(large), Ok(Prepared::Write(outcome))) = (&self.large, &prepared)
+            && outcome.ops.iter().any(|op| large.blocks(op))
+        {
+            return Ok(Decision::Wait);
+        }
+        let has_lost = !self.layout.sets.is_divided() && self.is_outdated(command);
+        Ok(Decision::Evaluate { prepared, has_lost })
     }
 
     /// Why a transaction in a cluster with several sets ends without effect, if that is known.

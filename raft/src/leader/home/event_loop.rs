@@ -63,8 +63,9 @@ impl HomeEvaluator {
                     Ok(())
                 }
                 Some(arrival) = self.fetches.running.join_next(), if !self.fetches.running.is_empty() => {
-                    joined(arrival).map(|arrival| self.take_arrival(arrival))
+                    joined(arrival).and_then(|arrival| self.take_arrival(arrival))
                 }
+                () = self.cold.until_loaded(), if self.cold.is_loading() => Ok(()),
                 taken = self.inbox.take(&mut waiting.requests), if awaits_requests => {
                     if taken == 0 { Err(Error::Stopped) } else { Ok(()) }
                 }
@@ -93,12 +94,15 @@ impl HomeEvaluator {
 
         let mut agenda = Agenda::new(has_room);
         // An idle member without peers sets no timer.
-        agenda.add_at(Work::Check, (!self.standing.is_alone || !has_room).then_some(waiting.check_at), now);
+        let needs_checks = !self.standing.is_alone || !has_room || self.cold.is_loading();
+        agenda.add_at(Work::Check, needs_checks.then_some(waiting.check_at), now);
         agenda.add_at(Work::Locks, self.across.retry_at(), now);
         agenda.add_if(Work::Withdrawals, self.across.has_stalls() && self.large.is_none());
         agenda.add_if(
             Work::Requests,
-            self.is_batch_due(&waiting.requests, now) || self.batcher.is_cut_due(now),
+            self.is_batch_due(&waiting.requests, now)
+                || self.batcher.is_cut_due(now)
+                || self.cold.has_loaded(),
         );
         agenda.add_if(Work::Decisions, !waiting.decidable.is_empty());
         agenda.add_at(Work::Slice, self.mover.next_slice_at(&self.layout.sets, now), now);
@@ -145,6 +149,8 @@ impl HomeEvaluator {
         waiting.is_maintenance_due = !self.standing.is_alone;
         waiting.requests.retain(|queued| !is_abandoned(queued));
         self.inbox.drop_abandoned();
+        self.cold.drop_abandoned();
+        self.withdrawn.retain(|queued| !is_abandoned(queued));
         self.shed_waiting(now);
         self.forget_written();
         if self.layout.sets.is_divided() {

@@ -1,5 +1,5 @@
 //! Fetches key-value pairs (rows) from other replica sets in the background, while the home evaluator
-//! continues with other requests.
+//! continues with other requests. Its own reads that need the disk arrive in the same way.
 //!
 //! A transaction that has all its locks gets a dry run on the rows fetched so far. Missing rows are fetched
 //! and the dry run is repeated, so the real evaluation has all its data. Each set's usage of prefix quotas is
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::{KeyRange, Space};
+use engine::{KeyRange, Preloaded, Space};
 use futures_util::future::{try_join, try_join_all};
 use tokio::task::JoinSet;
 
@@ -31,6 +31,10 @@ use crate::types::{Command, Result};
 pub(super) enum Arrival {
     /// The fetched data for the transaction with this number.
     Supply(u64, Supply),
+    /// The local reads of the transaction with this number, and the data that it had fetched before.
+    Preloaded(u64, Result<Preloaded>, Supply),
+    /// The local reads for the next expired lease.
+    Expiry(Result<Preloaded>),
     /// The rows for the next part of the large deletion.
     Part(Result<Rows>),
     /// The keys of the next slice, before it is locked.
@@ -52,6 +56,23 @@ pub(super) struct Fetches {
     pub(super) written: BTreeMap<Bytes, (i64, Option<Row>)>,
     /// The revision of the last large revocation. Older views are outdated.
     pub(super) revoked_at: i64,
+    pub(super) expiry: ExpiryReads,
+}
+
+/// The state of the disk reads for the next expired lease.
+#[derive(Default)]
+pub(super) enum ExpiryReads {
+    #[default]
+    None,
+    Awaited,
+    Preloaded(Preloaded),
+}
+
+impl ExpiryReads {
+    /// Removes the preloaded reads. No load may be running.
+    pub(super) fn take_preloaded(&mut self) -> Option<Preloaded> {
+        if let ExpiryReads::Preloaded(preloaded) = std::mem::take(self) { Some(preloaded) } else { None }
+    }
 }
 
 impl HomeEvaluator {
@@ -116,16 +137,26 @@ impl HomeEvaluator {
         false
     }
 
-    pub(super) fn take_arrival(&mut self, arrival: Arrival) {
+    /// # Errors
+    /// [`crate::Error::Stopped`] if the disk reader threads have ended.
+    pub(super) fn take_arrival(&mut self, arrival: Arrival) -> Result<()> {
         match arrival {
+            Arrival::Preloaded(number, Ok(preloaded), supply) => {
+                self.across.set_supply(number, supply);
+                self.across.set_preloaded(number, preloaded);
+            }
+            Arrival::Expiry(preloaded) => self.fetches.expiry = ExpiryReads::Preloaded(preloaded?),
             Arrival::Supply(number, supply) => self.across.set_supply(number, supply),
             Arrival::Part(rows) => self.large.as_mut().expect("it waits for its part").supply(rows),
             Arrival::SliceBounds(keys, rows) => self.lock_slice(keys, rows),
             Arrival::Misfit(misfit) => self.mover.give_up(misfit),
             Arrival::SliceRows(number, rows) => self.send_slice(number, rows),
             Arrival::SliceSent(_, Ok(())) => {}
-            Arrival::SliceSent(number, Err(error)) => self.across.set_supply(number, Supply::Failed(error)),
+            Arrival::SliceSent(number, Err(error)) | Arrival::Preloaded(number, Err(error), _) => {
+                self.across.set_supply(number, Supply::Failed(error));
+            }
         }
+        Ok(())
     }
 
     /// Forgets the writes that all present and future views have.

@@ -55,7 +55,7 @@ impl HomeEvaluator {
     /// Proposes the next part of the large deletion, or the final batch that makes it visible.
     pub(super) async fn next_part(&mut self) -> Result<()> {
         let mut large = self.large.take().expect("it is due");
-        match large.next_step(&self.io.engine, self.io.config.part_keys) {
+        match large.next_step(self.io.config.part_keys) {
             Ok(DeletionStep::Fetch(rest, page)) => {
                 let remote = Arc::clone(&self.io.remote);
                 let holder = self.layout.sets.of_group(self.layout.ranges.owner(&rest.start));
@@ -119,6 +119,12 @@ impl HomeEvaluator {
         // Later requests must see the deletion, and it is not in the overlay.
         self.drain().await?;
         self.across.start_waiting(&self.layout, Instant::now());
+        self.retry_after_deletion().await
+    }
+
+    /// Retries all requests that have waited for the large deletion, the oldest first.
+    async fn retry_after_deletion(&mut self) -> Result<()> {
+        self.blocked.splice(..0, self.withdrawn.drain(..));
         self.retry_blocked().await
     }
 
@@ -135,6 +141,6 @@ impl HomeEvaluator {
         self.across.start_waiting(&self.layout, Instant::now());
         let mut nothing = self.new_batch(0);
         self.record(&mut nothing, Err(error), &[], large.take_reply());
-        self.retry_blocked().await
+        self.retry_after_deletion().await
     }
 }

@@ -9,6 +9,7 @@ use super::HomeEvaluator;
 use super::fetches::Fetches;
 use super::machines::{Coordinator, Layout, Mover, Retirements};
 use crate::consensus::Group;
+use crate::leader::cold::ColdRequests;
 use crate::leader::inbox::Inbox;
 use crate::leader::quotas::QuotaGuard;
 use crate::leader::terms::{Evaluator, fence_batch};
@@ -94,6 +95,8 @@ impl Evaluator for HomeEvaluator {
         self.fetches = Fetches::default();
         self.mover = Mover::new(self.io.remote.election);
         self.blocked.clear();
+        self.withdrawn.clear();
+        self.cold = ColdRequests::default();
     }
 }
 

@@ -3,20 +3,34 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use engine::KeyRange;
 use engine::batch::{Change, Op};
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
-use super::machines::{LargeDeletion, LeaseWork};
+use super::fetches::{Arrival, ExpiryReads};
+use super::machines::{Keys, LargeDeletion, LeaseWork};
+use crate::leader::cold::ColdRead;
 use crate::leader::terms::BATCH_BYTES;
+use crate::replica::ReadKind;
 use crate::state::Note;
 use crate::types::auth::Caller;
 use crate::types::request::LeaseGrant;
-use crate::types::{Command, Counters, Error, Internal, Response, Result};
+use crate::types::{Command, Counters, Internal, Response, Result};
 
 /// Maximum number of leases that expire in one batch.
 const EXPIRED_MAX: usize = 1000;
+
+/// The way in which an expired lease is revoked.
+enum Revocation {
+    /// In a transaction that locks these keys in other groups.
+    Across(Vec<KeyRange>),
+    Large(Keys),
+    /// In the current batch, with these keys.
+    Batch(Vec<Bytes>),
+}
 
 impl HomeEvaluator {
     pub(super) fn lease_time_ms(&self) -> u64 {
@@ -52,13 +66,10 @@ impl HomeEvaluator {
         Response::Lease { id, ttl_seconds }
     }
 
-    /// Ends a lease and deletes its keys in one revision. No change of its attachments may be in flight.
-    pub(super) fn revoke_lease(&mut self, id: i64, batch: &mut Building) -> Result<()> {
-        if !self.lessor.exists(id) {
-            return Err(Error::LeaseNotFound);
-        }
+    /// Ends a lease and deletes its `keys` in one revision. No change of its attachments may be in flight.
+    pub(super) fn revoke_lease(&mut self, id: i64, keys: Vec<Bytes>, batch: &mut Building) {
         let delete = |key| Op { key, old_lease: id, change: Change::Delete };
-        let ops: Vec<Op> = self.attached_keys(id)?.into_iter().map(delete).collect();
+        let ops: Vec<Op> = keys.into_iter().map(delete).collect();
         self.end_lease(id, batch);
         if !ops.is_empty() {
             self.revision += 1;
@@ -69,7 +80,6 @@ impl HomeEvaluator {
                 batch.keys += 1;
             }
         }
-        Ok(())
     }
 
     /// Ends a lease; the caller deletes its keys in the same batch.
@@ -85,6 +95,12 @@ impl HomeEvaluator {
     }
 
     pub(super) fn next_lease_work(&mut self) -> LeaseWork {
+        if matches!(self.fetches.expiry, ExpiryReads::Preloaded(_))
+            && (self.is_expiry_paused() || self.lessor.expired().is_none())
+        {
+            // They would keep files from being removed.
+            self.fetches.expiry = ExpiryReads::None;
+        }
         let (io, is_paused) = (&self.io, self.is_expiry_paused());
         let now = || (io.leadership.lease_time_ms(&io.applied), Instant::now());
         let work = self.lessor.next_work(self.batcher.last_proposal(), is_paused, now);
@@ -99,20 +115,44 @@ impl HomeEvaluator {
         if self.is_expiry_paused() || self.lessor.expired().is_none() {
             return self.propose_even_if_empty(self.new_batch(0)).await;
         }
-        let mut batch = self.new_batch(0);
+        let (mut batch, mut preloaded) = (self.new_batch(0), self.fetches.expiry.take_preloaded());
         for _ in 0..EXPIRED_MAX {
             let Some(id) = self.lessor.expired() else { break };
             self.settle_attachments(id, &mut batch).await?;
-            if self.expire_across(id)? {
+            if self.across.is_revoking(id) {
+                self.lessor.suspend(id);
                 continue;
             }
-            Counters::add(&self.io.counters.leases_expired, 1);
-            if let Some(keys) = self.large_deletion_of(&Command::LeaseRevoke(id)) {
-                self.propose_and_drain(&mut batch).await?;
-                self.large = Some(LargeDeletion::new(keys, None, None, 0));
-                return Ok(());
+            let revocation = match self
+                .io
+                .remote
+                .disk
+                .attempt(ReadKind::Lease, preloaded.as_mut(), || self.revocation_of(id))
+            {
+                Ok(revocation) => revocation?,
+                Err(miss) => {
+                    let read = ColdRead { miss, dry_run: Some(Command::LeaseRevoke(id)) };
+                    let load = read.load(&self.io.engine, &self.io.config, preloaded);
+                    self.fetches.running.spawn(async { Arrival::Expiry(load.await) });
+                    self.fetches.expiry = ExpiryReads::Awaited;
+                    break;
+                }
+            };
+            // The next lease starts afresh, so that the preloaded reads do not grow without limit.
+            preloaded = None;
+            match revocation {
+                Revocation::Across(keys) => self.expire_across(id, keys),
+                Revocation::Large(keys) => {
+                    Counters::add(&self.io.counters.leases_expired, 1);
+                    self.propose_and_drain(&mut batch).await?;
+                    self.large = Some(LargeDeletion::new(keys, None, None, 0));
+                    return Ok(());
+                }
+                Revocation::Batch(keys) => {
+                    Counters::add(&self.io.counters.leases_expired, 1);
+                    self.revoke_lease(id, keys, &mut batch);
+                }
             }
-            self.revoke_lease(id, &mut batch)?;
             if batch.encoder.original_len() >= BATCH_BYTES || batch.keys >= self.io.config.part_keys {
                 // However many leases expire together, other requests get a turn in between.
                 break;
@@ -122,22 +162,30 @@ impl HomeEvaluator {
         self.propose(batch).await
     }
 
-    /// Starts or queues the revocation of an expired lease that concerns other groups. Returns `false` if it concerns none.
-    fn expire_across(&mut self, id: i64) -> Result<bool> {
-        if !self.across.is_revoking(id) {
-            let Some(keys) = self.keys_of_revocation(id)? else { return Ok(false) };
-            let needed = self.layout.groups_of_revocation(id, &keys);
-            if self.lessor.admit(id, needed) {
-                Counters::add(&self.io.counters.leases_expired, 1);
-                self.start_across(Caller::Member, Command::LeaseRevoke(id), keys, None);
-            }
+    /// Reads the keys of an expired lease, as far as its revocation needs them now.
+    fn revocation_of(&self, id: i64) -> Result<Revocation> {
+        if let Some(keys) = self.keys_of_revocation(id)? {
+            return Ok(Revocation::Across(keys));
         }
-        self.lessor.suspend(id);
-        Ok(true)
+        match self.large_deletion_of(&Command::LeaseRevoke(id)) {
+            Some(keys) => Ok(Revocation::Large(keys)),
+            None => self.attached_keys(id).map(Revocation::Batch),
+        }
     }
 
-    /// Whether lease expiry is paused for a large deletion. An expired lease may hold keys that are being deleted.
+    /// Starts or queues the revocation of an expired lease that must lock `keys` in other groups.
+    fn expire_across(&mut self, id: i64, keys: Vec<KeyRange>) {
+        let needed = self.layout.groups_of_revocation(id, &keys);
+        if self.lessor.admit(id, needed) {
+            Counters::add(&self.io.counters.leases_expired, 1);
+            self.start_across(Caller::Member, Command::LeaseRevoke(id), keys, None);
+        }
+        self.lessor.suspend(id);
+    }
+
+    /// Whether lease expiry waits for the disk, or for a large deletion. An expired lease may hold keys that
+    /// are being deleted.
     fn is_expiry_paused(&self) -> bool {
-        self.large.is_some()
+        self.large.is_some() || matches!(self.fetches.expiry, ExpiryReads::Awaited)
     }
 }

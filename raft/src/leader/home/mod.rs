@@ -9,6 +9,7 @@
 //!
 //! * `leadership`: the start and end of a term. `event_loop`: the events and the work in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
+//! * `reads`: the reads of the index for one command, which come before its effects.
 //! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`, `dictionaries`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
 //! * `revocation`: leases with keys in other groups.
@@ -35,6 +36,7 @@ mod members;
 mod misfit;
 mod moves;
 mod range_steps;
+mod reads;
 mod retire;
 mod revocation;
 mod set_changes;
@@ -50,6 +52,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::admission::Admission;
+use super::cold::ColdRequests;
 use super::inbox::{Inbox, Queued};
 use super::messages::ToGroups;
 use super::quotas::QuotaGuard;
@@ -111,6 +114,9 @@ struct HomeEvaluator {
     large: Option<LargeDeletion>,
     /// Requests that wait for a large deletion or for the end of a lease, in order.
     blocked: Vec<Queued>,
+    /// Cross-group writes that have released their locks, and start again after the large deletion.
+    withdrawn: Vec<Queued>,
+    cold: ColdRequests,
     /// Raft index up to which some member wants to purge its log.
     floor_wanted: u64,
     standing: Standing,
@@ -143,6 +149,8 @@ pub(crate) async fn run_home_evaluator(
         mover: Mover::new(io.remote.election),
         large: None,
         blocked: Vec::new(),
+        withdrawn: Vec::new(),
+        cold: ColdRequests::default(),
         floor_wanted: 0,
         standing: Standing::default(),
         forces_new_cluster: io.config.forces_new_cluster,

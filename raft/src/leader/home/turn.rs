@@ -1,11 +1,15 @@
 //! Runs one iteration (turn) of the home evaluator: each queued request is evaluated into a batch, rejected,
-//! or deferred while it is blocked.
+//! or deferred while it is blocked or needs the disk.
+
+use engine::Preloaded;
 
 use super::HomeEvaluator;
 use super::batch::{Building, Evaluated};
 use super::machines::LargeDeletion;
+use super::reads::{Prepared, Route};
 use crate::leader::admission::Fill;
-use crate::leader::inbox::{Queued, expected_stored_bytes, is_abandoned};
+use crate::leader::cold::ColdRead;
+use crate::leader::inbox::{Queued, expected_stored_bytes};
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
 use crate::types::auth::Caller;
@@ -16,7 +20,7 @@ use crate::types::{Command, Counters, Error, Frames, Internal, Reply, Request, R
 const BATCH_KEYS_MAX: usize = 8192;
 
 impl HomeEvaluator {
-    /// Evaluates all of `requests`, and proposes their effects.
+    /// Evaluates the preloaded requests and all of `requests`, and proposes their effects.
     ///
     /// # Errors
     /// Any error means that this leader must stop evaluating.
@@ -25,10 +29,11 @@ impl HomeEvaluator {
         // No more than is needed: the log keeps the batch in memory for a while.
         let capacity = expected_stored_bytes(requests).min(BATCH_BYTES);
         let mut batch = self.new_batch(capacity);
-        for (request, reply) in requests.drain(..).filter(|queued| !is_abandoned(queued)) {
+        let mut requests = requests.drain(..);
+        while let Some(((request, reply), preloaded)) = self.cold.next(&mut requests) {
             match request {
                 Request::Command(command, frames) => {
-                    self.dispatch(command, frames, reply, fill, &mut batch).await?
+                    self.dispatch(command, frames, reply, preloaded, fill, &mut batch).await?
                 }
                 Request::Internal(request) => self.dispatch_internal(request, reply, &mut batch).await?,
             }
@@ -53,6 +58,7 @@ impl HomeEvaluator {
         command: Command,
         frames: Frames,
         mut reply: Option<Reply>,
+        mut preloaded: Option<Preloaded>,
         fill: Fill,
         batch: &mut Building,
     ) -> Result<()> {
@@ -75,36 +81,49 @@ impl HomeEvaluator {
         if let Command::LeaseRevoke(id) = command {
             self.settle_attachments(id, batch).await?;
         }
-        let needs_locks = is_across && !self.across.has_locks_for(&command, &self.layout);
-        match self.authorize(&caller, &command).and_then(|()| self.keys_to_lock(&command)) {
-            Ok(_) if needs_locks && self.is_outdated(&command) => {
+        let route = loop {
+            match self.route(&caller, &command, is_across, &mut preloaded) {
+                Ok(route) => break route,
+                // Later requests must wait for a renewal: one of them may let its lease expire.
+                Err(read) if matches!(command, Command::LeaseRenew(_)) => {
+                    preloaded = Some(read.load(&self.io.engine, &self.io.config, preloaded).await?);
+                }
+                Err(read) => {
+                    self.park((as_received(caller, command, is_across, frames), reply), read, preloaded);
+                    return Ok(());
+                }
+            }
+        };
+        match route {
+            Route::Batch => {}
+            Route::Reject(error) => {
+                self.record(batch, Err(error), &[], reply);
+                return Ok(());
+            }
+            Route::Outdated => {
                 self.record(batch, Ok((Response::Nothing, false)), &[], reply);
                 return Ok(());
             }
-            Ok(keys) if needs_locks || keys.is_some() => {
-                self.start_across(caller, command, keys.unwrap_or_default(), reply);
+            Route::Across(keys) => {
+                self.start_across(caller, command, keys, reply);
                 return Ok(());
             }
-            Ok(_) => {}
-            Err(error) => {
-                self.record(batch, Err(error), &[], reply);
+            Route::Large(keys) => {
+                if self.large.is_some() {
+                    self.blocked.push((command.by(caller).into(), reply));
+                } else if !self.layout.groups.is_empty() {
+                    // Its claims let other cross-group transactions run beside it.
+                    self.start_across(caller, command, Vec::new(), reply);
+                } else if let Err(error) = self.admit_large(&caller, &command, batch) {
+                    self.record(batch, Err(error), &[], reply);
+                } else {
+                    // Batches in flight may change the same keys.
+                    self.propose_and_drain(batch).await?;
+                    self.large =
+                        Some(LargeDeletion::new(keys, reply, None, self.io.config.response_bytes_max()));
+                }
                 return Ok(());
             }
-        }
-        if let Some(keys) = self.large_deletion_of(&command) {
-            if self.large.is_some() {
-                self.blocked.push((command.by(caller).into(), reply));
-            } else if !self.layout.groups.is_empty() {
-                // Its claims let other cross-group transactions run beside it.
-                self.start_across(caller, command, Vec::new(), reply);
-            } else if let Err(error) = self.admit_large(&caller, &command, batch) {
-                self.record(batch, Err(error), &[], reply);
-            } else {
-                // Batches in flight may change the same keys.
-                self.propose_and_drain(batch).await?;
-                self.large = Some(LargeDeletion::new(keys, reply, None, self.io.config.response_bytes_max()));
-            }
-            return Ok(());
         }
         if matches!(
             command,
@@ -119,26 +138,38 @@ impl HomeEvaluator {
             self.propose_and_drain(batch).await?;
         }
         let mut notes = Vec::new();
-        let evaluated = match (self.admit(&caller, &command, fill, &mut notes), command) {
-            (Err(error), _) => Err(error),
-            (Ok(()), Command::Write(write)) => match self.outcome(&write) {
-                Ok(outcome) if self.is_blocked(&outcome.ops) => {
-                    let command = if is_across { Command::Across(write) } else { Command::Write(write) };
-                    self.blocked.push((command.by(caller).into(), reply));
-                    return Ok(());
+        if let Err(error) = self.admit(&caller, &command, fill, &mut notes) {
+            self.record(batch, Err(error), &notes, reply);
+            return Ok(());
+        }
+        let evaluated = match (self.try_prepare(&command, &mut preloaded), command) {
+            (Err(read), command) => {
+                batch.add_notes(&notes);
+                self.park((as_received(caller, command, is_across, frames), reply), read, preloaded);
+                return Ok(());
+            }
+            (Ok(Ok(Prepared::Write(outcome))), command) if self.is_blocked(&outcome.ops) => {
+                batch.add_notes(&notes);
+                self.blocked.push((as_received(caller, command, is_across, frames), reply));
+                return Ok(());
+            }
+            (Ok(prepared), Command::Write(write)) => {
+                if is_across {
+                    Counters::add(&self.io.counters.across_decided, 1);
                 }
-                outcome => {
-                    if is_across {
-                        Counters::add(&self.io.counters.across_decided, 1);
-                    }
-                    reply = reply.map(|reply| reply.returning(write));
-                    outcome.and_then(|outcome| self.add_write(&caller, outcome, frames, batch))
-                }
-            },
-            (Ok(()), command) => self.evaluate(&caller, command, batch, &mut notes),
+                reply = reply.map(|reply| reply.returning(write));
+                prepared.and_then(|prepared| self.add_write(&caller, prepared.into_outcome(), frames, batch))
+            }
+            (Ok(prepared), command) => {
+                prepared.and_then(|prepared| self.evaluate(&caller, command, prepared, batch, &mut notes))
+            }
         };
         self.record(batch, evaluated, &notes, reply);
         Ok(())
+    }
+
+    fn park(&mut self, request: Queued, read: ColdRead, preloaded: Option<Preloaded>) {
+        self.cold.park(request, read.load(&self.io.engine, &self.io.config, preloaded));
     }
 
     /// Evaluates a command that is admitted and need not wait.
@@ -146,17 +177,22 @@ impl HomeEvaluator {
         &mut self,
         caller: &Caller,
         command: Command,
+        prepared: Prepared,
         batch: &mut Building,
         notes: &mut Vec<Note>,
     ) -> Evaluated {
         let done = |()| Response::Done;
         let response = match command {
-            Command::Write(write) => {
-                return self
-                    .outcome(&write)
-                    .and_then(|outcome| self.add_write(caller, outcome, Frames::default(), batch));
+            Command::Write(_) => {
+                return self.add_write(caller, prepared.into_outcome(), Frames::default(), batch);
             }
-            Command::LeaseRevoke(id) => return self.revoke_lease(id, batch).map(|()| (Response::Done, true)),
+            Command::LeaseRevoke(id) => {
+                let Prepared::Revocation(keys) = prepared else {
+                    unreachable!("a revocation reads its keys")
+                };
+                self.revoke_lease(id, keys, batch);
+                return Ok((Response::Done, true));
+            }
             Command::LeaseGrant(grant) => self.grant_lease(grant, batch, notes),
             Command::LeaseRenew(id) => Ok(self.renew_lease(id, batch, notes)),
             Command::Compact(revision) => self.compact(revision, notes).map(done),
@@ -225,6 +261,15 @@ impl HomeEvaluator {
         self.record(batch, result.map(|response| (response, false)), &notes, reply);
         Ok(())
     }
+}
+
+/// Reassembles a request that `dispatch` has taken apart, so that it can be dispatched again.
+pub(super) fn as_received(caller: Caller, command: Command, is_across: bool, frames: Frames) -> Request {
+    let command = match command {
+        Command::Write(write) if is_across => Command::Across(write),
+        command => command,
+    };
+    Request::Command(command.by(caller), frames)
 }
 
 /// Logs a note for a request that needs no check and changes nothing that the evaluator tracks.

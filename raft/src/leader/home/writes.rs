@@ -6,8 +6,7 @@ use engine::batch::{Change, Op};
 use super::HomeEvaluator;
 use super::batch::Building;
 use crate::eval::Overlay;
-use crate::eval::{Context, EngineView, Layered, Outcome, evaluate};
-use crate::leader::quotas::Previous;
+use crate::eval::{Changed, Context, EngineView, Layered, Outcome, evaluate};
 use crate::types::auth::Caller;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Frames, Response, Result, Write};
@@ -47,32 +46,28 @@ impl HomeEvaluator {
         frames: Frames,
         batch: &mut Building,
     ) -> Result<(Response, bool)> {
-        let Outcome { ops, rows, answer: response } = outcome;
-        if ops.is_empty() {
-            return Ok((Response::Op(response), false));
+        if outcome.ops.is_empty() {
+            return Ok((Response::Op(outcome.answer), false));
         }
         if self.io.usage.is_active() {
-            let applied = EngineView::latest(&self.io.engine);
-            let view = Layered::new(&applied, &self.overlay, self.revision);
-            let previous = |op: &Op| {
-                let Some(fetched) = self.fetches.view() else { return Previous::local(&view, op) };
-                let set = self.layout.sets.of_group(self.layout.ranges.owner(&op.key));
-                Ok(Previous {
-                    value_bytes: fetched.value_len(&op.key),
-                    other_set: (set != FIRST_SET).then_some(set),
-                })
+            let (is_fetched, layout) = (self.fetches.view().is_some(), &self.layout);
+            let other_set = |key: &[u8]| {
+                is_fetched
+                    .then(|| layout.sets.of_group(layout.ranges.owner(key)))
+                    .filter(|set| *set != FIRST_SET)
             };
             self.quotas.admit(
                 &self.io.usage,
-                previous,
-                &ops,
+                other_set,
+                &outcome,
                 self.io.engine.revision().cast_unsigned(),
                 self.revision.cast_unsigned() + 1,
             )?;
         }
+        let Outcome { ops, rows, answer: response } = outcome;
         self.revision += 1;
         self.io.compression.encode(&mut batch.encoder, &ops, frames, self.io.applied.auth(), Some(caller));
-        for ((op, row), sub) in ops.into_iter().zip(rows).zip(0..) {
+        for ((op, Changed { row, .. }), sub) in ops.into_iter().zip(rows).zip(0..) {
             let lease = row.as_ref().map_or(0, |row| row.lease);
             if lease != op.old_lease {
                 batch.attaches.extend([lease, op.old_lease]);

@@ -2,13 +2,14 @@
 //!
 //! A request names the position after which its page begins. Sequential pages share one scan, and any other
 //! position restarts it. A reader pins the tables and values that existed when it was opened, until it is
-//! dropped.
+//! dropped. Its steps run on the disk reader threads, since a failed step cannot be repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{Engine, HistoryPages, Image, PageStep, PastVersion, Value};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::protocol::{LOOKUP_KEYS_MAX, Opening, Position, SentChange, Span, Step, Stepped};
@@ -16,6 +17,7 @@ use crate::admission::Pacer;
 use crate::read::history::{STEP_VALUES, STEP_VERSIONS};
 use crate::read::stored::original;
 use crate::remote::Remote;
+use crate::replica::DiskReads;
 use crate::types::sets::SentRow;
 use crate::types::{Error, Result};
 
@@ -26,11 +28,20 @@ const PAGE_BYTES: usize = 1024 * 1024;
 /// A page ends after this time even if it is empty, so that the gateway does not mistake a long sort for a
 /// failure.
 const PAGE_TIME: Duration = Duration::from_millis(100);
+/// The CPU time charged for each step, in microseconds.
+const STEP_COST_US: u64 = 200;
 
 /// A reader of this replica set's part of the history.
 pub(super) struct Part {
-    engine: Arc<Engine>,
+    disk: DiskReads,
     pacer: Pacer,
+    /// A queued step holds the lock, so a cancelled one cannot run among the steps of the next request.
+    scan: Arc<Mutex<Scan>>,
+}
+
+/// The position of a [`Part`]. Its methods block on the disk.
+struct Scan {
+    engine: Arc<Engine>,
     revision: i64,
     image: Image,
     pages: HistoryPages,
@@ -64,17 +75,22 @@ impl Part {
             }
             applied.until_index(index + 1).await;
         };
-        let pages = match engine.history_pages(span.revision) {
-            Ok(pages) if pages.compacted() == span.compacted => pages,
-            Ok(_) | Err(engine::Error::Compacted { .. }) => {
-                return Ok((Opening::Compacted(engine.compacted()), None));
-            }
-            Err(error) => return Err(Error::from(error)),
+        let engine = Arc::clone(engine);
+        let open = move || {
+            let pages = match engine.history_pages(span.revision) {
+                Ok(pages) if pages.compacted() == span.compacted => pages,
+                Ok(_) | Err(engine::Error::Compacted { .. }) => {
+                    return Ok((Opening::Compacted(engine.compacted()), None));
+                }
+                Err(error) => return Err(Error::from(error)),
+            };
+            let has_keys = engine.has_keys(&image, span.revision)?;
+            let scan = Scan { engine, revision: span.revision, image, pages, position: None };
+            Ok((Opening::Open { has_keys }, Some(scan)))
         };
-        let has_keys = engine.has_keys(&image, span.revision)?;
-        let part =
-            Part { engine: Arc::clone(engine), pacer, revision: span.revision, image, pages, position: None };
-        Ok((Opening::Open { has_keys }, Some(part)))
+        let (opening, scan) = remote.disk.run(open).await?;
+        let part = |scan| Part { disk: remote.disk.clone(), pacer, scan: Arc::new(Mutex::new(scan)) };
+        Ok((opening, scan.map(part)))
     }
 
     /// Executes one request of a history session. Reads the disk, and yields periodically.
@@ -90,21 +106,22 @@ impl Part {
         }
     }
 
-    async fn page(&mut self, after: Option<Position>, has_values: bool) -> Result<Stepped> {
-        if self.position > after {
-            self.pages.restart()?;
-            self.position = None;
-        }
-        let (mut page, deadline) = (Page::default(), Instant::now() + PAGE_TIME);
+    async fn page(&self, after: Option<Position>, has_values: bool) -> Result<Stepped> {
+        let (mut page, mut is_first, deadline) = (Page::default(), true, Instant::now() + PAGE_TIME);
         loop {
-            let turn = self.pacer.turn().await;
-            if self.pages.is_sorted() {
-                self.fill(&mut page, after, has_values)?;
-            } else {
-                self.pages.step(STEP_VERSIONS)?;
-            }
-            drop(turn);
-            tokio::task::yield_now().await;
+            let step = move |scan: &mut Scan| {
+                if is_first && scan.position > after {
+                    scan.pages.restart()?;
+                    scan.position = None;
+                }
+                if scan.pages.is_sorted() {
+                    scan.fill(&mut page, after, has_values)?;
+                } else {
+                    scan.pages.step(STEP_VERSIONS)?;
+                }
+                Ok(page)
+            };
+            (page, is_first) = (self.run(step).await?, false);
             let is_full = page.changes.len() >= PAGE_CHANGES || page.bytes >= PAGE_BYTES;
             if page.is_last || is_full || Instant::now() >= deadline {
                 return Ok(Stepped::Page { changes: page.changes, is_last: page.is_last });
@@ -112,6 +129,35 @@ impl Part {
         }
     }
 
+    async fn last_changes(&self, keys: &[Bytes]) -> Result<Stepped> {
+        let mut found = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(STEP_VALUES).map(<[_]>::to_vec) {
+            let look_up = move |scan: &mut Scan| {
+                let last_change = |key: &Bytes| {
+                    let last = scan.engine.last_change(&scan.image, key, scan.revision)?;
+                    Ok(last.map(|last| (last.main, last.sub)))
+                };
+                keys.iter().map(last_change).collect::<Result<Vec<_>>>()
+            };
+            found.extend(self.run(look_up).await?);
+        }
+        Ok(Stepped::LastChanges(found))
+    }
+
+    /// Waits for a turn, and runs `step` on a disk reader thread.
+    async fn run<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&mut Scan) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.pacer.charge(STEP_COST_US).await;
+        let mut scan = Arc::clone(&self.scan).lock_owned().await;
+        let result = self.disk.run(move || step(&mut scan)).await;
+        tokio::task::yield_now().await;
+        result
+    }
+}
+
+impl Scan {
     /// Appends a bounded number of the changes after `after` to `page`.
     fn fill(&mut self, page: &mut Page, after: Option<Position>, has_values: bool) -> Result<()> {
         if has_values && self.position >= after && !self.engine.prepare_values(&mut self.pages) {
@@ -154,19 +200,5 @@ impl Part {
             }
         }));
         Ok(())
-    }
-
-    async fn last_changes(&self, keys: &[Bytes]) -> Result<Stepped> {
-        let mut found = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(STEP_VALUES) {
-            let turn = self.pacer.turn().await;
-            for key in keys {
-                let last = self.engine.last_change(&self.image, key, self.revision)?;
-                found.push(last.map(|last| (last.main, last.sub)));
-            }
-            drop(turn);
-            tokio::task::yield_now().await;
-        }
-        Ok(Stepped::LastChanges(found))
     }
 }

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use engine::{Engine, KeptVersion, KeyRange, Survey};
 
 use crate::admission::Pacer;
+use crate::replica::DiskReads;
 use crate::types::Result;
 use crate::types::space::{KEY_BYTES_MAX, LargeKey, ROWS_MAX, Resource, Size, Usage, UsageQuery};
 use sample::{Draw, Population, Sample};
@@ -37,7 +38,7 @@ const SEGMENT_BYTES_MAX: usize = 256;
 /// # Errors
 /// [`crate::Error::Storage`].
 pub(crate) async fn usage(
-    engine: &Engine,
+    (engine, disk): (&Engine, &DiskReads),
     pacer: &Pacer,
     query: &UsageQuery,
     intervals: &[KeyRange],
@@ -47,7 +48,11 @@ pub(crate) async fn usage(
     let (mut population, mut tallies) = (Population::default(), Tallies::new(query));
     for (number, range) in ranges.iter().enumerate() {
         for mut cursor in survey.memtables(range) {
-            while step(pacer, || survey.read_memtable(&mut cursor, |version| tallies.add(version))).await? {
+            while step(pacer, || {
+                survey.read_memtable(&mut cursor, |kept| tallies.add(kept.key, Entry::of(&kept)))
+            })
+            .await?
+            {
                 tallies.end_draw(Draw::CERTAIN);
             }
             tallies.end_draw(Draw::CERTAIN);
@@ -60,12 +65,18 @@ pub(crate) async fn usage(
     }
     let sample = step(pacer, || population.sample(query.sample_versions)).await;
     for (block, draw) in &sample.blocks {
+        // The entries are tallied only once the whole block is read, since a miss repeats the read.
         let read = || {
-            survey.read_block(block.id, &ranges[block.range], |version| tallies.add(version))?;
+            let (mut keys, mut entries) = (Vec::new(), Vec::new());
+            survey.read_block(block.id, &ranges[block.range], |kept| {
+                entries.push((keys.len()..keys.len() + kept.key.len(), Entry::of(&kept)));
+                keys.extend_from_slice(kept.key);
+            })?;
+            entries.into_iter().for_each(|(key, entry)| tallies.add(&keys[key], entry));
             tallies.end_draw(*draw);
-            Result::Ok(())
+            Ok(())
         };
-        step(pacer, read).await?;
+        read_step((engine, disk), pacer, read).await?;
     }
     let mut usage = step(pacer, || tallies.finish(&survey, &sample)).await;
 
@@ -76,20 +87,44 @@ pub(crate) async fn usage(
         usage.resources.rows.iter_mut().map(|(path, size)| (prefix_of_resource(query, path), size));
     let countable: Vec<(Vec<u8>, &mut Size)> = total.chain(prefixes).chain(resources).collect();
     for (prefix, size) in countable.into_iter().filter(|(_, size)| size.keys_error > 0) {
-        let count =
-            || within(&prefix, &ranges).map(|range| survey.count(&range)).sum::<engine::Result<u64>>();
-        (size.keys, size.keys_error) = (step(pacer, count).await?, 0);
+        let count = || within(&prefix, &ranges).map(|range| Ok(survey.count(&range)?)).sum::<Result<u64>>();
+        (size.keys, size.keys_error) = (read_step((engine, disk), pacer, count).await?, 0);
     }
     Ok(usage)
 }
 
 /// Waits for a turn at `pacer`, runs `work`, and then yields.
-pub(super) async fn step<T>(pacer: &Pacer, work: impl FnOnce() -> T) -> T {
+async fn step<T>(pacer: &Pacer, work: impl FnOnce() -> T) -> T {
     let turn = pacer.turn().await;
     let result = work();
     drop(turn);
     tokio::task::yield_now().await;
     result
+}
+
+/// As [`step`], for `read` of the index, which is repeated after each miss of the page cache.
+pub(super) async fn read_step<T: Send>(
+    (engine, disk): (&Engine, &DiskReads),
+    pacer: &Pacer,
+    read: impl FnMut() -> Result<T>,
+) -> Result<T> {
+    let result = disk.step_in_place(engine, pacer.turn().await, read).await;
+    tokio::task::yield_now().await;
+    result
+}
+
+/// A [`KeptVersion`] without its key.
+#[derive(Clone, Copy)]
+struct Entry {
+    value_bytes: usize,
+    version: i64,
+    is_live: bool,
+}
+
+impl Entry {
+    fn of(&KeptVersion { value_bytes, version, is_live, .. }: &KeptVersion<'_>) -> Entry {
+        Entry { value_bytes, version, is_live }
+    }
 }
 
 /// Accumulates the tables of a [`Usage`] during a measurement.
@@ -112,7 +147,7 @@ impl<'q> Tallies<'q> {
         Tallies { query, limit, total, prefixes, resources, api_groups, namespaces, largest }
     }
 
-    fn add(&mut self, KeptVersion { key, value_bytes, version, is_live, .. }: KeptVersion<'_>) {
+    fn add(&mut self, key: &[u8], Entry { value_bytes, version, is_live }: Entry) {
         let bytes = (key.len() + value_bytes) as u64;
         let amount: Amount = if is_live { [1.0, bytes as f64, 0.0] } else { [0.0, 0.0, bytes as f64] };
         self.total.add(b"", amount);

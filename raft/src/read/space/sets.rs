@@ -52,7 +52,7 @@ impl SpaceReader {
 
     pub(crate) async fn own_usage(&self, query: &UsageQuery, pacer: &Pacer) -> Result<Usage> {
         let _permit = self.measurements.acquire().await.map_err(|_| Error::Stopped)?;
-        usage(&self.remote.engine, pacer, query, &[KeyRange::all()]).await
+        usage((&self.remote.engine, &self.remote.disk), pacer, query, &[KeyRange::all()]).await
     }
 
     pub(crate) async fn history(&self, query: HistoryQuery, pacer: &Pacer) -> Result<KeyHistory> {
@@ -76,12 +76,7 @@ impl SpaceReader {
     }
 
     async fn own_history(&self, (key, revision, limit): &HistoryQuery, pacer: &Pacer) -> Result<KeyHistory> {
-        key_history(
-            (&self.remote.engine, &self.remote.applied, pacer),
-            (key, *revision, *limit),
-            &[KeyRange::all()],
-        )
-        .await
+        key_history((&self.remote, pacer), (key, *revision, *limit), &[KeyRange::all()]).await
     }
 
     /// Sends `query` to each other replica set that has a group, and returns one response per set. There is

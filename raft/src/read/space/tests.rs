@@ -62,7 +62,7 @@ impl World {
     }
 
     async fn usage(&self, query: &UsageQuery, intervals: &[KeyRange]) -> Usage {
-        usage(&self.engine, &Pacer::unlimited(), query, intervals).await.unwrap()
+        usage((&self.engine, &DiskReads::default()), &Pacer::unlimited(), query, intervals).await.unwrap()
     }
 
     /// The versions that etcd's compaction leaves, newest first.

@@ -15,7 +15,7 @@ use engine::KeyRange;
 use engine::batch::{Change, Op};
 
 use super::Import;
-use crate::eval::{Context, EngineView, Layered, Overlay, Permit, View, attached_keys, evaluate};
+use crate::eval::{Changed, Context, EngineView, Layered, Overlay, Permit, View, attached_keys, evaluate};
 use crate::read::{GrantedLease, PastChange, next_rows, past_change};
 use crate::state::{Auth, Leases, Note, TTL_SECONDS_MAX};
 use crate::transfer::loader::LOAD_BYTES;
@@ -215,7 +215,7 @@ impl ImportTail {
         }
         self.revision += 1;
         self.import.encode(&outcome.ops);
-        for (op, row) in outcome.ops.into_iter().zip(outcome.rows) {
+        for (op, Changed { row, .. }) in outcome.ops.into_iter().zip(outcome.rows) {
             self.attaches |= row.as_ref().map_or(0, |row| row.lease) != op.old_lease;
             self.overlay.put(&op.key, self.revision, row);
         }

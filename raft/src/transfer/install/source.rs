@@ -128,7 +128,7 @@ impl ImageSource {
             }
             Want::Search(_) => Ok(Piece::Values(Vec::new())),
             Want::Digest { revision, compacted } => {
-                digest(engine, revision, compacted).await.map(Piece::Digest)
+                digest(engine, &self.disk, revision, compacted).await.map(Piece::Digest)
             }
             Want::HasEnded(group) => Ok(Piece::HasEnded(self.applied.end_of(group).is_some())),
             Want::Renew => {

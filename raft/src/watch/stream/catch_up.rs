@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::WatchStream;
-use super::prefetch::Prefetch;
+use super::prefetch::{HistoryPrefetch, Prefetched};
 use super::responses::ANSWER_BYTES;
 use crate::state::KeyChange;
 use crate::types::{Counters, Error, Result};
-use crate::watch::hub::{Inner, PIECE_BYTES};
+use crate::watch::hub::Inner;
 use crate::watch::{STEP_WATCHERS, history};
 
 /// Maximum number of lagging watchers for which one catch-up step scans a chunk of history.
@@ -28,7 +28,7 @@ impl WatchStream {
         let inner = self.hub.lock();
         let state = &inner.streams[&self.id];
         if state.lagging.is_empty() {
-            (self.pacer, self.is_replay) = (None, false);
+            (self.pacer, self.is_replay, self.history_prefetch) = (None, false, None);
             return false;
         }
         state.has_room(self.history_bytes()) && (state.merged.is_none() || inner.can_catch_up(self.id))
@@ -48,7 +48,7 @@ impl WatchStream {
     }
 
     pub(super) async fn catch_up_in_turn(&mut self) -> Result<bool> {
-        self.history_prefetch.wait().await;
+        let prefetched = HistoryPrefetch::wait(&mut self.history_prefetch).await;
         if !self.is_replay {
             self.hub.sources.gate.pressure().note_late_watcher();
         }
@@ -57,7 +57,7 @@ impl WatchStream {
         let turn = self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn_with(left).await;
         self.lanes.note_late_watcher();
         let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
-        let has_stepped = self.catch_up()?;
+        let has_stepped = self.catch_up(prefetched)?;
         drop(turn);
         // A few watchers continue until their time slice ends: with one step per round, they would never catch up on a
         // busy shard.
@@ -70,7 +70,7 @@ impl WatchStream {
     /// Bytes of history to queue. Usually one response's worth, since any excess would stay in memory while the client is not reading.
     fn history_bytes(&self) -> usize {
         let budget = &self.hub.sources.config.answers;
-        if self.previous_prefetch.covered > 0 && budget.allows_read_ahead() {
+        if self.previous_prefetch.covers_next() && budget.allows_read_ahead() {
             COLD_HISTORY_BYTES
         } else {
             budget.piece_bytes().min(ANSWER_BYTES)
@@ -78,7 +78,7 @@ impl WatchStream {
     }
 
     /// Takes one catch-up step for the lagging watchers. Returns whether there was any work.
-    fn catch_up(&mut self) -> Result<bool> {
+    fn catch_up(&mut self, prefetched: Option<Prefetched>) -> Result<bool> {
         let (from, position, are_many) = {
             let hub = Arc::clone(&self.hub);
             let mut inner = hub.lock();
@@ -95,12 +95,20 @@ impl WatchStream {
             }
             (from, position, lagging.len() > STEP_SCANS)
         };
-        let (disk, resume) = (&self.hub.sources.disk, self.resume);
-        let read = || self.hub.history(from, if are_many { position } else { from }, resume);
-        let Some(piece) = std::mem::take(&mut self.history_prefetch).attempt(disk, read) else {
-            let sources = Arc::clone(&self.hub.sources);
-            let read = move || drop(history::read(&sources, from, resume, PIECE_BYTES));
-            self.history_prefetch = Prefetch::Running(disk.start(read));
+        let (sources, resume) = (&self.hub.sources, self.resume);
+        let upto = if are_many { position } else { from };
+        // An empty chunk would stand for all revisions up to `position`, which has advanced since its read.
+        let is_usable = |prefetched: &Prefetched| {
+            let is_empty = prefetched.piece.as_ref().is_ok_and(|piece| piece.last().is_none());
+            prefetched.from == from && from >= sources.applied.compacted() && !is_empty
+        };
+        let prefetched = prefetched.filter(is_usable).map(|prefetched| prefetched.piece);
+        let Some(piece) =
+            prefetched.or_else(|| sources.disk.try_cached(|| self.hub.history(from, upto, resume)))
+        else {
+            let hub = Arc::clone(&self.hub);
+            let piece = sources.disk.start(move || hub.history(from, upto, resume));
+            self.history_prefetch = Some(HistoryPrefetch { from, piece });
             return Ok(true);
         };
         match piece {

@@ -18,7 +18,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::prefetch::{Prefetch, PreviousPrefetch};
+use self::prefetch::{HistoryPrefetch, PreviousPrefetch};
 use self::progress::{confirmed, note_interval};
 use self::responses::GivingLarge;
 use super::hub::Hub;
@@ -48,7 +48,7 @@ pub struct WatchStream {
     /// Whether a watcher has started at a past revision during this catch-up. Otherwise the lagging watchers were live,
     /// and have fallen behind.
     is_replay: bool,
-    history_prefetch: Prefetch,
+    history_prefetch: Option<HistoryPrefetch>,
     previous_prefetch: PreviousPrefetch,
     /// The leadership confirmation that must arrive before a progress notification is sent.
     confirming: Option<Confirmation>,
@@ -94,7 +94,7 @@ impl WatchStream {
             new_pacer,
             pacer: None,
             is_replay: false,
-            history_prefetch: Prefetch::Idle,
+            history_prefetch: None,
             previous_prefetch: PreviousPrefetch::default(),
             confirming: None,
             id,
@@ -254,7 +254,7 @@ impl WatchStream {
             if self.catch_up_next && self.may_catch_up() && self.catch_up_in_turn().await? {
                 continue;
             }
-            self.previous_prefetch.wait().await;
+            self.previous_prefetch.wait().await?;
             match self.pop() {
                 Some(Queued::Answer(answer)) => return Ok(answer),
                 Some(Queued::Changes(changes)) => {
@@ -273,7 +273,8 @@ impl WatchStream {
                     self.giving_large = Some(GivingLarge::new(watch_id, manner.fragment, pieces));
                     continue;
                 }
-                None => {}
+                // The changes of cancelled watchers may have been covered.
+                None => self.previous_prefetch.advance(usize::MAX),
             }
             if self.must_catch_up()? {
                 self.catch_up_next = false;

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::WatchStream;
-use super::prefetch::PreviousPrefetch;
 use crate::admission::Pacer;
 use crate::state::KeyChange;
 use crate::types::request::KeyValue;
@@ -131,7 +130,7 @@ impl WatchStream {
                 deferred.push_back(change.clone());
             } else if !is_shared {
                 // If the change is deferred to the next response, its previous pair is read again then.
-                let previous = match self.previous(change, manner, filling.count) {
+                let previous = match self.previous(change, manner) {
                     None => {
                         is_cold = true;
                         break;
@@ -157,7 +156,7 @@ impl WatchStream {
             return Ok(None);
         }
         changes.told += filling.count;
-        self.previous_prefetch.covered = self.previous_prefetch.covered.saturating_sub(filling.count);
+        self.previous_prefetch.advance(filling.count);
         changes.bytes -= bytes;
         let (revision, fragment) =
             end.map_or((changes.batch.last, false), |end| (end.revision, end.fragment));
@@ -239,22 +238,14 @@ impl WatchStream {
         }
     }
 
-    /// Reads the previous key-value pair of `change`, if the watcher wants it. `position` is the change's index in the next response.
-    /// Returns `None` if the read needs a prefetch.
-    fn previous(
-        &self,
-        change: &KeyChange,
-        manner: Manner,
-        position: usize,
-    ) -> Option<Result<Option<KeyValue>>> {
+    /// Reads the previous key-value pair of `change`, if the watcher wants it. Returns `None` if the read needs
+    /// a prefetch.
+    fn previous(&self, change: &KeyChange, manner: Manner) -> Option<Result<Option<KeyValue>>> {
         let sources = &self.hub.sources;
         if !wants_previous(change, manner) {
-            Some(Ok(None))
-        } else if position < self.previous_prefetch.covered {
-            Some(before(sources, change))
-        } else {
-            sources.disk.try_cached(|| before(sources, change))
+            return Some(Ok(None));
         }
+        self.previous_prefetch.get(change).or_else(|| sources.disk.try_cached(|| before(sources, change)))
     }
 
     /// Returns `changes` to the front of the queue, and starts prefetching previous values at the change with index `missed`.
@@ -265,7 +256,7 @@ impl WatchStream {
         let queued = state.changes().flat_map(|changes| {
             changes.to_tell().map(|change| (change, wants_previous(change, changes.manner)))
         });
-        self.previous_prefetch = PreviousPrefetch::start(&self.hub.sources, queued, missed);
+        self.previous_prefetch.start(&self.hub.sources, queued, missed);
     }
 }
 

@@ -18,7 +18,8 @@ pub(crate) struct ColdDisk {
     pub(crate) written_bytes: Arc<AtomicU64>,
     /// Reads that hit the page cache between two that miss it.
     pub(crate) hits_per_miss: Arc<AtomicU64>,
-    tries: Arc<AtomicU64>,
+    /// Non-blocking reads.
+    pub(crate) tries: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]

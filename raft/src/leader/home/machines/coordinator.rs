@@ -16,7 +16,10 @@
 //! A write that cannot start in time is SHED: it is rejected without effect, and its router retries it. One
 //! whose client no longer waits is dropped, at the latest before it would be evaluated.
 //!
-//! With several sets, a transaction that needs an unresponsive group is WITHDRAWN: it ends without effect,
+//! A write that must wait for a large deletion is WITHDRAWN: it ends without effect, and starts again
+//! afterwards. So its other keys are not locked meanwhile.
+//!
+//! With several sets, a transaction that needs an unresponsive group is withdrawn too,
 //! and its request is parked until the group responds or its deadline passes (see `remote::outages`). A
 //! parked request holds no lock and claims no key, so nothing waits behind it. The members that receive
 //! requests from clients limit how many can be parked.
@@ -31,9 +34,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::KeyRange;
 use engine::batch::{Change, Op};
 use engine::log::GroupId;
+use engine::{KeyRange, Preloaded};
 use tokio::time::Instant;
 
 use super::Layout;
@@ -69,7 +72,7 @@ pub(crate) struct Coordinator {
     has_arrivals: bool,
     /// The transaction numbers under which unfinished transactions took locks in earlier phases.
     earlier_phases: BTreeSet<u64>,
-    /// The running transactions that wait for the end of a large deletion, including the deletion's own.
+    /// The running revocations that wait for the end of a large deletion, and the deletion's own transaction.
     deferred: BTreeSet<u64>,
     kept: KeptLocks,
     /// Leases that are being revoked.
@@ -159,6 +162,7 @@ impl Coordinator {
             lease_locks: BTreeSet::new(),
             retry_at: None,
             supply: Supply::Nothing,
+            preloaded: None,
             deadline,
         });
         self.has_arrivals = true;
@@ -320,6 +324,17 @@ impl Coordinator {
         if let Some(running) = self.running.get_mut(&number) {
             running.supply = supply;
         }
+    }
+
+    /// Stores a transaction's preloaded reads, unless the transaction has timed out meanwhile.
+    pub(crate) fn set_preloaded(&mut self, number: u64, preloaded: Preloaded) {
+        if let Some(running) = self.running.get_mut(&number) {
+            running.preloaded = Some(preloaded);
+        }
+    }
+
+    pub(crate) fn take_preloaded(&mut self, number: u64) -> Option<Preloaded> {
+        self.running.get_mut(&number).expect("it runs").preloaded.take()
     }
 
     pub(crate) fn take_supply(&mut self, number: u64) -> Supply {

@@ -14,18 +14,20 @@
 //!
 //! Keys that other groups own are locked before the deletion begins (see `coordinator`). Its end releases
 //! those locks. Cross-group transactions on other keys are decided between the parts.
+//!
+//! The keys are fetched in the background, from this member's index or from other replica sets. So the
+//! evaluator waits for neither the disk nor the network.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use engine::KeyRange;
 use engine::batch::{Change, Op};
-use engine::{Direction, Engine, KeyRange, Space};
 
 use super::Rows;
-use crate::eval::{Allowance, EngineView, Row, Touched, View, after, key_range, lone_deletion};
+use crate::eval::{Allowance, Touched, View, key_range, lone_deletion};
 use crate::leader::terms::BATCH_BYTES;
 use crate::remote::Page;
-use crate::state::attachments;
 use crate::types::request::{DeleteRangeAnswer, TxnAnswer, TxnOpAnswer};
 use crate::types::sets::SentRow;
 use crate::types::{Command, Error, Reply, Response, Result, Write};
@@ -65,8 +67,7 @@ pub(crate) enum DeletionStep {
 /// A deletion in progress.
 pub(crate) struct LargeDeletion {
     keys: Keys,
-    /// The key range that remains to be deleted. For a lease in the local index, this is a range of the
-    /// lease's attachment records.
+    /// The key range that remains to be fetched.
     rest: KeyRange,
     response: DeleteRangeAnswer,
     /// Limits the size of the previous values in the response.
@@ -78,12 +79,10 @@ pub(crate) struct LargeDeletion {
     seq: u64,
     /// The number of the cross-group transaction that this deletion runs in, if any.
     across: Option<u64>,
-    /// The keys fetched from the replica sets that hold them; `None` if the keys are read from this member's
-    /// index.
-    fetched: Option<FetchedKeys>,
+    fetched: FetchedKeys,
 }
 
-/// Keys fetched from other sets for the deletion's next parts.
+/// The keys for the deletion's next parts.
 #[derive(Default)]
 struct FetchedKeys {
     rows: VecDeque<SentRow>,
@@ -102,22 +101,17 @@ impl LargeDeletion {
     ) -> Self {
         let rest = match &keys {
             Keys::Range { keys, .. } => keys.clone(),
-            Keys::OfLease(id) => attachments(*id),
+            Keys::OfLease(_) => KeyRange::all(),
         };
-        let (response, bounds) = Default::default();
+        let (response, bounds, fetched) = Default::default();
         let allowance = Allowance::new(response_bytes_max);
-        LargeDeletion { keys, rest, response, allowance, reply, bounds, seq: 0, across, fetched: None }
-    }
-
-    /// Makes the deletion use fetched keys instead of the local index.
-    pub(crate) fn fetching(self) -> Self {
-        let rest = if self.lease().is_some() { KeyRange::all() } else { self.rest };
-        LargeDeletion { rest, fetched: Some(FetchedKeys::default()), ..self }
+        LargeDeletion { keys, rest, response, allowance, reply, bounds, seq: 0, across, fetched }
     }
 
     /// Stores the next fetched page of the keys to delete.
     pub(crate) fn supply(&mut self, page: Result<Rows>) {
-        let fetched = self.fetched.insert(FetchedKeys::default());
+        self.fetched = FetchedKeys::default();
+        let fetched = &mut self.fetched;
         match page {
             Ok((rows, Some(rest))) => (fetched.rows, self.rest) = (rows.into(), rest),
             Ok((rows, None)) => (fetched.rows, fetched.is_complete) = (rows.into(), true),
@@ -151,21 +145,39 @@ impl LargeDeletion {
 
     /// Whether the next step is due, with the batches up to `applied_seq` applied.
     pub(crate) fn is_due(&self, applied_seq: u64) -> bool {
-        match &self.fetched {
-            Some(fetched) if fetched.is_awaited => false,
-            // The next keys are fetched while the last part commits.
-            Some(fetched) if fetched.rows.is_empty() && !fetched.is_complete => true,
-            _ => self.seq <= applied_seq,
-        }
+        let FetchedKeys { rows, is_complete, is_awaited, .. } = &self.fetched;
+        // The next keys are fetched while the last part commits.
+        !is_awaited && (rows.is_empty() && !is_complete || self.seq <= applied_seq)
     }
 
-    /// Returns the next step. A part has at most `keys_max` keys, which are read from `engine` unless they
-    /// are fetched.
+    /// Returns the next step. A part has at most `keys_max` keys.
     ///
     /// # Errors
     /// The keys cannot be read, or the response is too large.
-    pub(crate) fn next_step(&mut self, engine: &Engine, keys_max: usize) -> Result<DeletionStep> {
-        if self.fetched.is_some() { self.take_fetched(keys_max) } else { self.take_stored(engine, keys_max) }
+    pub(crate) fn next_step(&mut self, keys_max: usize) -> Result<DeletionStep> {
+        let fetched = &mut self.fetched;
+        fetched.failure.take().map_or(Ok(()), Err)?;
+        if fetched.rows.is_empty() && !fetched.is_complete {
+            fetched.is_awaited = true;
+            if let Keys::OfLease(id) = self.keys {
+                return Ok(DeletionStep::FetchAttached(id, self.rest.clone()));
+            }
+            let has_values = matches!(self.keys, Keys::Range { prev_kv: true, .. });
+            return Ok(DeletionStep::Fetch(
+                self.rest.clone(),
+                Page { has_values, ..Page::of_keys(keys_max) },
+            ));
+        }
+        let (mut ops, mut bytes) = (Vec::new(), 0);
+        while let Some(row) = fetched.rows.pop_front_if(|_| ops.len() < keys_max && bytes < BATCH_BYTES) {
+            bytes += row.key.len();
+            ops.push(Op { key: row.key.clone(), old_lease: row.lease, change: Change::Delete });
+            if matches!(self.keys, Keys::Range { prev_kv: true, .. }) {
+                self.allowance.charge([row.key.len() + row.value.len()])?;
+                self.response.prev_kvs.push(row.into());
+            }
+        }
+        Ok(self.add_part(ops))
     }
 
     /// Records the sequence number of the batch that carries the deletion's latest part.
@@ -210,61 +222,6 @@ impl LargeDeletion {
         self.response.deleted += ops.len() as i64;
         DeletionStep::Propose(ops)
     }
-
-    fn take_fetched(&mut self, keys_max: usize) -> Result<DeletionStep> {
-        let fetched = self.fetched.as_mut().expect("its keys are fetched");
-        fetched.failure.take().map_or(Ok(()), Err)?;
-        if fetched.rows.is_empty() && !fetched.is_complete {
-            fetched.is_awaited = true;
-            if let Keys::OfLease(id) = self.keys {
-                return Ok(DeletionStep::FetchAttached(id, self.rest.clone()));
-            }
-            let has_values = matches!(self.keys, Keys::Range { prev_kv: true, .. });
-            return Ok(DeletionStep::Fetch(
-                self.rest.clone(),
-                Page { has_values, ..Page::of_keys(keys_max) },
-            ));
-        }
-        let (mut ops, mut bytes) = (Vec::new(), 0);
-        while let Some(row) = fetched.rows.pop_front_if(|_| ops.len() < keys_max && bytes < BATCH_BYTES) {
-            bytes += row.key.len();
-            ops.push(Op { key: row.key.clone(), old_lease: row.lease, change: Change::Delete });
-            if matches!(self.keys, Keys::Range { prev_kv: true, .. }) {
-                self.allowance.charge([row.key.len() + row.value.len()])?;
-                self.response.prev_kvs.push(row.into());
-            }
-        }
-        Ok(self.add_part(ops))
-    }
-
-    fn take_stored(&mut self, engine: &Engine, keys_max: usize) -> Result<DeletionStep> {
-        let view = EngineView::latest(engine);
-        let space = if matches!(self.keys, Keys::OfLease(_)) { Space::Lease } else { Space::Kv };
-        let mut found = Vec::new();
-        engine.scan(space, &self.rest, view.revision(), Direction::Forward, keys_max, &mut found)?;
-        let (mut ops, mut bytes) = (Vec::with_capacity(found.len()), 0);
-        for meta in found {
-            if bytes >= BATCH_BYTES {
-                break;
-            }
-            bytes += meta.key.len();
-            self.rest.start = after(&meta.key);
-            let (key, old_lease) = match self.keys {
-                Keys::OfLease(id) => (meta.key.slice(8..), id),
-                Keys::Range { prev_kv, .. } => {
-                    let (key, lease) = (meta.key.clone(), meta.lease);
-                    if prev_kv {
-                        let row = Row::from(meta);
-                        self.allowance.charge([row.size()])?;
-                        self.response.prev_kvs.push(view.pair(&row)?);
-                    }
-                    (key, lease)
-                }
-            };
-            ops.push(Op { key, old_lease, change: Change::Delete });
-        }
-        Ok(self.add_part(ops))
-    }
 }
 
 /// If `write` does nothing but delete a range, returns that deletion and its number of keys.
@@ -283,15 +240,15 @@ mod tests {
     #[test]
     fn each_part_waits_for_the_previous_one() {
         let rows = ["a", "b", "c"].map(|key| SentRow { key: key.into(), ..SentRow::default() });
-        let mut large = LargeDeletion::new(Keys::OfLease(7), None, None, 0).fetching();
+        let mut large = LargeDeletion::new(Keys::OfLease(7), None, None, 0);
         large.supply(Ok((rows.into(), None)));
         assert!(large.delays(&Command::LeaseRenew(7)) && !large.delays(&Command::LeaseRenew(8)));
         for (seq, keys) in [(1, 2), (2, 1)] {
-            assert!(matches!(large.take_fetched(2), Ok(DeletionStep::Propose(ops)) if ops.len() == keys));
+            assert!(matches!(large.next_step(2), Ok(DeletionStep::Propose(ops)) if ops.len() == keys));
             large.proposed(seq);
             assert!(!large.is_due(seq - 1) && large.is_due(seq));
         }
-        assert!(matches!(large.take_fetched(2), Ok(DeletionStep::End)));
+        assert!(matches!(large.next_step(2), Ok(DeletionStep::End)));
         assert_eq!(large.end(9).1, (Bytes::from("a"), Bytes::from("c")));
     }
 
@@ -300,8 +257,8 @@ mod tests {
         let keys = Keys::Range { keys: KeyRange::all(), prev_kv: false, txn: None };
         let mut large = LargeDeletion::new(keys, None, None, 0);
         large.supply(Ok((Vec::new(), Some(KeyRange::all()))));
-        assert!(matches!(large.take_fetched(2), Ok(DeletionStep::Fetch(..))) && !large.is_due(0));
+        assert!(matches!(large.next_step(2), Ok(DeletionStep::Fetch(..))) && !large.is_due(0));
         large.supply(Err(Error::Timeout));
-        assert!(large.is_due(0) && matches!(large.take_fetched(2), Err(Error::Timeout)));
+        assert!(large.is_due(0) && matches!(large.next_step(2), Err(Error::Timeout)));
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use engine::KeyRange;
 use engine::log::GroupId;
+use engine::{KeyRange, Preloaded};
 use tokio::time::Instant;
 
 use super::Layout;
@@ -23,7 +23,7 @@ pub(crate) type Rows = (Vec<SentRow>, Option<KeyRange>);
 pub(crate) enum Supply {
     #[default]
     Nothing,
-    /// A fetch is running, or the rows of a slice wait for their cut.
+    /// A fetch or a disk read is running, or the rows of a slice wait for their cut.
     Awaited,
     View(Box<Fetched>),
     /// The keys of the lease that the transaction revokes, in order. Of a large lease, only the first ones.
@@ -59,6 +59,8 @@ pub(crate) struct Transaction {
     /// phase.
     pub(super) retry_at: Option<Instant>,
     pub(super) supply: Supply,
+    /// The results of its disk reads, from their arrival until the next attempt to decide it.
+    pub(super) preloaded: Option<Preloaded>,
     pub(super) deadline: Instant,
 }
 
