@@ -44,7 +44,7 @@ pub struct SaveOptions {
     /// replaced it. Has no effect without a quorum, or if the backup lacks changes of that same history.
     pub reinstates: bool,
     /// Makes room before the copy: [thins](Catalogue::thin) the location to this many backups, if the running
-    /// cluster is known by then to belong there. They stay deleted if the copy fails.
+    /// cluster is known by then to belong there. They stay deleted if the copy fails. Ignored with `reinstates`.
     pub thin_to: Option<NonZeroUsize>,
     /// Exempts the backups made since this time from `thin_to`: milliseconds since 1970.
     pub keep_since_ms: Option<u64>,
@@ -205,6 +205,8 @@ async fn prepare(
     how: &SaveOptions,
 ) -> Result<()> {
     let keep = how.thin_to.map(NonZeroUsize::get).filter(|keep| *keep < catalogue.backups().len());
+    // Until a reinstatement is stored, its own history ranks last, and the copy needs that to be admitted.
+    let keep = keep.filter(|_| !how.reinstates);
     let is_full_plain_copy = !backup.is_encrypted() && !backup.clean && {
         let copies = catalogue.copies();
         !copies.is_empty() && !listed.iter().flatten().any(|file| copies.contains_key(&*file.stored))
