@@ -4,7 +4,9 @@
 //! keeps its votes and its entries behind a BASE position, and copies another member's store. The server
 //! replicates floors in the home log; here all know them.
 //!
-//! PROMISE: a member that was never abandoned needs no install.
+//! PROMISES
+//! * A member that was never abandoned needs no install.
+//! * A floor passes no member that a majority of the reachable ones needs.
 
 use crate::entry::{GROUPS, Group, HOME, Index, MemberId};
 use crate::planted::Bug;
@@ -14,16 +16,24 @@ use crate::world::World;
 
 impl World {
     /// Raises a group's floor to the index that all members have. Unreachable or slow members may be left
-    /// behind.
+    /// behind, if the others are a majority.
     pub(crate) fn raise_floor(&mut self, group: Group) {
         let committed = &self.checker.committed[group];
         let has = |id: MemberId| self.members[id].logs[group].common(committed);
-        let abandoned = self.away | self.slow[group];
+        let mut abandoned = self.away | self.slow[group];
+        if (self.everyone() - abandoned).len() < self.majority() {
+            abandoned = self.away;
+        }
         let mut floor = (self.everyone() - abandoned).iter().map(has).min().unwrap_or(0);
         if !self.probe.has(Bug::FloorWithoutMajority) {
             floor = floor.min(self.applied_by_majority().applied[group].index);
         }
         let floor = floor.max(self.everyone().iter().map(has).min().unwrap_or(0));
+        let remaining = (self.everyone() - self.away).iter().filter(|id| has(*id) >= floor).count();
+        let has_quorum = remaining >= self.majority();
+        let violation =
+            format_args!("logs: the floor of group {group} passes a member that the quorum needs");
+        self.probe.require(has_quorum, violation);
         self.floors[group] = self.floors[group].max(floor);
         self.abandoned = self.abandoned | abandoned.iter().filter(|id| has(*id) < floor).collect();
     }
