@@ -421,6 +421,18 @@ tests:
   - {alertname: KeelsonMemberFarBehind, eval_time: 25m, exp_alerts: [{exp_labels: {severity: warning},
       exp_annotations: {summary: "A member is down or lagging, and its peers retain log for it. Check `etcdctl endpoint status --cluster`."}}]}
 
+- name: a member rebuilds twice, and then keeps up
+  interval: 1m
+  input_series:
+  - {series: 'keelson_peer_repeated_rebuilds_total{instance="a", peer="b2"}', values: 0x100}
+  - {series: 'keelson_peer_repeated_rebuilds_total{instance="a", peer="c3"}', values: 0x10 1x10 2x80}
+  - {series: 'keelson_peer_repeated_rebuilds_total{instance="b", peer="c3"}', values: 0x10 1x10 2x80}
+  alert_rule_test:
+  - {alertname: KeelsonMemberCannotKeepUp, eval_time: 10m, exp_alerts: []}
+  - {alertname: KeelsonMemberCannotKeepUp, eval_time: 15m, exp_alerts: [{exp_labels: {severity: warning, peer: c3},
+      exp_annotations: {summary: "Member c3 cannot keep up with the writes, and copies the store repeatedly. Check its disk and its link."}}]}
+  - {alertname: KeelsonMemberCannotKeepUp, eval_time: 90m, exp_alerts: []}
+
 - name: a standby is cut off, and then goes down
   interval: 1m
   input_series:

@@ -8,7 +8,7 @@
 //! of the format version that introduces it: write `?` for its bytes, and the failing test prints them. The
 //! file of a released version never changes, except to follow a rename in `VALUE`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::log::GroupId;
 use serde_json::Value;
@@ -63,6 +63,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Reachability>("REACH.response"),
         Codec::postcard::<u64>("LEAD_REQUESTED"),
         Codec::postcard::<()>("LEAD_REQUESTED.response"),
+        Codec::postcard::<BTreeMap<u64, u64>>("LOG_COSTS"),
+        Codec::postcard::<BTreeMap<u64, crate::consensus::LogCost>>("LOG_COSTS.response"),
         Codec::postcard::<()>("APPLIED"),
         Codec::postcard::<crate::replica::Position>("APPLIED.response"),
         Codec::postcard::<u64>("VOTERS"),

@@ -632,6 +632,10 @@ spec:
       for: 10m
       labels: {severity: warning}
       annotations: {summary: "A member is down or lagging, and its peers retain log for it. Check `etcdctl endpoint status --cluster`."}
+    - alert: KeelsonMemberCannotKeepUp
+      expr: max by (namespace, job, peer) (increase(keelson_peer_repeated_rebuilds_total[1h])) > 0
+      labels: {severity: warning}
+      annotations: {summary: "Member {{ $labels.peer }} cannot keep up with the writes, and copies the store repeatedly. Check its disk and its link."}
     - alert: KeelsonStandbyBehind
       expr: max by (namespace, job, standby) (keelson_standby_lag_seconds) > 30
       for: 5m

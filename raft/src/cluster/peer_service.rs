@@ -159,6 +159,7 @@ impl PeerService {
                 Bytes::new()
             }
             kinds::APPLIED => codec::encode(&self.raft.applied.position_in_all_groups()),
+            kinds::LOG_COSTS => codec::encode(&self.images.costs.report(&decode_request(&request)?)),
             kinds::VOTERS => codec::encode(&agreed_voters(
                 &self.raft.applied,
                 &self.raft.groups,

@@ -12,7 +12,8 @@
 //! * `group`: one running group. `group_set`: all groups of a member. `confirm`: read index, one round for all waiting reads.
 //! * `replay`: what a member applies before raft starts. `startup`: the order in which groups are opened. `births`: groups that are
 //!   created later.
-//! * `majority`: how far a majority has applied all groups. `discarded`: what a forced new cluster loses.
+//! * `majority`: how far a majority has applied all groups. `log_costs`: the disk space that a lagging member costs.
+//!   `discarded`: what a forced new cluster loses.
 
 mod births;
 mod clock;
@@ -25,6 +26,7 @@ pub(crate) mod fuzz;
 pub(crate) mod golden;
 mod group;
 mod group_set;
+mod log_costs;
 mod log_store;
 mod machine;
 mod majority;
@@ -43,10 +45,13 @@ mod wire;
 
 pub(crate) use confirm::{Confirmation, Confirmer};
 pub(crate) use group::{
-    Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, bytes_since, lacks,
+    Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, lacks,
     unless_deposed, with_seed,
 };
 pub(crate) use group_set::GroupSet;
+#[cfg(test)]
+pub(crate) use log_costs::LogCost;
+pub(crate) use log_costs::LogCosts;
 pub use log_store::{Committer, LogRead, LogReads};
 pub(crate) use machine::{Outputs, Publisher};
 pub(crate) use majority::Majority;

@@ -11,13 +11,14 @@
 //! HEARTBEATS. openraft sends the next one only after the response to the last. While that is late, the heartbeat is repeated, so that the
 //! follower starts no election.
 //!
-//! STANDBYS. openraft purges no entry that a running stream has yet to deliver. So the stream to a standby
-//! ends once the log floor has passed it.
+//! ABANDONED MEMBERS. openraft purges no entry that a running stream has yet to deliver. So a stream ends if it
+//! delays a purge. The next one starts after the purged entries, or reports them to the follower as gone.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,8 +49,8 @@ use crate::types::{FormatVersion, HOME};
 /// Maximum number and bytes of append requests that await a response. The number exceeds the depth of an evaluator's
 /// pipeline, including a commit notice for each batch.
 const IN_FLIGHT: (usize, usize) = (256, 8 * 1024 * 1024);
-/// Interval of the checks whether the log floor has passed a standby.
-const FLOOR_CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Interval of the checks whether a stream delays a purge.
+const PURGE_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// Makes connections to peers, for one group.
 #[derive(Clone)]
@@ -62,6 +63,8 @@ pub(super) struct Network {
     pub(super) clock: Arc<Clock>,
     /// The learners that get no heartbeats, because this leader has lost its quorum.
     pub(super) paused_learners: Arc<Mutex<BTreeSet<u64>>>,
+    /// Raft index up to which openraft has been requested to purge the log.
+    pub(super) purge_index: Arc<AtomicU64>,
 }
 
 /// Whether a member's acknowledgement of a heartbeat can be trusted.
@@ -98,6 +101,7 @@ impl Network {
             awaited: Arc::clone(&self.awaited),
             clock: Arc::clone(&self.clock),
             paused_learners: Arc::clone(&self.paused_learners),
+            purge_index: Arc::clone(&self.purge_index),
             is_for_heartbeats: false,
             appends,
             control: self.links.to(target, Lane::Control),
@@ -114,6 +118,7 @@ pub(super) struct Peer {
     awaited: Arc<Awaited>,
     clock: Arc<Clock>,
     paused_learners: Arc<Mutex<BTreeSet<u64>>>,
+    purge_index: Arc<AtomicU64>,
     is_for_heartbeats: bool,
     /// The link for append requests. It also carries heartbeats if openraft created this `Peer` to send them.
     appends: Link,
@@ -167,8 +172,9 @@ struct Session<S> {
     /// The requests in flight, each with its size and, if it has entries, its send time.
     sent: VecDeque<(usize, Option<Instant>, Sent, Answer)>,
     sent_bytes: usize,
-    /// `None` unless the stream carries entries to a standby.
-    floor_checks: Option<Interval>,
+    purge_index: Arc<AtomicU64>,
+    /// `None` if the stream carries heartbeats.
+    purge_checks: Option<Interval>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
@@ -178,9 +184,9 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
             let has_room = self.sent.len() < IN_FLIGHT.0 && self.sent_bytes < IN_FLIGHT.1;
             let sent = tokio::select! {
                 biased;
-                Some(_) = tick(&mut self.floor_checks), if !self.sent.is_empty() => {
-                    if self.sent[0].2.follows < self.applied.log_floor(self.group) {
-                        let error = io::Error::other("the standby is too far behind");
+                Some(_) = tick(&mut self.purge_checks), if !self.sent.is_empty() => {
+                    if self.sent[0].2.follows < self.purge_index.load(Ordering::Relaxed) {
+                        let error = io::Error::other("the member is too far behind");
                         return Some(Err(Unreachable::new(&error).into()));
                     }
                     Ok(())
@@ -328,8 +334,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let floor_checks = (!self.is_for_heartbeats && self.applied.is_standby(self.target)).then(|| {
-            let mut checks = tokio::time::interval_at(Instant::now() + FLOOR_CHECK_EVERY, FLOOR_CHECK_EVERY);
+        let purge_checks = (!self.is_for_heartbeats).then(|| {
+            let mut checks = tokio::time::interval_at(Instant::now() + PURGE_CHECK_EVERY, PURGE_CHECK_EVERY);
             checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             checks
         });
@@ -346,7 +352,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             notices: NoticeTimer::new(&self.awaited, self.target),
             sent: VecDeque::new(),
             sent_bytes: 0,
-            floor_checks,
+            purge_index: Arc::clone(&self.purge_index),
+            purge_checks,
         };
         if self.is_for_heartbeats && self.paused_learners.lock().contains(&self.target) {
             return Box::pin(async { Err(unanswered(CallError::Unsent)) });

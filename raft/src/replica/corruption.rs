@@ -50,6 +50,11 @@ impl Replacement {
         }
     }
 
+    /// Whether the store is intact, and only lacks entries that its peers have purged.
+    pub(crate) fn is_behind(&self) -> bool {
+        !self.floor.is_empty() && !self.has_diverged
+    }
+
     /// Logs the reason, if it is a divergence.
     pub(crate) fn log_divergence(&self) {
         if self.has_diverged {

@@ -1,5 +1,5 @@
 //! Retains log entries and raft snapshots (images) for peers that are rebuilding their stores. A hold expires
-//! if the peer stops sending requests.
+//! if the peer stops sending requests, and is revoked if it takes too much disk space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,12 @@ use std::time::Duration;
 use engine::Image;
 use engine::log::GroupId;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use super::backlogs::Backlogs;
+use super::rebuilds::Rebuilds;
+use crate::types::HOME;
 
 /// Raft indexes by group.
 pub(crate) type Indexes = BTreeMap<GroupId, u64>;
@@ -24,18 +29,9 @@ pub(crate) struct Holds {
     held: Mutex<BTreeMap<u64, Held>>,
     /// The member that has consent to discard its store, and when the consent was granted.
     consent: Mutex<Option<(u64, Instant)>>,
-    backlogs: Mutex<BTreeMap<u64, Backlog>>,
-}
-
-/// The log that a standby may lack because of its copy.
-#[derive(Debug)]
-struct Backlog {
-    /// The raft indexes at which the copy ends.
-    copied: Indexes,
-    /// Bytes of log that were written during the copy.
-    bytes: u64,
-    /// For each group, the fewest bytes that the standby has lacked since. Invariant: at most `bytes`.
-    groups: BTreeMap<GroupId, u64>,
+    renewed: Notify,
+    pub(crate) backlogs: Backlogs,
+    pub(crate) rebuilds: Rebuilds,
 }
 
 /// The log entries and raft snapshot retained for one peer.
@@ -48,11 +44,13 @@ struct Held {
     behind: Indexes,
     /// The raft snapshot that the peer copies from this member, and the indexes at which it ends.
     image: Option<(Indexes, Arc<Image>)>,
+    /// A revoked hold retains nothing, and stays revoked until the peer starts another copy.
+    is_revoked: bool,
 }
 
 impl Held {
     fn new(behind: Indexes, duration: Duration) -> Self {
-        Held { until: Instant::now() + duration, behind, image: None }
+        Held { until: Instant::now() + duration, behind, image: None, is_revoked: false }
     }
 
     fn lasts(&self) -> bool {
@@ -62,44 +60,49 @@ impl Held {
 
 impl Holds {
     /// Retains for `member` the log entries after the raft indexes `behind`, for `duration`. A home index of `u64::MAX`
-    /// instead releases its hold, and its consent to discard its store.
-    pub(crate) fn hold(&self, member: u64, behind: Indexes, duration: Duration) {
-        if behind.get(&crate::types::HOME) == Some(&u64::MAX) {
+    /// instead releases its hold, and its consent to discard its store. Returns `false` if the hold is revoked.
+    pub(crate) fn hold(&self, member: u64, behind: Indexes, duration: Duration) -> bool {
+        if behind.get(&HOME) == Some(&u64::MAX) {
             self.consent.lock().take_if(|(holder, _)| *holder == member);
             self.held.lock().remove(&member);
-            self.backlogs.lock().remove(&member);
-            return;
+            self.backlogs.forget_copy(member);
+            return true;
         }
+        self.rebuilds.note_copy(member, behind.is_empty());
+        self.backlogs.note_copy(member, behind.clone());
         let mut held = Held::new(behind, duration);
         let mut holds = self.held.lock();
-        let image = holds.remove(&member).and_then(|before| before.image);
-        // If the peer's indexes differ from the snapshot's, it is now copying from another member.
-        held.image = image.filter(|(ends, _)| held.behind.is_empty() || *ends == held.behind);
+        if let Some(before) = holds.remove(&member) {
+            held.is_revoked = before.is_revoked && before.behind == held.behind;
+            // If the peer's indexes differ from the snapshot's, it is now copying from another member.
+            held.image = before.image.filter(|(ends, _)| held.behind.is_empty() || *ends == held.behind);
+        }
+        let is_granted = !held.is_revoked;
         holds.insert(member, held);
+        self.renewed.notify_one();
+        is_granted
     }
 
-    /// Records that `bytes` of log were written during the copy of the standby `member`, which ends at `copied`.
-    pub(crate) fn allow_backlog(&self, member: u64, copied: Indexes, bytes: u64) {
-        self.backlogs.lock().insert(member, Backlog { copied, bytes, groups: BTreeMap::new() });
-    }
-
-    /// The bytes of log that the standby `member` lacks in `group`, beyond the fewest that it has lacked since
-    /// its last copy. It has acknowledged the raft index `has`, and `bytes_after` measures the log after an
-    /// index. So a standby that is catching up has no excess.
-    pub(crate) fn excess_backlog(
-        &self,
-        member: u64,
-        (group, has): (GroupId, u64),
-        bytes_after: impl Fn(u64) -> u64,
-    ) -> u64 {
-        let mut backlogs = self.backlogs.lock();
-        let Some(Backlog { copied, bytes, groups }) = backlogs.get_mut(&member) else {
-            return bytes_after(has);
+    /// Waits until a peer's copy holds the log. Returns each such peer, with the raft index of the home log
+    /// after which it needs that log. Only one task may wait.
+    pub(crate) async fn until_copying(&self) -> Vec<(u64, u64)> {
+        let copy = |(member, held): (&u64, &Held)| {
+            held.behind.get(&HOME).filter(|_| held.lasts() && !held.is_revoked).map(|index| (*member, *index))
         };
-        let lacked = bytes_after(has.max(copied.get(&group).copied().unwrap_or(0)));
-        let allowed = groups.entry(group).or_insert(*bytes);
-        *allowed = lacked.min(*allowed);
-        lacked - *allowed
+        loop {
+            let copies: Vec<_> = self.held.lock().iter().filter_map(copy).collect();
+            if !copies.is_empty() {
+                return copies;
+            }
+            self.renewed.notified().await;
+        }
+    }
+
+    /// Stops retaining the log and the raft snapshot for the current copy of `member`.
+    pub(crate) fn revoke(&self, member: u64) {
+        if let Some(held) = self.held.lock().get_mut(&member) {
+            (held.is_revoked, held.image) = (true, None);
+        }
     }
 
     /// Retains the raft snapshot that a member starts to copy, which ends at `ends`.
@@ -143,7 +146,8 @@ impl Holds {
     pub(crate) fn floor(&self, group: GroupId) -> u64 {
         let mut holds = self.held.lock();
         holds.retain(|_, held| held.lasts());
-        holds.values().map(|held| held.behind.get(&group).copied().unwrap_or(0)).min().unwrap_or(u64::MAX)
+        let granted = holds.values().filter(|held| !held.is_revoked);
+        granted.map(|held| held.behind.get(&group).copied().unwrap_or(0)).min().unwrap_or(u64::MAX)
     }
 }
 
@@ -154,19 +158,14 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_standby_may_lack_only_what_it_has_not_caught_up_on_since_its_copy() {
-        let holds = Holds::default();
-        holds.allow_backlog(1, Indexes::from([(0, 100)]), 50);
-        for (member, has, last, want, why) in [
-            (2, 100, 150, 50, "it has made no copy"),
-            (1, 0, 150, 0, "it has not acknowledged its copy yet"),
-            (1, 100, 160, 10, "it falls further behind"),
-            (1, 150, 170, 0, "it catches up"),
-            (1, 150, 200, 30, "it may not fall back again"),
-        ] {
-            assert_eq!(holds.excess_backlog(member, (0, has), |index| last - index), want, "{why}");
-        }
+    #[tokio::test(start_paused = true)]
+    async fn a_revoked_hold_retains_nothing_until_the_next_copy() {
+        let (holds, ends) = (Holds::default(), |index| Indexes::from([(HOME, index)]));
+        assert!(holds.hold(1, ends(5), HOLD));
+        assert_eq!((holds.until_copying().await, holds.floor(HOME)), (vec![(1, 5)], 5));
+        holds.revoke(1);
+        assert_eq!((holds.hold(1, ends(5), HOLD), holds.floor(HOME)), (false, u64::MAX));
+        assert_eq!((holds.hold(1, ends(9), HOLD), holds.floor(HOME)), (true, 9));
     }
 
     #[tokio::test(start_paused = true)]

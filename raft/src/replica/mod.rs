@@ -21,6 +21,7 @@
 //! | `flushes` | the progress of the engine's maintenance | the store |
 //! | `sync_times` | how long the log's syncs take | the log thread |
 //! | `holds` | log entries and raft snapshots retained for peers | their requests |
+//! | `backlogs`, `rebuilds` | whether lagging peers catch up; how often they rebuild | the evaluators; the peers' requests |
 //! | `corruption` | files to be repaired | readers, repair |
 //! | `availability`, `lifecycle` | whether the member serves; whether it stops | several |
 //!
@@ -29,6 +30,7 @@
 mod applied;
 mod auth;
 mod availability;
+mod backlogs;
 mod batch;
 mod compression;
 mod corruption;
@@ -46,6 +48,7 @@ mod offload;
 mod placement;
 mod proposals;
 mod quota;
+mod rebuilds;
 mod registry;
 mod reported;
 mod reports;

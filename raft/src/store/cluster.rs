@@ -133,6 +133,14 @@ impl Store {
         self.parts.standby_lags.get()
     }
 
+    /// For each other member, by ID, how often it has needed a raft snapshot within an hour of copying one,
+    /// since this member started. It sends no request.
+    #[must_use]
+    pub fn repeated_rebuilds(&self) -> BTreeMap<u64, u64> {
+        let peers = self.parts.applied.member_ids().into_iter().filter(|id| *id != self.member_id());
+        peers.map(|id| (id, self.parts.holds.rebuilds.repeated(id))).collect()
+    }
+
     /// Transfers leadership to the voter `to`, if this member leads. Returns once `to` leads. No transfer
     /// starts while `to` is down, behind or still joining.
     ///

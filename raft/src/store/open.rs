@@ -18,7 +18,7 @@ use crate::cluster::{
     Router, RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
-    Awaited, Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher,
+    Awaited, Committer, Confirmer, GroupSet, LogCosts, LogReads, Majority, Memberships, Outputs, Publisher,
     RaftService, Starter, StoredState, start_groups, with_seed,
 };
 use crate::leader::{Inbox, Precompression, Queue};
@@ -422,7 +422,12 @@ impl Base {
                 memberships: self.memberships.clone(),
                 groups: paths.groups.clone(),
                 holds: self.holds.clone(),
-                kept_log_bytes: self.config.kept_log_bytes,
+                costs: Arc::new(LogCosts::new(
+                    self.config.kept_log_bytes,
+                    self.engine.clone(),
+                    self.applied.clone(),
+                    self.links.clone(),
+                )),
                 corrupt: self.corrupt.clone(),
                 lifecycle: self.lifecycle.clone(),
                 met: self.met.clone(),

@@ -156,6 +156,8 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
     spawn_until_stopped(parts, async move { repairer.run().await });
     let (images, links) = (parts.peer_service.images.clone(), parts.links.clone());
     spawn_until_stopped(parts, async move { release_promises(&images, &links).await });
+    let images = parts.peer_service.images.clone();
+    spawn_until_stopped(parts, async move { images.limit_holds().await });
     let comparer = Comparer {
         interval: Duration::from_millis(parts.config.compare_ms),
         disk: parts.remote.disk.clone(),
@@ -200,7 +202,7 @@ fn retention(parts: &Parts) -> Retention {
         other_groups: parts.other_groups.clone(),
         holds: parts.holds.clone(),
         majority: parts.peer_service.raft.majority.clone(),
-        kept_log_bytes: parts.config.kept_log_bytes,
+        costs: parts.peer_service.images.costs.clone(),
     }
 }
 

@@ -68,3 +68,6 @@ pub(crate) const KEY_HISTORY: u8 = 41;
 /// Notifies a member that an operator has requested it as the home leader, in the term that is the body. The
 /// response is empty. Since format version 9.
 pub(crate) const LEAD_REQUESTED: u8 = 53;
+/// Requests what it costs the receiver to retain the home log for some members: the raft index that each has.
+/// The response has a `LogCost` for each member that is over the limit. Since format version 9.
+pub(crate) const LOG_COSTS: u8 = 56;

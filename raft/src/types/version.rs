@@ -46,7 +46,8 @@ impl FormatVersion {
     /// A learner can be a standby.
     pub const V8: FormatVersion = FormatVersion(8);
     /// Adds the peer messages by which a member copies a store in the order of its files, and one that
-    /// announces a requested leadership transfer.
+    /// announces a requested leadership transfer. Others report the log that a replica set retains for a lagging
+    /// member, and pace repeated rebuilds.
     pub const V9: FormatVersion = FormatVersion(9);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;

@@ -25,6 +25,7 @@ mod install;
 mod joiner;
 mod key_history;
 mod kv;
+mod lagging;
 mod large_leases;
 mod lease;
 mod listings;

@@ -36,6 +36,7 @@ mod monitor;
 mod peers;
 pub mod process;
 mod ranges;
+mod rebuilds;
 mod sets;
 mod space;
 mod standbys;
@@ -69,6 +70,7 @@ use monitor::StoreMonitor;
 use peers::PeerCollector;
 use process::ProcessCollector;
 use ranges::RangeCollector;
+use rebuilds::RebuildCollector;
 use sets::SetCollector;
 use space::SpaceCollector;
 use standbys::StandbyCollector;
@@ -241,6 +243,7 @@ impl Metrics {
         register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
         register(&self.registry, &SetCollector::new(store.clone()));
         register(&self.registry, &StandbyCollector::new(store.clone()));
+        register(&self.registry, &RebuildCollector::new(store.clone()));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
     }

@@ -86,8 +86,8 @@ const TABLE: &Table = &[
     (
         "keelson_raft_log_held_bytes",
         G,
-        "Bytes of log retained only for unavailable or lagging members; limited by --kept-log-bytes. Not counted \
-         in the database size or the quota.",
+        "Bytes of log retained only for unavailable or lagging members; limited by --kept-log-bytes, except \
+         while a member catches up. Not counted in the database size or the quota.",
     ),
 ];
 

@@ -213,7 +213,7 @@ impl Group {
     }
 
     /// How long this member is known to have led in `term`. Call it only while this member leads.
-    fn since_elected(&self, term: u64) -> Duration {
+    pub(super) fn since_elected(&self, term: u64) -> Duration {
         let mut elected = self.elected.lock();
         if elected.0 != term {
             *elected = (term, Instant::now());

@@ -23,7 +23,7 @@ pub(crate) use inbound::{RaftService, lacks};
 pub(crate) use leadership::{Standing, unless_deposed};
 pub(crate) use membership::{Configuration, Progress};
 pub(crate) use proposal::Proposed;
-pub(crate) use retention::{Retention, bytes_since};
+pub(crate) use retention::Retention;
 pub(in crate::consensus) use start::raft_config;
 pub(crate) use start::{Starter, with_seed};
 

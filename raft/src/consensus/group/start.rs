@@ -67,6 +67,7 @@ impl Starter {
             applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
             paused_learners: Arc::default(),
+            purge_index: Arc::default(),
         };
         let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
         let quorum = Arc::new(Quorum::new(network.clone(), heartbeat));

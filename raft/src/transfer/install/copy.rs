@@ -55,8 +55,12 @@ impl<'a> Bases<'a> {
         }
     }
 
-    /// Fetches the replicated state of the next source member; `None` once all were tried.
+    /// Fetches the replicated state of the next source member; `None` once all were tried, or the writes have
+    /// outrun a copy.
     pub(super) async fn next(&mut self) -> Option<Attempt<Base>> {
+        if self.sources.is_hold_revoked() {
+            return None;
+        }
         if self.order.is_empty() {
             self.order.extend(self.sources.follower().await.iter().chain(&self.sources.members));
         }

@@ -25,7 +25,7 @@
 //! 6. `consent` requests permission to discard the old store first, if the disk has no room for both. `room`
 //!    decides when a copy that has filled the disk is worth repeating, and whether discarding would help.
 //! 7. `background` runs the steps before raft stops, and `rebuild` those after. `advice` tells the operator
-//!    why a rebuild waits. `join` has the entry points.
+//!    why a rebuild waits. `backoff` paces a member that cannot keep up. `join` has the entry points.
 //! 8. `forced` uses the same survey to check whether a forced start or a recovery would abandon a running
 //!    cluster.
 //!
@@ -34,6 +34,7 @@
 
 mod advice;
 mod background;
+mod backoff;
 mod combine;
 mod consent;
 mod copy;
@@ -178,7 +179,7 @@ pub(crate) enum Want {
     /// Requests a group's log entries with `from <= raft index < to`. The response may end before `to`.
     Entries { group: GroupId, from: u64, to: u64 },
     /// Requests that the member retain each group's log after these raft indexes for a few seconds; its
-    /// entire logs if `behind` is empty.
+    /// entire logs if `behind` is empty. The response is [`Error::Compacted`] if the member has no room for that.
     Hold { behind: Indexes },
     /// The values of these keys, as written at these revisions (main and sub).
     Values(Vec<(Bytes, (i64, u32))>),
@@ -216,6 +217,8 @@ pub(crate) enum Want {
     ValuesAt { revision: i64, locations: Vec<Location>, are_cold: bool },
     /// As [`Want::Hold`], but for long enough to outlast a broken link.
     HoldCopy { behind: Indexes },
+    /// Reports that the requester has fallen behind the log, and requests its [`Piece::Backoff`].
+    Backoff,
 }
 
 /// The response to a [`Want`].
@@ -253,6 +256,8 @@ pub(crate) enum Piece {
     Status { is_leader: bool, bytes: u64 },
     /// The response to [`Want::Index`].
     Index(IndexPage),
+    /// The response to [`Want::Backoff`]: how much longer the requester should wait before it copies the store.
+    Backoff { pause_ms: u64 },
 }
 
 impl Piece {

@@ -10,6 +10,7 @@ use engine::log::RESERVE;
 use tokio::time::{Instant, sleep};
 
 use super::advice::{RESTORE, WaitLog};
+use super::backoff::back_off;
 use super::consent::Verifiers;
 use super::copy::{Base, Bases};
 use super::io::{Io, STEP_BYTES};
@@ -32,7 +33,7 @@ use crate::types::{Dialer, Error, HOME, Result};
 const PAUSE: Duration = Duration::from_millis(100);
 /// Pause after an attempt that has built part of a store.
 const PAUSE_WITHOUT_DATA: Duration = Duration::from_millis(500);
-/// Pause after an attempt that has filled the disk.
+/// Pause after an attempt that has filled the disk, or the space that a peer has for its log.
 const PAUSE_WITHOUT_SPACE: Duration = Duration::from_secs(5);
 /// Number of election timeouts within which a running voter leads or campaigns, and so dials every other
 /// voter.
@@ -130,6 +131,7 @@ impl Rebuild {
     pub async fn run(mut self) -> Result<()> {
         let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
         let mut log = WaitLog::default();
+        let mut is_outrun = matches!(&self.stage, Stage::Beside(it) if it.is_behind() && !it.has_image);
         loop {
             if let Stage::Empty(plan) = &self.stage {
                 if let Some(swap) = plan.swap {
@@ -142,7 +144,11 @@ impl Rebuild {
             }
             let (peers, old) = (self.port.peers(), self.port.old());
             let sources = Sources::survey(&links, Local::Stopped(&old), &peers).await;
+            if std::mem::take(&mut is_outrun) && back_off(&self.port, &sources).await {
+                continue;
+            }
             let Err(failure) = self.attempt(&sources, &old).await else { continue };
+            is_outrun = sources.is_hold_revoked();
             if matches!(failure, Failure::Here(Error::NoSpace)) && self.make_room(&sources, &old).await? {
                 self.shortage = None;
                 continue;
@@ -164,6 +170,7 @@ impl Rebuild {
                 sources.release().await;
             }
             match failure {
+                _ if is_outrun => sleep(PAUSE_WITHOUT_SPACE).await,
                 Failure::Missing(_) => sources.pause(PAUSE_WITHOUT_DATA).await,
                 // Members that both lack room must not keep splitting the consents.
                 Failure::Here(_) => sleep(PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000)).await,

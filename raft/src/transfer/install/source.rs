@@ -16,7 +16,7 @@ use super::io::Io;
 use super::plan::{Reach, has_reached};
 use super::search::{Clue, search};
 use super::{Location, Piece, Want, ends, rows};
-use crate::consensus::{GroupSet, Memberships, StoredState, bytes_since};
+use crate::consensus::{GroupSet, LogCosts, Memberships, StoredState};
 use crate::local::{Keeping, Met, Versions};
 use crate::replica::{
     AppliedState, COPY_HOLD, CorruptFiles, DiskReads, HOLD, Holds, Indexes, Lifecycle, Replacement,
@@ -28,12 +28,13 @@ use crate::types::{Error, FormatVersion, HOME, Result};
 
 /// How long a request waits for the state machine, which may itself wait for a repair.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval of the checks whether the disk has room for the log that copies hold.
+const ROOM_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// Serves the requests of members that rebuild or repair their store.
 pub(crate) struct ImageSource {
     pub(crate) store_id: u64,
-    /// Bytes of log that are retained for a standby while it copies a store, however full the disk is.
-    pub(crate) kept_log_bytes: u64,
+    pub(crate) costs: Arc<LogCosts>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) memberships: Arc<Memberships>,
@@ -115,8 +116,12 @@ impl ImageSource {
                     self.io().run(move || log.unverified_entry(group, term, index)).await??,
                 ))
             }
-            Want::Hold { behind } => Ok(self.hold(member, behind, HOLD)),
-            Want::HoldCopy { behind } => Ok(self.hold(member, behind, COPY_HOLD)),
+            Want::Hold { behind } => self.hold(member, behind, HOLD),
+            Want::HoldCopy { behind } => self.hold(member, behind, COPY_HOLD),
+            Want::Backoff => {
+                let pause = self.holds.rebuilds.pause_of(member);
+                Ok(Piece::Backoff { pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX) })
+            }
             Want::Values(wanted) => {
                 let pinned = self.holds.image(member);
                 self.read(move |engine| Ok(Piece::Values(values(engine, pinned.as_deref(), &wanted)))).await
@@ -137,6 +142,23 @@ impl ImageSource {
             }
             Want::Renewal { reach } => self.consent(member, &reach).await.map(|()| Piece::Held),
             Want::Keep { reach } => self.promise(member, &reach).await.map(|()| Piece::Held),
+        }
+    }
+
+    /// Revokes the hold of each copy whose log takes over half of the disk space that would otherwise be free.
+    /// Never returns.
+    pub(crate) async fn limit_holds(&self) {
+        loop {
+            for (member, index) in self.holds.until_copying().await {
+                if self.costs.local(HOME, index).is_out_of_room {
+                    tracing::warn!(
+                        peer = %format_args!("{member:x}"),
+                        "writes during a peer's copy exceed --kept-log-bytes and half of the free disk space; the copy may have to start over"
+                    );
+                    self.holds.revoke(member);
+                }
+            }
+            tokio::time::sleep(ROOM_CHECK_EVERY).await;
         }
     }
 
@@ -290,23 +312,8 @@ impl ImageSource {
         Ok(found)
     }
 
-    /// Retains the log for `member`. A slow copy to another site must not fill this disk, so a standby gets at
-    /// most half of the space that would otherwise be free, or else `kept_log_bytes`.
-    fn hold(&self, member: u64, mut behind: Indexes, duration: Duration) -> Piece {
-        if let Some(&index) = behind.get(&HOME)
-            && self.applied.is_standby(member)
-        {
-            let bytes = bytes_since(&self.engine.log().sealed(), HOME, index);
-            if bytes > self.kept_log_bytes && bytes > self.engine.disk().free_bytes().unwrap_or(0) {
-                let standby = format_args!("{member:x}");
-                tracing::warn!(%standby, "writes during a standby's copy exceed --kept-log-bytes and half of the free disk space; the copy may have to start over");
-                // The highest index releases the hold.
-                behind.insert(HOME, u64::MAX);
-            }
-            self.holds.allow_backlog(member, behind.clone(), bytes);
-        }
-        self.holds.hold(member, behind, duration);
-        Piece::Held
+    fn hold(&self, member: u64, behind: Indexes, duration: Duration) -> Result<Piece> {
+        if self.holds.hold(member, behind, duration) { Ok(Piece::Held) } else { Err(Error::Compacted) }
     }
 }
 

@@ -54,6 +54,8 @@ pub(in crate::transfer) struct Sources<'a> {
     pub(super) silent: Vec<u64>,
     /// Whether a request has failed in transit since the survey.
     was_interrupted: AtomicBool,
+    /// Whether a member has revoked its hold since the survey.
+    was_revoked: AtomicBool,
     /// How long to pause after a failed attempt, so that repeated attempts move 4 MiB a second at most.
     cost: Mutex<Duration>,
     /// Bytes of values and log entries that were received.
@@ -75,6 +77,7 @@ impl<'a> Sources<'a> {
             members: peers.to_vec(),
             silent: Vec::new(),
             was_interrupted: AtomicBool::new(false),
+            was_revoked: AtomicBool::new(false),
             cost: Mutex::default(),
             received_bytes: AtomicU64::new(0),
         };
@@ -204,10 +207,19 @@ impl<'a> Sources<'a> {
         output
     }
 
+    /// Whether a member has run out of room for the log that follows the copy. No member retains that log now.
+    pub(super) fn is_hold_revoked(&self) -> bool {
+        self.was_revoked.load(Ordering::Relaxed)
+    }
+
     async fn reminding<T>(&self, hold: Want, work: impl Future<Output = T>) -> T {
         let remind = async {
             loop {
                 tokio::time::sleep(HOLD_INTERVAL).await;
+                // A copy whose disk hangs makes no progress, and must let its holds expire.
+                if let Local::Running(source) = self.local {
+                    let _ = source.io().run(|| ()).await;
+                }
                 self.remind(&hold).await;
             }
         };
@@ -219,16 +231,33 @@ impl<'a> Sources<'a> {
     }
 
     async fn remind(&self, hold: &Want) {
-        let asked = self.members.iter().map(|member| self.try_ask(*member, hold.clone()));
+        if self.is_hold_revoked() {
+            return;
+        }
+        self.broadcast(hold).await;
+        // A leader's hold retains the log on all members, including the one without room.
+        if self.is_hold_revoked() {
+            self.release().await;
+        }
+    }
+
+    async fn broadcast(&self, hold: &Want) {
+        let request = |member| async move {
+            if self.try_ask(member, hold.clone()).await == Some(Err(Error::Compacted)) {
+                self.was_revoked.store(true, Ordering::Relaxed);
+            }
+        };
         // A member that does not respond in time may be down, and then purges nothing.
-        let _ = tokio::time::timeout(HOLD_INTERVAL, join_all(asked)).await;
+        let _ =
+            tokio::time::timeout(HOLD_INTERVAL, join_all(self.members.iter().copied().map(request))).await;
     }
 
     /// Releases the peers from retaining their logs and from any consent to discard this store. Otherwise
     /// they would retain their logs for as long as attempts fail.
     pub(super) async fn release(&self) {
         let groups = self.inventories.values().flat_map(|it| it.groups.keys().copied());
-        self.hold(&groups.chain([HOME]).map(|group| (group, u64::MAX)).collect()).await;
+        let behind = groups.chain([HOME]).map(|group| (group, u64::MAX)).collect();
+        self.broadcast(&Want::Hold { behind }).await;
     }
 
     /// Fetches the term and body of the first entries of `wanted`, which all have `term`. Returns at least
@@ -311,14 +340,30 @@ impl<'a> Sources<'a> {
     /// Whether `member` leads the home group, and about how many bytes of values it has; `None` below cluster
     /// version 9, and from a member whose raft is stopped.
     pub(super) async fn status_of(&self, member: u64) -> Option<(bool, u64)> {
+        let Piece::Status { is_leader, bytes } = self.ask_at_version_9(member, Want::Status).await? else {
+            return None;
+        };
+        Some((is_leader, bytes))
+    }
+
+    /// Reports that this member has fallen behind the log. Returns the longest pause that a peer requests
+    /// before the next copy; none below cluster version 9.
+    pub(super) async fn backoff(&self) -> Duration {
+        let requests = self.members.iter().map(|member| self.ask_at_version_9(*member, Want::Backoff));
+        let pauses = join_all(requests).await.into_iter().filter_map(|response| match response? {
+            Piece::Backoff { pause_ms } => Some(Duration::from_millis(pause_ms)),
+            _ => None,
+        });
+        pauses.max().unwrap_or_default().min(COST_MAX)
+    }
+
+    /// Sends a request that needs cluster version 9, and no disk I/O.
+    async fn ask_at_version_9(&self, member: u64, want: Want) -> Option<Piece> {
         let versions = &self.links.us.versions;
         if !versions.allows(FormatVersion::V9) && !versions.peer_allows(member, FormatVersion::V9) {
             return None;
         }
-        match tokio::time::timeout(SURVEY_TIMEOUT, self.ask(member, Want::Status)).await {
-            Ok(Ok(Piece::Status { is_leader, bytes })) => Some((is_leader, bytes)),
-            _ => None,
-        }
+        tokio::time::timeout(SURVEY_TIMEOUT, self.ask(member, want)).await.ok()?.ok()
     }
 
     /// A follower that is as good a source as the best member. A copy from it leaves the leader's disk and

@@ -1,4 +1,4 @@
-//! An in-memory peer network. Connections can be cut, delayed, stalled in one direction, and replayed.
+//! An in-memory peer network. Connections can be cut, delayed, throttled, stalled in one direction, and replayed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -11,6 +11,9 @@ use raft::{Connection, Dialer, Store};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+
+/// The unit in which a throttled connection delivers.
+const PACKET_BYTES: usize = 1024;
 
 /// A shared handle to the connections between members and their faults.
 #[derive(Clone, Default)]
@@ -26,6 +29,8 @@ struct Wires {
     held: watch::Sender<BTreeSet<(u64, u64)>>,
     /// One-way delay of the connections of a member.
     delays: watch::Sender<BTreeMap<u64, Duration>>,
+    /// Bytes per second that each connection carries to a member. Unlisted members have no limit.
+    rates: watch::Sender<BTreeMap<u64, u32>>,
     /// If recording is on, the bytes that the dialer sent on each connection, as (from, to, bytes).
     recorded: Option<Vec<(u64, u64, Said)>>,
 }
@@ -63,6 +68,7 @@ impl Network {
         }
         let (held, delays) = (wires.held.subscribe(), wires.delays.subscribe());
         let delay = move || [from, to].iter().filter_map(|member| delays.borrow().get(member).copied()).max();
+        let rates = wires.rates.subscribe();
         let said = wires.recorded.as_mut().map(|recorded| {
             let said = Said::default();
             recorded.push((from, to, Arc::clone(&said)));
@@ -76,8 +82,8 @@ impl Network {
         tokio::spawn(async move {
             tokio::select! {
                 () = store.serve_peer(far) => {}
-                () = carry(near_reader, far_writer, (from, to), held.clone(), &delay, said) => {}
-                () = carry(far_reader, near_writer, (to, from), held, &delay, None) => {}
+                () = carry(near_reader, far_writer, (from, to), held.clone(), &delay, &rates, said) => {}
+                () = carry(far_reader, near_writer, (to, from), held, &delay, &rates, None) => {}
                 _ = near_cut.wait_for(|cut| *cut) => {}
                 _ = far_cut.wait_for(|cut| *cut) => {}
             }
@@ -105,6 +111,14 @@ impl Network {
     /// Delays all bytes to and from a member. Between two such members, the longer delay applies.
     pub(crate) fn delay(&self, member: u64, one_way: Duration) {
         self.0.lock().delays.send_modify(|delays| _ = delays.insert(member, one_way));
+    }
+
+    /// Limits the bytes per second that each connection carries to a member, or ends the limit.
+    pub(crate) fn throttle(&self, member: u64, rate: Option<u32>) {
+        self.0.lock().rates.send_modify(|rates| {
+            rates.remove(&member);
+            rates.extend(rate.map(|rate| (member, rate)));
+        });
     }
 
     /// Records all connections that are opened from now on.
@@ -165,6 +179,7 @@ async fn carry(
     way: (u64, u64),
     mut held: watch::Receiver<BTreeSet<(u64, u64)>>,
     delay: impl Fn() -> Option<Duration>,
+    rates: &watch::Receiver<BTreeMap<u64, u32>>,
     said: Option<Said>,
 ) {
     let mut buffer = vec![0; 64 * 1024];
@@ -191,8 +206,17 @@ async fn carry(
         if let Some(said) = &said {
             said.lock().extend_from_slice(&bytes);
         }
-        if writer.write_all(&bytes).await.is_err() {
-            return;
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            let rate = rates.borrow().get(&way.1).copied();
+            let len = if rate.is_some() { rest.len().min(PACKET_BYTES) } else { rest.len() };
+            if let Some(rate) = rate {
+                tokio::time::sleep(Duration::from_secs(len as u64) / rate).await;
+            }
+            if writer.write_all(&rest[..len]).await.is_err() {
+                return;
+            }
+            rest = &rest[len..];
         }
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct OwnFlags {
     #[arg(long, default_value = "67108864")]
     pub(crate) log_segment_bytes: Size<u32>,
     /// Maximum amount of log retained for unavailable or lagging members. A member that falls further behind receives a snapshot
-    /// from a peer.
+    /// from a peer. A member that is catching up may exceed it, within half of the free disk space.
     #[arg(long, default_value = "1073741824")]
     pub(crate) kept_log_bytes: Size,
     /// Interval between scrubs, which read all stored data to detect corruption. 0 disables scrubbing.
