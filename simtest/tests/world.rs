@@ -124,6 +124,21 @@ fn leases_keep_both_bounds_on_slow_disks_and_through_a_pause() {
 }
 
 #[test]
+fn a_half_alive_member_costs_the_others_a_bounded_log() {
+    for (fault, covers, rebuilds) in [
+        ("slow_link", "retention_with_a_slow_link", true),
+        ("hung_disk", "retention_with_a_hung_disk", true),
+        ("burst", "retention_in_a_burst", false),
+    ] {
+        let mut scenario = json!(without_clients(Plan::calm(1, 3)));
+        scenario["retention"] = json!({ "fault": fault, "member": 0 });
+        let coverage = &replay(&scenario)["coverage"];
+        assert_eq!(coverage[covers], 1, "{coverage}");
+        assert_eq!(coverage["retention_rebuilds"].is_u64(), rebuilds, "{coverage}");
+    }
+}
+
+#[test]
 fn a_lease_expires_across_sets_whose_locks_outlast_a_request() {
     let mut scenario = json!(without_clients(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }));
     scenario["lease_time"] = json!({ "disks": vec![json!({ "min_ms": 1_500, "max_ms": 1_500 }); 6] });

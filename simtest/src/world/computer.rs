@@ -56,6 +56,8 @@ pub(super) struct Computer {
     /// The time until which the process is paused.
     paused_ms: u64,
     starts: u64,
+    /// How often the member has given up its store.
+    rebuilds: u64,
     dice: Dice,
     network: Network,
     trace: Trace,
@@ -101,6 +103,7 @@ impl Computer {
             old_store: None,
             paused_ms: 0,
             starts: 0,
+            rebuilds: 0,
             dice,
             network,
             trace,
@@ -161,6 +164,7 @@ impl Computer {
                 coverage.count("installs");
                 coverage.count_if("installs_in_a_later_set", self.is_in_a_later_set());
                 self.is_copying = true;
+                self.rebuilds += 1;
                 self.old_store = OldStore::read(&*self.disk.contents(), &self.settings.engine, coverage);
                 self.leave(now_ms + down_ms.unwrap_or(1));
             }
@@ -372,6 +376,10 @@ impl Computer {
     /// Whether the member has given up its store, and does not serve from a new one yet.
     pub(super) fn is_copying(&self) -> bool {
         self.is_copying
+    }
+
+    pub(super) fn rebuilds(&self) -> u64 {
+        self.rebuilds
     }
 
     /// The error with which the last process exited, if any.

@@ -127,7 +127,11 @@ const AVAILABILITY_FLOORS: [(&str, u64); 9] = [
 ];
 
 /// Additional minimum counts for the availability phase of clusters that can lose a member.
-const LASTING_FAULT_FLOORS: [(&str, u64); 9] = [
+const LASTING_FAULT_FLOORS: [(&str, u64); 13] = [
+    ("retention_with_a_slow_link", 50),
+    ("retention_with_a_hung_disk", 50),
+    ("retention_in_a_burst", 20),
+    ("retention_rebuilds", 100),
     ("timed_with_cut_links", 10_000),
     ("timed_with_a_stalled_disk", 1_000),
     ("timed_after_a_stall", 1_000),

@@ -56,6 +56,8 @@ pub(super) struct Told {
     /// The numbers of cross-group transactions that the member decided, and that it dropped on losing
     /// leadership.
     pub(super) across: (u64, u64),
+    /// Bytes of log that the member retains only for others.
+    pub(super) log_held_bytes: u64,
     pub(super) compression: Progress,
     pub(super) has_default_policies: bool,
     /// The number of actions that the member's range reconciler has taken, by kind.
@@ -241,6 +243,7 @@ async fn tell(store: Store, wire: Arc<Wire>) {
             mended,
             differ,
             across,
+            log_held_bytes: status.log_held_bytes,
             compression: Progress::of(&store),
             has_default_policies: availability::has_default_policies(&store),
             range_actions: range_policy::actions(&store),

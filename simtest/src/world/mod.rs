@@ -64,7 +64,7 @@ use crate::tally::Tally;
 use crate::workload::noise::{Setup, Stage};
 use crate::workload::{self, Operations, REQUEST_BYTES_MAX, Session, recovery};
 pub use availability::Scenario;
-use availability::{LeasePhase, Phase};
+use availability::{LeasePhase, Phase, RetentionPhase};
 use computer::Computer;
 pub use coverage::Coverage;
 use dice::Dice;
@@ -155,18 +155,22 @@ impl Report {
 /// Runs `plan`. The calling thread must be new, and the process must have run no other world.
 #[must_use]
 pub fn run(plan: &Plan, trace: &Trace) -> Report {
-    run_phases(plan, None, None, trace)
+    run_phases(plan, None, None, None, trace)
 }
 
-/// Runs the scenario's plan and, if that passes, its lease time and availability phases. A repair world runs
-/// its rounds instead.
+/// Runs the scenario's plan and, if that passes, its retention, lease time and availability phases. A repair
+/// world runs its rounds instead.
 #[must_use]
 pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
     match &scenario.repair {
         Some(rounds) => run_repair(&scenario.plan, rounds, trace),
-        None => {
-            run_phases(&scenario.plan, scenario.lease_time.as_ref(), scenario.availability.as_ref(), trace)
-        }
+        None => run_phases(
+            &scenario.plan,
+            scenario.retention.as_ref(),
+            scenario.lease_time.as_ref(),
+            scenario.availability.as_ref(),
+            trace,
+        ),
     }
 }
 
@@ -180,6 +184,7 @@ fn run_repair(plan: &Plan, rounds: &[repair::Round], trace: &Trace) -> Report {
 
 fn run_phases(
     plan: &Plan,
+    retention: Option<&RetentionPhase>,
     lease_time: Option<&LeasePhase>,
     availability: Option<&Phase>,
     trace: &Trace,
@@ -228,6 +233,10 @@ fn run_phases(
     }
     for operation in &history.operations {
         trace.line("client", format_args!("{operation:?}"));
+    }
+    if let Some(phase) = retention.filter(|_| violations.is_empty() && failure.is_none()) {
+        failure = world.check_retention(plan, phase).err();
+        failure = panicked().or(failure);
     }
     if let Some(phase) = lease_time.filter(|_| violations.is_empty() && failure.is_none()) {
         failure = world.check_lease_time(plan, phase).err();

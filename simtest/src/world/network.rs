@@ -2,7 +2,8 @@
 //!
 //! Data travels in segments, each with its own delay. As in TCP, each direction of a stream delivers in
 //! order, so packet loss shows up as delay. One direction between two hosts can be cut, which holds its
-//! segments until the link is restored.
+//! segments until the link is restored. The streams to a host can be limited to a rate. Each has that rate to
+//! itself, as under fair queueing, so that heartbeats pass a stream that is saturated.
 //!
 //! A killed process resets its streams. A machine that loses power sends nothing: its peers wait until it is
 //! back and responds to their data with a reset.
@@ -34,6 +35,8 @@ pub(super) enum Port {
 const WINDOW_BYTES: usize = 256 * 1024;
 /// The maximum segment size.
 const SEGMENT_BYTES: usize = 16 * 1024;
+/// The maximum segment size on a stream with a limited rate.
+const SLOW_SEGMENT_BYTES: usize = 2 * 1024;
 /// The range of the extra delay for a lost and retransmitted segment.
 const RESENT_MS: (u64, u64) = (200, 600);
 
@@ -68,6 +71,8 @@ struct Inner {
     cut: BTreeSet<(Host, Host)>,
     waiting: Vec<Segment>,
     listeners: BTreeMap<(Host, Port), Backlog>,
+    /// The bytes per second of each stream to a host, if they are limited.
+    rates: BTreeMap<Host, u64>,
     /// Hosts without power.
     dark: BTreeSet<Host>,
     /// Maps a removed host to the host that takes its client connections.
@@ -166,6 +171,7 @@ impl Network {
             cut: BTreeSet::new(),
             waiting: Vec::new(),
             listeners: BTreeMap::new(),
+            rates: BTreeMap::new(),
             dark: BTreeSet::new(),
             redirects: BTreeMap::new(),
         })))
@@ -269,6 +275,26 @@ impl Network {
         self.0.lock().delays = delays;
     }
 
+    /// Limits the bytes per second of each stream to `host`. `None` ends the limit, and delivers the segments
+    /// that it has queued.
+    pub(super) fn set_rate(&self, host: Host, rate: Option<u64>) {
+        let Inner { rates, streams, flying, .. } = &mut *self.0.lock();
+        if let Some(rate) = rate {
+            rates.insert(host, rate);
+            return;
+        }
+        rates.remove(&host);
+        let now = system::now_ms();
+        for ((mut due, number), segment) in std::mem::take(flying) {
+            if let Some(ends) = streams.get_mut(&segment.stream).filter(|ends| ends[segment.to].host == host)
+            {
+                due = due.min(now);
+                ends[1 - segment.to].last_due = due;
+            }
+            flying.insert((due, number), segment);
+        }
+    }
+
     /// Delays every new connection from now on.
     pub(super) fn set_connect_delay(&self, delay: Duration) {
         self.0.lock().connect_delay = delay;
@@ -326,6 +352,10 @@ impl Inner {
         self.streams.get_mut(&stream).map(|ends| &mut ends[end])
     }
 
+    fn rate_to(&self, stream: u64, to: usize) -> Option<u64> {
+        self.rates.get(&self.streams.get(&stream)?[to].host).copied()
+    }
+
     /// Sends a segment to the end `to` of a stream.
     fn send(&mut self, stream: u64, to: usize, what: What) {
         let Delays { min_ms, max_ms, lost_one_in } = self.delays;
@@ -333,8 +363,12 @@ impl Inner {
         if lost_one_in > 0 && self.dice.one_in(lost_one_in) {
             delay += self.dice.between(RESENT_MS.0, RESENT_MS.1);
         }
+        let transmit_ms = match (&what, self.rate_to(stream, to)) {
+            (What::Data(bytes), Some(rate)) => 1_000 * bytes.len() as u64 / rate,
+            _ => 0,
+        };
         let sender = self.end(stream, 1 - to).expect("a stream is kept while something may be sent on it");
-        let due = (system::now_ms() + delay.max(1)).max(sender.last_due);
+        let due = (system::now_ms() + delay.max(1)).max(sender.last_due) + transmit_ms;
         sender.last_due = due;
         self.flying.insert((due, self.next_segment), Segment { stream, to, what });
         self.next_segment += 1;
@@ -480,6 +514,8 @@ impl AsyncRead for Stream {
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let mut inner = self.network.0.lock();
+        let segment_bytes =
+            inner.rate_to(self.number, 1 - self.end).map_or(SEGMENT_BYTES, |_| SLOW_SEGMENT_BYTES);
         let Some(end) = inner.end(self.number, self.end) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
@@ -491,7 +527,7 @@ impl AsyncWrite for Stream {
             end.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        let len = bytes.len().min(room).min(SEGMENT_BYTES);
+        let len = bytes.len().min(room).min(segment_bytes);
         end.unread += len;
         let data = Bytes::copy_from_slice(&bytes[..len]);
         inner.send(self.number, 1 - self.end, What::Data(data));

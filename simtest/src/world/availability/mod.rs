@@ -3,8 +3,8 @@
 //! The members restart on what the faults have left, with default limits and policies: the tiny ones of the
 //! plan reject and serialize requests on purpose. Once all serve, the `faults` begin, and an `administrator`
 //! may act. The `topology` says which members must still serve. When all that has settled, the `clients` are
-//! timed. With replica sets, the `layout` decides which set has which of their keys. `lease_time` is a phase
-//! of its own, before this one.
+//! timed. With replica sets, the `layout` decides which set has which of their keys. `retention` and
+//! `lease_time` are phases of their own, before this one.
 
 mod administrator;
 mod clients;
@@ -12,6 +12,7 @@ mod faults;
 mod layout;
 mod lease_time;
 mod plan;
+mod retention;
 mod topology;
 
 use std::sync::Arc;
@@ -38,6 +39,7 @@ pub(super) use lease_time::LeasePhase;
 pub(super) use plan::Phase;
 pub use plan::Scenario;
 use plan::{Burst, LastingFault};
+pub(super) use retention::RetentionPhase;
 
 /// Election timeouts until a fault has settled: one to notice it, three until streams without a leader end,
 /// and one for their check.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::lease_time::LeasePhase;
+use super::retention::RetentionPhase;
 use super::topology::Topology;
 use crate::world::dice::Dice;
 use crate::world::plan::Times;
@@ -19,6 +20,8 @@ pub struct Scenario {
     #[serde(flatten)]
     pub plan: Plan,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::world) retention: Option<RetentionPhase>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) lease_time: Option<LeasePhase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) availability: Option<Phase>,
@@ -33,6 +36,7 @@ impl Scenario {
     pub fn new(plan: Plan) -> Scenario {
         let lease_time = LeasePhase::draw(&plan).filter(|_| allows_phase(&plan));
         Scenario {
+            retention: RetentionPhase::draw(&plan).filter(|_| allows_phase(&plan)),
             lease_time,
             availability: allows_phase(&plan).then(|| Phase::new(&plan)),
             repair: None,
@@ -47,6 +51,16 @@ impl Scenario {
     pub fn check(&self) -> Result<(), String> {
         if let Some(rounds) = &self.repair {
             return check_rounds(self, rounds);
+        }
+        if self
+            .retention
+            .as_ref()
+            .is_some_and(|phase| !phase.is_valid(&self.plan) || !allows_phase(&self.plan))
+        {
+            return Err(
+                "invalid `retention`: it needs three members, a `prefix` below 4, and no `lies_from_ms`"
+                    .to_owned(),
+            );
         }
         if self.lease_time.as_ref().is_some_and(|phase| !phase.is_valid() || !allows_phase(&self.plan)) {
             return Err(format!(

@@ -131,7 +131,7 @@ impl Scenario {
         };
         let count = if plan.members < 3 { 0 } else { ROUNDS };
         let rounds = (1..=count).map(|number| Round::draw(&plan, number == count, &mut dice)).collect();
-        Scenario { plan, lease_time: None, availability: None, repair: Some(rounds) }
+        Scenario { plan, retention: None, lease_time: None, availability: None, repair: Some(rounds) }
     }
 }
 
