@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
 """Records what a release wrote and offered, for the tests in server/tests/program/releases.
 
-    scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT]
+    scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT] [--only-recovered]
 
 RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keelson-load` and `simtest` in the same directory.
 Needs etcdctl 3.6 or later on the PATH and six free ports on loopback.
 Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
 from them; surface.txt lists its subcommands, flags, routes, metrics and chart values.
 With `unreleased` as RELEASE, it writes only two sets and their backup, to compat/formats/N/ for the newest version N of BINARY.
+With --only-recovered, it writes only recovered.tar.gz, and needs no other binary of the release.
 """
 
 import base64
@@ -450,6 +451,24 @@ def save_with_standby(cluster: Cluster, out: Path) -> set[str]:
     return lines
 
 
+def save_recovered(binary: str, port: int, out: Path) -> None:
+    """Recovers a cluster of one with three groups, and backs it up to one location before and after that."""
+    flags = ("--raft-groups=3", "--raft-boundaries=/g,/p")
+    with Cluster(binary, port, 1) as cluster:
+        cluster.start(*flags)
+        change_keys(cluster, "before")
+        cluster.keelson("backup", "--to=backup")
+        cluster.kill()
+        subprocess.run([binary, "recover", "--data-dir=m1"], cwd=cluster.directory, check=True)
+        cluster.start(*flags)
+        compacted = cluster.revision()
+        change_keys(cluster, "after")
+        cluster.keelson("backup", "--to=backup")
+        record(cluster, compacted)
+        cluster.kill()
+        cluster.archive(out / "recovered.tar.gz", "m1", "backup")
+
+
 def unreleased_format(binary: str, port: int) -> None:
     def version(name: str) -> str:
         return str(re.findall(rf"^keelson_{name} (\d+)$", cluster.page("/metrics")[1], re.MULTILINE)[0])
@@ -491,6 +510,8 @@ def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
         compacted = fill_two_sets(cluster)
         lines |= further_metrics(cluster, "sets-metric")
         save(cluster, out, "two-sets", compacted)
+    if "flag keelson recover --data-dir" in lines:
+        save_recovered(binary, port, out)
     if "flag keelson sets add-member --standby" in lines:
         with Cluster(binary, port, 1) as cluster:
             lines |= {line for line in save_with_standby(cluster, out) if line.removeprefix("standby-") not in lines}
@@ -504,9 +525,10 @@ def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
 
 
 def main() -> None:
-    if len(sys.argv) not in (3, 4):
+    words = [word for word in sys.argv if word != "--only-recovered"]
+    if len(words) not in (3, 4):
         sys.exit(__doc__)
-    release, binary, port = sys.argv[1], str(Path(sys.argv[2]).resolve()), int((sys.argv + ["15500"])[3])
+    release, binary, port = words[1], str(Path(words[2]).resolve()), int((words + ["15500"])[3])
     if release == "unreleased":
         unreleased_format(binary, port)
         return
@@ -514,6 +536,9 @@ def main() -> None:
         sys.exit(f"{release} is not a commit of this repository")
     out = ROOT / "compat" / "releases" / release
     out.mkdir(parents=True, exist_ok=True)
+    if words != sys.argv:
+        save_recovered(binary, port, out)
+        return
     lines = {FIRST_RELEASE: first_release, SECOND_RELEASE: second_release}.get(release, later_release)(release, binary, port, out)
     (out / "surface.txt").write_text("\n".join(sorted(lines)) + "\n")
 

@@ -1,5 +1,5 @@
-//! The fixture that the releases with format version 8 or later add to those in `format3`: the voter m1, and
-//! its standby m2.
+//! The fixtures that the releases with format version 8 or later add to those in `format3`: the voter m1 with
+//! its standby m2, and a recovered member with backups from before and after its recovery.
 
 use super::format3::compare_state;
 use super::surface::wait_for_metrics;
@@ -23,6 +23,35 @@ async fn a_standby_keeps_its_role_and_follows_the_log() {
         // Some metrics appear with the first failure.
         drop(standby);
         wait_for_metrics(release, "standby-metric", &[voter.address]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_recovered_member_serves_is_backed_up_and_goes_back() {
+    for release in RELEASES {
+        let fixture = Fixture::unpack(release, "recovered");
+        let run = |words: &str, want: &str| {
+            let (succeeded, output) = fixture.run(words);
+            assert!(succeeded && output.contains(want) && !output.contains("stale"), "{words}: {output}");
+        };
+        let [member] = fixture.start();
+        fixture.compare(&member, &[]).await.write().await;
+        let backup = |member: &Member| format!("backup --to=backup --endpoints={}", member.address);
+        run(&backup(&member), "revisions 10000000");
+        drop(member);
+        assert!(fixture.run("recover --data-dir=m1 --undo").1.contains("keys were written"));
+        run("recover --data-dir=m1 --undo --force", "undone-recovery-1");
+        let [member] = fixture.start();
+        run(&format!("{} --reinstate --keep=1", backup(&member)), "kept as the newest of another history");
+        run("backup --to=backup --check", "revisions 1 to");
+        drop(member);
+        run("recover --data-dir=m1", "is recovered");
+
+        let fixture = Fixture::unpack(release, "recovered");
+        std::fs::remove_dir_all(fixture.dir.path().join("m1")).unwrap();
+        fixture.restore();
+        let [member] = fixture.start();
+        fixture.compare(&member, &["identity ", "member "]).await;
     }
 }
 

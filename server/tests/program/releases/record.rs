@@ -77,7 +77,9 @@ impl Client {
             let mut kv = KvClient::new(self.connection.clone());
             (revision, soon(kv.range(self.request(all(revision)))).await)
         };
-        let mut responses = stream::iter(1..=header.revision).map(read).buffered(READS_MAX);
+        // Only the revision of a recovered store is so high.
+        let first = if header.revision > 1_000_000_000 { header.revision - 100 } else { 1 };
+        let mut responses = stream::iter(first..=header.revision).map(read).buffered(READS_MAX);
         while let Some((revision, response)) = responses.next().await {
             match response {
                 Err(status) if status.code() == Code::OutOfRange => compacted = revision + 1,
