@@ -120,7 +120,7 @@ impl Scene {
 
     async fn rebuilds(&mut self) {
         self.cluster.give_up(self.victim).await;
-        self.cluster.join(self.victim).await;
+        timeout(60 * SECOND, Box::pin(self.cluster.join(self.victim))).await.expect("it copies in time");
         self.follows().await;
     }
 
@@ -184,7 +184,12 @@ async fn a_hung_disk_costs_as_much_as_a_member_that_is_down() {
         scene.cluster.server(scene.victim).syncs.send_replace(false);
         let (early, late) = (scene.write(5).await, scene.write(6).await);
         assert!(late <= HELD_BYTES_MAX, "{shape:?}: {early} and then {late} bytes");
-        scene.cluster.server(scene.victim).syncs.send_replace(true);
+        // Raft cannot shut down while it waits for the sync of a vote.
+        let victim = scene.cluster.server(scene.victim);
+        let syncs = || victim.store.engine().log().metrics().syncs;
+        let before = syncs();
+        victim.syncs.send_replace(true);
+        until("its disk works again", async || syncs() > before).await;
         scene.rebuilds().await;
     }
 }
