@@ -10,11 +10,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
 
 use crate::disk::File;
-use crate::values::Pin;
 
 /// The caches that a non-blocking read may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +30,8 @@ pub enum Caches {
 #[derive(Debug)]
 pub struct Preloaded {
     parts: Box<Parts>,
-    /// Keeps the files of `parts` from being reused with other contents.
-    _pin: Pin,
+    /// A guard that keeps the files of `parts` from being reused with other contents.
+    _pin: Box<dyn Debug + Send + Sync>,
 }
 
 #[derive(Debug, Default)]
@@ -112,8 +112,8 @@ pub fn unless_cold<T>(
 }
 
 impl Preloaded {
-    pub(crate) fn new(pin: Pin) -> Self {
-        Preloaded { parts: Box::default(), _pin: pin }
+    pub(crate) fn new(pin: impl Debug + Send + Sync + 'static) -> Self {
+        Preloaded { parts: Box::default(), _pin: Box::new(pin) }
     }
 
     /// Reads the parts that [`unless_cold`] has missed. Then runs `dry_run`, and keeps all parts that it reads,
@@ -180,18 +180,16 @@ mod tests {
 
     use super::*;
     use crate::disk::{Disk as _, MemoryDisk};
-    use crate::{Engine, Options};
 
     #[test]
     fn each_load_lets_an_attempt_get_further() {
         let disk = MemoryDisk::new();
         let file = disk.create("file").unwrap();
         file.write_at(0, &[IoSlice::new(b"abc")]).unwrap();
-        let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).unwrap().engine;
         // The last read is beyond the end.
-        let read = || (0..4).map(|at| read_part(&file, at, 1).map(drop)).collect::<io::Result<()>>();
+        let read = || (0..4).try_for_each(|at| read_part(&file, at, 1).map(drop));
         for (has_dry_run, want_loads) in [(false, 4), (true, 1)] {
-            let (mut preloaded, mut loads) = (engine.preloaded(), 0);
+            let (mut preloaded, mut loads) = (Preloaded::new(()), 0);
             let result = loop {
                 if let Some(result) = unless_cold(Caches::Engine, Some(&mut preloaded), read) {
                     break result;
