@@ -147,6 +147,12 @@ fn slow_down(cluster: &Cluster) {
     }
 }
 
+/// Loads a key's index block on member 1, so that its next put does not wait for the slowed reads.
+fn cache_key(cluster: &Cluster, key: &str) {
+    let engine = cluster.store(1).engine();
+    engine.get(engine::Space::Kv, key.as_bytes(), engine.revision()).expect("it is intact");
+}
+
 /// Whether the copy of member `id` has flushed some of its keys.
 fn has_flushed(cluster: &Cluster, id: u64) -> bool {
     cluster.disks[slot(id)].list().expect("it succeeds").iter().any(|name| name.ends_with(".tab.copy"))
@@ -313,6 +319,7 @@ async fn a_standby_keeps_the_log_that_is_written_during_its_copy_while_there_is_
         slow_down(&cluster);
         let write = async {
             for _ in 0..24 {
+                cache_key(&cluster, "later");
                 let revision = cluster.server(1).put("later", &"v".repeat(400_000)).await;
                 cluster.store(1).compact(revision).await.unwrap();
                 sleep(SECOND / 2).await;
@@ -330,6 +337,7 @@ async fn a_standby_keeps_the_log_that_is_written_during_its_copy_while_there_is_
             cluster.server(1).disk_reads.send_replace(false);
             cluster.open(standby).await;
             for _ in 0..15 {
+                cache_key(&cluster, "later");
                 cluster.store(1).compact(cluster.server(1).put("later", "").await).await.unwrap();
                 sleep(SECOND).await;
             }
