@@ -2,7 +2,8 @@
 //!
 //! A member's BACKLOG is the log that it lacks. A burst of writes builds one up, and so does a copy of the
 //! store. A healthy member then reduces it. So each backlog has an ALLOWANCE, which follows the backlog for
-//! [`BURST`], and from then on only shrinks with it. A member that acknowledges nothing for [`STALL`] has none.
+//! [`BURST`], and from then on only shrinks with it. A member that acknowledges nothing for [`STALL`] has none,
+//! except in the first [`BURST`] after a copy: it then opens its store, and the leader reads old log from its disk.
 //!
 //! Only a group's leader measures backlogs, and only those that exceed the limit on the retained log.
 
@@ -28,6 +29,8 @@ pub(crate) struct Backlogs(Mutex<BTreeMap<u64, MemberBacklog>>);
 struct MemberBacklog {
     /// The raft indexes at which the member's last copy ends.
     copied: Indexes,
+    /// Whether the member has yet to catch up after that copy.
+    follows_copy: bool,
     groups: BTreeMap<GroupId, Allowance>,
 }
 
@@ -44,7 +47,7 @@ struct Allowance {
 impl Backlogs {
     /// Records that `member` is copying a store that ends at `copied`. Its backlog starts after the copy.
     pub(super) fn note_copy(&self, member: u64, copied: Indexes) {
-        self.0.lock().insert(member, MemberBacklog { copied, groups: BTreeMap::new() });
+        self.0.lock().insert(member, MemberBacklog { copied, follows_copy: true, groups: BTreeMap::new() });
     }
 
     pub(super) fn forget_copy(&self, member: u64) {
@@ -60,6 +63,7 @@ impl Backlogs {
     pub(crate) fn clear(&self, member: u64, group: GroupId) {
         if let Some(backlog) = self.0.lock().get_mut(&member) {
             backlog.groups.remove(&group);
+            backlog.follows_copy &= !backlog.groups.is_empty();
         }
     }
 
@@ -68,14 +72,16 @@ impl Backlogs {
     pub(crate) fn excess(&self, member: u64, (group, term): (GroupId, u64), has: u64, bytes: u64) -> u64 {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let new = || Allowance { term, bytes, grows_until: now + BURST, has: (has, now) };
-        let allowance = all.entry(member).or_default().groups.entry(group).or_insert_with(new);
+        let backlog = all.entry(member).or_default();
+        let allowance = backlog.groups.entry(group).or_insert_with(new);
         if allowance.term != term {
             *allowance = new();
         }
         if has > allowance.has.0 {
             allowance.has = (has, now);
         }
-        if now - allowance.has.1 >= STALL {
+        let is_starting = backlog.follows_copy && now < allowance.grows_until;
+        if now - allowance.has.1 >= STALL && !is_starting {
             return bytes;
         }
         allowance.bytes = if now < allowance.grows_until { bytes } else { bytes.min(allowance.bytes) };
