@@ -112,4 +112,22 @@ mod tests {
         backlogs.note_copy(1, Indexes::from([(0, 300)]));
         assert_eq!((backlogs.copied(1, 0), backlogs.excess(1, (0, 2), 300, 900)), (300, 0));
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_backlog_after_a_copy_may_stall_for_a_whole_burst() {
+        for (has_caught_up, seconds, want, why) in [
+            (false, 29, 0, "it opens its store"),
+            (false, 30, 50, "it has never started"),
+            (true, 10, 50, "its disk hangs later"),
+        ] {
+            let backlogs = Backlogs::default();
+            backlogs.note_copy(1, Indexes::from([(0, 100)]));
+            if has_caught_up {
+                backlogs.clear(1, 0);
+            }
+            assert_eq!(backlogs.excess(1, (0, 1), 100, 50), 0, "{why}");
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            assert_eq!(backlogs.excess(1, (0, 1), 100, 50), want, "{why}");
+        }
+    }
 }

@@ -18,9 +18,9 @@ impl Store {
         &self.parts.engine
     }
 
-    /// Takes the queue of long reads that missed the page cache; `None` after the first call. The caller must
-    /// then run the queue's jobs, preferably on several threads. Without this call, such reads block the
-    /// thread that serves them.
+    /// Takes the queue of reads that missed the page cache; `None` after the first call. The caller must then
+    /// run the queue's jobs, preferably on several threads: gets, writes and lease expiry wait for them too.
+    /// Without this call, such reads block the thread that serves them.
     #[must_use]
     pub fn disk_reader(&self) -> Option<DiskReader> {
         self.parts.remote.disk.reader()

@@ -141,7 +141,7 @@ pub(super) async fn keep_reads(
     }
 }
 
-/// Runs the steps of long reads that missed the page cache, until `bell` ends.
+/// Runs the reads that missed the page cache, until `bell` ends.
 pub(super) async fn keep_disk_reads(bell: Arc<Bell>, reader: DiskReader, host: Arc<dyn Host>) {
     loop {
         let read = tokio::select! {

@@ -19,10 +19,10 @@
 //! A write that must wait for a large deletion is WITHDRAWN: it ends without effect, and starts again
 //! afterwards. So its other keys are not locked meanwhile.
 //!
-//! With several sets, a transaction that needs an unresponsive group is withdrawn too,
-//! and its request is parked until the group responds or its deadline passes (see `remote::outages`). A
-//! parked request holds no lock and claims no key, so nothing waits behind it. The members that receive
-//! requests from clients limit how many can be parked.
+//! With several sets, a transaction that needs an unresponsive group is withdrawn too. Its request is parked
+//! until the group responds or its deadline passes (see `remote::outages`). A parked request holds no lock and
+//! claims no key, so nothing waits behind it. The members that receive requests from clients limit how many
+//! can be parked.
 //!
 //! The revocation of a lease with keys in other groups is such a transaction (see `revocation`). Requests
 //! that would attach or detach a key of that lease in the home group wait for the revocation.
