@@ -196,7 +196,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
                     self.sent_bytes -= bytes;
                     let response = answer.map_err(unanswered).and_then(|answer| self.response(sent, &answer));
                     if let (Some(sent_at), Ok(Ok(_))) = (sent_at, &response) {
-                        self.clock.peers.lock().note_append(self.target, sent_at.elapsed());
+                        self.clock.peers.lock().note_append(self.target, sent_at, Instant::now());
                     }
                     return Some(response);
                 }

@@ -1,5 +1,5 @@
 //! Tracks how fast each peer of one raft instance responds, so that a slow minority neither stretches its
-//! timeouts nor becomes its leader.
+//! timeouts nor becomes its leader, and so that a leader notices if its own link is slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +20,9 @@ struct Voter {
     prompt_at: Option<Instant>,
     /// The latency of the peer's last response to an append, which includes a sync.
     append: Option<Duration>,
+    /// The latencies of the last two appends that did not overlap, and when the later one ended. One pause
+    /// delays all appends in flight, but only one of these.
+    rounds: Option<([Duration; 2], Instant)>,
 }
 
 impl ResponseTimes {
@@ -42,8 +45,27 @@ impl ResponseTimes {
         2 * (prompt + 1) <= self.voters.len() + 1
     }
 
-    pub(super) fn note_append(&mut self, peer: u64, took: Duration) {
-        self.voters.entry(peer).and_modify(|voter| voter.append = Some(took));
+    pub(super) fn note_append(&mut self, peer: u64, sent_at: Instant, now: Instant) {
+        let Some(voter) = self.voters.get_mut(&peer) else { return };
+        let took = now - sent_at;
+        voter.append = Some(took);
+        match voter.rounds {
+            None => voter.rounds = Some(([Duration::ZERO, took], now)),
+            Some(([_, previous], ended_at)) if ended_at <= sent_at => {
+                voter.rounds = Some(([previous, took], now));
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// For each voter, the lower latency of its last two successive appends; zero if those ended more than
+    /// `age_max` ago.
+    pub(super) fn sustained_appends(&self, age_max: Duration) -> BTreeMap<u64, Duration> {
+        let sustained = |voter: &Voter| match voter.rounds {
+            Some(([previous, last], ended_at)) if ended_at.elapsed() <= age_max => previous.min(last),
+            _ => Duration::ZERO,
+        };
+        self.voters.iter().map(|(id, voter)| (*id, sustained(voter))).collect()
     }
 
     /// Whether a voter has acknowledged no append yet, or its last append was much slower than the fastest

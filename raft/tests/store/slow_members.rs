@@ -228,3 +228,73 @@ async fn a_slow_leader_hands_over_to_members_that_have_stalled_before() {
     cluster.server(first).sync_time.send_replace(SLOW);
     assert!(write_for(&cluster, others[0], 13).await < SLOW / 4);
 }
+
+/// Bytes per second of a slow connection, which then takes 0.8 s for a value of [`put_large`].
+const SLOW_LINK: Option<u32> = Some(20_000);
+
+/// Writes a large value through member 1, and returns how long that took. The write must succeed.
+async fn put_large(cluster: &Cluster, key: &str) -> Duration {
+    let start = Instant::now();
+    cluster.server(1).put(key, &"v".repeat(16_000)).await;
+    start.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_leaves_a_leader_whose_link_is_too_slow_for_its_entries() {
+    let cluster = division::settled().await;
+    let mut want = terms(&cluster);
+    want[2] += 1;
+    cluster.network.throttle_from(3, SLOW_LINK);
+    let write = async || {
+        let mut took = Vec::new();
+        for _ in 0..12 {
+            took.push(put_large(&cluster, "c").await);
+        }
+        assert!(took[0] > SECOND / 2 && took[11] < SLOW, "{took:?}");
+    };
+    tokio::join!(write(), write());
+    write_for(&cluster, 1, 20).await;
+    assert_eq!(terms(&cluster), want, "one transfer, and no return");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_leaves_a_leader_that_the_other_groups_leave_behind() {
+    let cluster = division::settled().await;
+    let mut want = terms(&cluster);
+    want[2] += 1;
+    cluster.network.throttle(3, SLOW_LINK);
+    let write = async {
+        for _ in 0..30 {
+            put_large(&cluster, "a").await;
+            sleep(SECOND / 3).await;
+        }
+    };
+    tokio::join!(write, cluster.store(3).until_left_behind());
+    assert!(put_large(&cluster, "c").await < SLOW);
+    cluster.network.throttle(3, None);
+    cluster.store(3).until_back().await;
+    write_for(&cluster, 1, 10).await;
+    assert_eq!(terms(&cluster), want, "one transfer, and no return");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_stays_if_its_leaders_link_is_not_the_bottleneck() {
+    type Fault = fn(&Cluster);
+    let faults: [(Fault, &str); 3] = [
+        (|cluster| cluster.network.throttle(2, SLOW_LINK), "one follower's link"),
+        (|cluster| cluster.network.delay(3, 3 * SLOW), "long round trips"),
+        (
+            |cluster| (1..=3).for_each(|id| _ = cluster.server(id).sync_time.send_replace(6 * SLOW)),
+            "slow disks",
+        ),
+    ];
+    for (fault, why) in faults {
+        let cluster = division::settled().await;
+        let before = terms(&cluster);
+        fault(&cluster);
+        for _ in 0..8 {
+            put_large(&cluster, "c").await;
+        }
+        assert_eq!(terms(&cluster), before, "{why}");
+    }
+}

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::probe::{Details, Fitness, Handicap, Probed, ReachabilityProbe, is_majority};
-use crate::consensus::GroupSet;
+use crate::consensus::{Group, GroupSet};
 use crate::replica::{SyncTimes, is_much_slower};
+use crate::types::HOME;
 use crate::types::sets::FIRST_SET;
 
 /// The base cooldown during which a member that was slow or stalled as a leader keeps that handicap, so that
@@ -63,9 +65,6 @@ impl FitnessMonitor {
         let voters = voted_in.first().map(|group| group.configuration().voters).unwrap_or_default();
         let (is_slow, is_stalled) = (self.is_slow(own.syncs, &voters), self.is_stalled(own.syncs, &voters));
         let leads = groups.iter().any(|group| group.leads_in().is_some());
-        if leads && is_slow {
-            self.after_slowness.start(REST_MIN);
-        }
         // A long stall is one stall: its cooldown starts when it ends.
         self.has_stalled_as_leader |= leads && is_stalled;
         if !is_stalled && std::mem::take(&mut self.has_stalled_as_leader) {
@@ -74,6 +73,15 @@ impl FitnessMonitor {
         groups.iter().for_each(|group| group.note_disk(own.syncs.current(), is_slow || is_stalled));
 
         let misses_peers = !own.unreached.is_empty();
+        // A stall or a partition also leaves a member behind, and has a handicap of its own.
+        let has_stalled = self.has_stalled_as_leader || self.after_stall.is_running();
+        let is_behind =
+            self.probe.availability.is_left_behind.load(Ordering::Relaxed) && !has_stalled && !misses_peers;
+        let mut led = groups.iter().filter(|group| group.id() != HOME && group.leads_in().is_some());
+        let is_congested = led.any(|group| is_behind || self.sends_slowly(group));
+        if leads && is_slow || is_congested {
+            self.after_slowness.start(REST_MIN);
+        }
         let stranded = self.stranded(&own.unreached);
         let handicap = Handicap {
             cannot_lead: is_stalled || misses_peers && !is_majority(&(&voters - &own.unreached), &voters),
@@ -88,8 +96,8 @@ impl FitnessMonitor {
             stranded: stranded.len(),
             // The probe adds it.
             is_tiebreaker: false,
-            is_slow: is_slow || self.after_slowness.is_running(),
-            has_stalled: self.has_stalled_as_leader || self.after_stall.is_running(),
+            is_slow: is_slow || is_behind || self.after_slowness.is_running(),
+            has_stalled,
         };
         let lags =
             is_slow || is_stalled || misses_peers && groups.iter().any(|group| group.status().leader == 0);
@@ -104,6 +112,23 @@ impl FitnessMonitor {
         };
         is_much_slower(own.sustained, Duration::ZERO)
             && is_majority(&voters.iter().copied().filter(is_faster).collect(), voters)
+    }
+
+    /// Whether this member's link is too slow for the entries of `group`: all other voters take more than half
+    /// an election timeout to acknowledge them, and neither their distance nor their disks explain that. With
+    /// a single other voter, the link could be the other's.
+    fn sends_slowly(&self, group: &Group) -> bool {
+        let appends = group.sustained_appends();
+        let is_explained = |voter: u64, took| match self.peer(voter) {
+            Some(Probed { details: Some(theirs), round_trip, .. }) => {
+                !is_much_slower(took, round_trip + theirs.syncs.current())
+            }
+            _ => true,
+        };
+        appends.len() > 1
+            && appends.values().all(|took| *took > self.election / 2)
+            // Counted, so that all voters are probed at once.
+            && appends.iter().filter(|(voter, took)| is_explained(**voter, **took)).count() == 0
     }
 
     /// Whether this member's disk sync is stalled while another voter's is not. The peers are probed from

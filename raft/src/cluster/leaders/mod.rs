@@ -37,6 +37,9 @@ pub(crate) use tiebreakers::Tiebreakers;
 const LAG_ENTRIES_MAX: u64 = 64;
 /// Polling interval while waiting for a leadership transfer to complete.
 const HANDOVER_PAUSE: Duration = Duration::from_millis(5);
+/// How long a slow leader's batches in flight may delay its transfer, in election timeouts. Other leaders get
+/// one. This is the slowest response for which raft's timers allow.
+const SLOW_HANDOVER_ELECTIONS: u32 = 4;
 
 /// Hands over the groups that another member should lead.
 pub(crate) struct Leaders {
@@ -163,11 +166,12 @@ impl Leaders {
             (Reason::Fitter, _) => election,
             _ => Duration::ZERO,
         };
+        let is_slow = reason == Reason::Fitter && group != HOME && self.probe.fitness.lock().handicap.is_slow;
         let (mut planned, now) = (self.planned.lock(), Instant::now());
         let plan =
             planned.entry(group).or_insert(Planned { reason, due_at: now + patience, is_started: false });
         (plan.due_at <= now).then(|| {
-            plan.due_at = now + self.election;
+            plan.due_at = now + if is_slow { SLOW_HANDOVER_ELECTIONS } else { 1 } * self.election;
             std::mem::replace(&mut plan.is_started, true)
         })
     }
@@ -287,6 +291,9 @@ fn log_transfer(view: &View, group: GroupId, to: u64, reason: Reason) {
         }
         (Reason::Fitter, _) if view.peers.values().any(|peer| peer.ours.is_tiebreaker()) => {
             tracing::info!(group, %to, "election timeout marks this member as a tiebreaker; transferring leadership");
+        }
+        (Reason::Fitter, _) if view.fitness.handicap.is_slow => {
+            tracing::warn!(group, %to, "disk or network is too slow to lead; transferring leadership");
         }
         _ => tracing::info!(group, %to, ?reason, "transferring leadership"),
     }

@@ -130,8 +130,8 @@ fn a_group_goes_to_the_fittest_voter_that_stays() {
         ([slow, stalled, stalled], [None, Some((2, Fitter))], "but above a slow disk"),
     ] {
         let [ours, second, third] = [own, second, third].map(|handicap| Reachability::new(handicap, 0, 0));
-        let peers =
-            [(2, second), (3, third)].map(|(id, theirs)| (id, Probed { theirs, ours, details: None }));
+        let peers = [(2, second), (3, third)]
+            .map(|(id, theirs)| (id, Probed { theirs, ours, details: None, round_trip: Duration::ZERO }));
         let group = |id| LedGroup { id, candidates: vec![2, 3], preferred: Some(3), ..LedGroup::default() };
         let groups = vec![group(HOME), group(1)];
         let placed =
@@ -160,8 +160,9 @@ fn a_tiebreaker_leads_only_if_no_other_member_can_or_on_request() {
         ([far, fit, slow], Some(1), None, [None, None], "it keeps what was requested"),
     ] {
         let [ours, second, third] = [own, second, third].map(|handicap| Reachability::new(handicap, 0, 0));
-        let peers = [(2, second), (3, third)]
-            .map(|(id, theirs)| (id, Probed { theirs, ours, details: Some(Details::default()) }));
+        let peers = [(2, second), (3, third)].map(|(id, theirs)| {
+            (id, Probed { theirs, ours, details: Some(Details::default()), round_trip: Duration::ZERO })
+        });
         let group = |id| LedGroup {
             id,
             candidates: vec![2, 3],

@@ -66,7 +66,8 @@ pub(crate) struct Handicap {
     pub(crate) stranded: usize,
     /// The member is one of the [`Tiebreakers`].
     pub(crate) is_tiebreaker: bool,
-    /// The member's disk is much slower than those of a majority, or recently was while it led.
+    /// The member's disk is much slower than those of a majority, or it is left behind. Or, while it recently
+    /// led, one of these held or its link was too slow for its entries.
     pub(crate) is_slow: bool,
     /// The member's disk has recently stalled while it led. It ranks below a member without a stall, but can
     /// still take over from a slow leader.
@@ -96,6 +97,7 @@ pub(crate) struct Probed {
     /// The details in the peer's probe response; `None` if the peer runs an earlier release, which sends
     /// none.
     pub(crate) details: Option<Details>,
+    pub(crate) round_trip: Duration,
 }
 
 /// Measures this member's [`Reachability`], and requests that of others.
@@ -251,10 +253,10 @@ impl ReachabilityProbe {
     }
 
     pub(super) async fn request(&self, member: u64, timeout: Duration) -> Option<Probed> {
-        let link = self.links.to(member, Lane::Control);
+        let (link, sent_at) = (self.links.to(member, Lane::Control), Instant::now());
         let response = tokio::time::timeout(timeout, link.call(kinds::REACH, Vec::new())).await;
         let (theirs, details) = decode(&response.ok()?.ok()?)?;
-        Some(Probed { theirs, ours: self.local(), details })
+        Some(Probed { theirs, ours: self.local(), details, round_trip: sent_at.elapsed() })
     }
 
     /// The peers among `members` without a connection. Standbys are left out, so that a broken link to

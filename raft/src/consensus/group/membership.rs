@@ -2,6 +2,7 @@
 //! progress.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, RaftError};
@@ -129,5 +130,11 @@ impl Group {
         };
         let ranked: BTreeSet<_> = self.configuration().voters.into_iter().filter_map(rank).collect();
         ranked.into_iter().rev().map(|(.., voter)| voter).collect()
+    }
+
+    /// For each other voter, how long it has lately taken to acknowledge entries, twice in a row; zero if it
+    /// has acknowledged none within two election timeouts.
+    pub(crate) fn sustained_appends(&self) -> BTreeMap<u64, Duration> {
+        self.clock.peers.lock().sustained_appends(2 * self.election)
     }
 }

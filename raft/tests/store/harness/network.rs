@@ -29,10 +29,16 @@ struct Wires {
     held: watch::Sender<BTreeSet<(u64, u64)>>,
     /// One-way delay of the connections of a member.
     delays: watch::Sender<BTreeMap<u64, Duration>>,
-    /// Bytes per second that each connection carries to a member. Unlisted members have no limit.
-    rates: watch::Sender<BTreeMap<u64, u32>>,
+    /// Bytes per second that each connection carries to or from a member. Unlisted members have no limit.
+    rates: watch::Sender<BTreeMap<Direction, u32>>,
     /// If recording is on, the bytes that the dialer sent on each connection, as (from, to, bytes).
     recorded: Option<Vec<(u64, u64, Said)>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Direction {
+    To(u64),
+    From(u64),
 }
 
 type Said = Arc<Mutex<Vec<u8>>>;
@@ -115,9 +121,18 @@ impl Network {
 
     /// Limits the bytes per second that each connection carries to a member, or ends the limit.
     pub(crate) fn throttle(&self, member: u64, rate: Option<u32>) {
+        self.set_rate(Direction::To(member), rate);
+    }
+
+    /// Limits the bytes per second that each connection carries from a member, or ends the limit.
+    pub(crate) fn throttle_from(&self, member: u64, rate: Option<u32>) {
+        self.set_rate(Direction::From(member), rate);
+    }
+
+    fn set_rate(&self, direction: Direction, rate: Option<u32>) {
         self.0.lock().rates.send_modify(|rates| {
-            rates.remove(&member);
-            rates.extend(rate.map(|rate| (member, rate)));
+            rates.remove(&direction);
+            rates.extend(rate.map(|rate| (direction, rate)));
         });
     }
 
@@ -179,7 +194,7 @@ async fn carry(
     way: (u64, u64),
     mut held: watch::Receiver<BTreeSet<(u64, u64)>>,
     delay: impl Fn() -> Option<Duration>,
-    rates: &watch::Receiver<BTreeMap<u64, u32>>,
+    rates: &watch::Receiver<BTreeMap<Direction, u32>>,
     said: Option<Said>,
 ) {
     let mut buffer = vec![0; 64 * 1024];
@@ -208,7 +223,8 @@ async fn carry(
         }
         let mut rest = &bytes[..];
         while !rest.is_empty() {
-            let rate = rates.borrow().get(&way.1).copied();
+            let directions = [Direction::From(way.0), Direction::To(way.1)];
+            let rate = directions.iter().filter_map(|direction| rates.borrow().get(direction).copied()).min();
             let len = if rate.is_some() { rest.len().min(PACKET_BYTES) } else { rest.len() };
             if let Some(rate) = rate {
                 tokio::time::sleep(Duration::from_secs(len as u64) / rate).await;
