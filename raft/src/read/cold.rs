@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use engine::compression::StoredValue;
-use engine::{Extent, Value};
+use engine::{Extent, Space, Value};
 use futures_util::{StreamExt as _, stream};
 use tokio::task::JoinSet;
 
@@ -104,6 +104,11 @@ async fn in_turn(pacer: Pacer, extent: Extent) -> Extent {
 fn plan(mut cursor: Cursor, limits: Limits) -> Result<(Loaded, Vec<Extent>)> {
     let engine = Arc::clone(&cursor.remote.engine);
     let (mut rows, mut values, mut pointers, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    // The pages of one list must all count as parts of it, or the last ones would read value by value.
+    let list_keys = match cursor.enclosing_prefix() {
+        Some(prefix) => engine.count(Space::Kv, &prefix, engine.revision())?,
+        None => 0,
+    };
     cursor.step(&EngineView::latest(&engine), limits.keys, &mut rows)?;
     let mut hits = 0;
     for (number, row) in rows.iter().enumerate() {
@@ -131,5 +136,8 @@ fn plan(mut cursor: Cursor, limits: Limits) -> Result<(Loaded, Vec<Extent>)> {
     }
     rows.truncate(values.len());
     rows.shrink_to_fit();
-    Ok((Loaded { rows, values, cursor, bytes }, engine.plan_extents(pointers, limits.range_keys)))
+    Ok((
+        Loaded { rows, values, cursor, bytes },
+        engine.plan_extents(pointers, limits.range_keys.max(list_keys)),
+    ))
 }

@@ -89,6 +89,13 @@ impl Cursor {
         Ok(())
     }
 
+    /// The prefix range that ends where this cursor's range does, if the remaining keys are all within it. A
+    /// later page of a list has such a range.
+    pub(super) fn enclosing_prefix(&self) -> Option<KeyRange> {
+        let len = self.left.end.as_ref()?.len();
+        Some(KeyRange::prefix(self.left.start.get(..len)?)).filter(|prefix| prefix.end == self.left.end)
+    }
+
     /// Positions the cursor right after `key`, even if that moves it back.
     pub(super) fn go_behind(&mut self, key: &bytes::Bytes) {
         self.ended = false;

@@ -122,6 +122,20 @@ async fn a_list_of_a_small_prefix_reads_little_more_than_its_size() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_page_of_a_large_list_reads_as_its_first_does() {
+    let cold = Cold::new(256 << 20).await;
+    let read_bytes = async |key, range_end| {
+        let page = Range { key: bytes(key), range_end: bytes(range_end), ..Range::default() };
+        let before = cold.disk.read_bytes.load(Ordering::Relaxed);
+        cold.serve(async { read(open(&cold.server, page).await, 20_000).await }).await;
+        cold.disk.read_bytes.load(Ordering::Relaxed) - before
+    };
+    let (last_page, small_range) = (read_bytes("k595", "l").await, read_bytes("k585", "k590").await);
+    let limit = 16 * 5 * 2_000;
+    assert!(last_page > limit && small_range <= limit, "{last_page} and {small_range} bytes");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_list_has_several_reads_in_flight_and_cancels_them() {
     let cold = Cold::new(256 << 20).await;
     let (mut pieces, ..) = cold.serve(open(&cold.server, all())).await;
