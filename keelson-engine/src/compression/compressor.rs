@@ -12,21 +12,21 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::codec::{VALUE_BYTES_MIN, compress, looks_random};
-use super::dictionary::Dictionary;
+use super::dictionary::{CONTENT_BYTES_MAX, Dictionary};
 use super::options::CompressionOptions;
 use super::prefix::prefix_of;
 use super::prepared::Prepared;
-use super::training::{Samples, Trained};
+use super::sampler::Sampler;
+use super::training::Trained;
 use crate::types::Compression;
 
 /// Maximum number of dictionaries in a store.
-pub const DICTIONARIES_MAX: usize = 256;
+pub const DICTIONARIES_MAX: usize = 1024;
+/// Maximum bytes of a store's dictionaries, which is room for 256 of the largest.
+const DICTIONARIES_BYTES_MAX: usize = 256 * CONTENT_BYTES_MAX;
 /// Maximum dictionaries per key prefix. A value that is never rewritten keeps its dictionary alive, and one
 /// prefix must not use up the store's limit.
 const PER_PREFIX_MAX: usize = 8;
-/// Maximum number of sampled prefixes, and maximum bytes of all samples. Beyond either, the least recently
-/// written prefix loses its samples.
-const SAMPLED_MAX: (usize, usize) = (256, 16 << 20);
 /// Each sampling period is this many times as long as the one before.
 const PERIOD_GROWTH: u64 = 8;
 /// The longest sampling period, in multiples of the first.
@@ -45,12 +45,7 @@ pub struct Compressor {
 struct State {
     /// The dictionary that compresses new values, by key prefix.
     current: BTreeMap<Bytes, Arc<Dictionary>>,
-    /// The training samples of each key prefix, with the value of `offered` at the prefix's last write.
-    samples: BTreeMap<Bytes, (Samples, u64)>,
-    sample_bytes: usize,
-    /// Number of values offered as samples so far. Serves as the clock for finding the least recently written
-    /// prefix.
-    offered: u64,
+    sampler: Sampler,
     stats: CompressorStats,
 }
 
@@ -170,40 +165,45 @@ impl Compressor {
     /// milliseconds. `None` if there is no such prefix, or the result is no improvement.
     #[must_use]
     pub fn train(&self) -> Option<Trained> {
-        if !self.is_training_due.load(Ordering::Relaxed) {
+        if !self.is_training_due() {
             return None;
         }
         let (prefix, samples, current) = {
             let state = &mut *self.state.lock();
-            let due = state.samples.iter_mut().find(|(_, (samples, _))| samples.is_complete());
-            self.is_training_due.store(due.is_some(), Ordering::Relaxed);
-            let (prefix, (samples, _)) = due?;
             let longest = self.options.training_bytes.saturating_mul(PERIOD_FACTOR_MAX);
-            let next = Samples::new(samples.period_bytes.saturating_mul(PERIOD_GROWTH).min(longest));
-            state.sample_bytes -= samples.len();
-            (prefix.clone(), std::mem::replace(samples, next), state.current.get(prefix).cloned())
+            let due = state.sampler.take_complete(|period| period.saturating_mul(PERIOD_GROWTH).min(longest));
+            self.is_training_due.store(state.sampler.is_due(), Ordering::Relaxed);
+            let (prefix, samples) = due?;
+            let current = state.current.get(&prefix).cloned();
+            (prefix, samples, current)
         };
         let exclusions = self.options.exclusions_of(&prefix);
         samples.train(prefix, exclusions, current.as_deref())
     }
 
+    /// Whether [`Compressor::train`] may have work to do.
+    #[must_use]
+    pub fn is_training_due(&self) -> bool {
+        self.is_training_due.load(Ordering::Relaxed)
+    }
+
     /// Discards all samples, so that no later dictionary has fragments of the values written so far.
     pub fn discard_samples(&self) {
-        let state = &mut *self.state.lock();
-        state.samples.clear();
-        state.sample_bytes = 0;
+        self.state.lock().sampler = Sampler::default();
     }
 
     /// Whether `trained` may become current in a store that has the dictionaries `kept`. It must comply with
     /// this compressor's options, supersede its prefix's current dictionary, and stay within the limits on
-    /// the number of dictionaries.
+    /// the number and size of dictionaries.
     #[must_use]
     pub fn accepts(&self, trained: &Trained, kept: &[Arc<Dictionary>]) -> bool {
         let current = self.state.lock().current.get(&trained.prefix).map(|current| current.id());
         let of_prefix = kept.iter().filter(|kept| *kept.prefix() == trained.prefix).count();
+        let kept_bytes: usize = kept.iter().map(|kept| kept.content_len()).sum();
         self.follows_options(&trained.prefix, trained.exclusions)
             && current == trained.supersedes
             && kept.len() < DICTIONARIES_MAX
+            && kept_bytes + trained.content.len() <= DICTIONARIES_BYTES_MAX
             && of_prefix < PER_PREFIX_MAX
     }
 
@@ -234,26 +234,11 @@ impl Compressor {
     fn sample(&self, prefix: &[u8], value: &[u8]) -> Option<Arc<Dictionary>> {
         let state = &mut *self.state.lock();
         let current = state.current.get(prefix).cloned();
-        if !state.samples.contains_key(prefix) {
-            // Training is less urgent if the prefix has a dictionary from before a restart, or from another
-            // member.
-            let factor = if current.is_some() { PERIOD_GROWTH } else { 1 };
-            let samples = Samples::new(self.options.training_bytes.saturating_mul(factor));
-            state.samples.insert(Bytes::copy_from_slice(prefix), (samples, 0));
-        }
-        let (samples, written_at) = state.samples.get_mut(prefix).expect("it was inserted");
-        state.offered += 1;
-        *written_at = state.offered;
-        state.sample_bytes -= samples.len();
-        samples.offer(value);
-        state.sample_bytes += samples.len();
-        if samples.is_complete() {
+        // Training is less urgent if the prefix has a dictionary from before a restart, or from another member.
+        let factor = if current.is_some() { PERIOD_GROWTH } else { 1 };
+        state.sampler.offer(prefix, value, self.options.training_bytes.saturating_mul(factor));
+        if state.sampler.is_due() {
             self.is_training_due.store(true, Ordering::Relaxed);
-        }
-        while state.samples.len() > SAMPLED_MAX.0 || state.sample_bytes > SAMPLED_MAX.1 {
-            let oldest = state.samples.iter().min_by_key(|(_, (_, written_at))| *written_at);
-            let prefix = oldest.expect("there are too many").0.clone();
-            state.sample_bytes -= state.samples.remove(&prefix).map_or(0, |(samples, _)| samples.len());
         }
         current
     }
@@ -303,7 +288,7 @@ mod tests {
         assert!(compressor.compress(b"/a/b/c", &random(1, 4096)).is_none());
         assert!(compressor.compress(b"/a/b/c", &[0; VALUE_BYTES_MIN - 1]).is_none());
         assert_eq!(compressor.stats(), CompressorStats::default());
-        assert_eq!(compressor.state.lock().sample_bytes, 0);
+        assert_eq!(compressor.state.lock().sampler.bytes(), 0);
     }
 
     #[test]
@@ -325,7 +310,7 @@ mod tests {
             compressor.set_dictionaries(first.with_id(ids[0]).map(Arc::new));
             let prepared = compressor.prepare(POD.as_bytes(), &value, |_| may_read[0]);
             assert_eq!(compressor.stats(), CompressorStats::default(), "{why}");
-            assert_eq!(compressor.state.lock().sample_bytes, 0, "only accepted writes are sampled");
+            assert_eq!(compressor.state.lock().sampler.bytes(), 0, "only accepted writes are sampled");
             compressor.set_dictionaries(first.with_id(ids[1]).map(Arc::new));
             let result = compressor.compress_prepared(key.as_bytes(), written, |_| may_read[1], prepared);
             assert_eq!(compressor.stats().prepared_bytes > 0, is_kept, "{why}");
@@ -349,25 +334,22 @@ mod tests {
     }
 
     #[test]
-    fn dictionaries_and_samples_are_limited() {
+    fn dictionaries_are_limited_in_number_and_size() {
         let compressor = Compressor::new(CompressionOptions::enabled());
         let next = trained(&compressor, "/a/b/c", 0).unwrap();
         let copies = |dictionary, count| std::iter::repeat_n(Arc::new(dictionary), count).collect::<Vec<_>>();
         let own = copies(next.with_id(1).unwrap(), PER_PREFIX_MAX);
-        let other = Trained { prefix: "/x/".into(), ..next.clone() }.with_id(2).unwrap();
-        let others = copies(other, DICTIONARIES_MAX);
         assert!(compressor.accepts(&next, &own[1..]) && !compressor.accepts(&next, &own));
-        assert!(compressor.accepts(&next, &others[1..]) && !compressor.accepts(&next, &others));
-
-        let value = vec![b'a'; 16 << 10];
-        for number in 0..5000 {
-            let _ = compressor.compress(format!("/users/{}/x", number / 10).as_bytes(), &value);
+        let small = trained(&Compressor::new(small()), "/x/y/z", 0).unwrap();
+        let large = Trained { prefix: "/x/".into(), ..next.clone() };
+        for (other, count) in
+            [(small, DICTIONARIES_MAX), (large, DICTIONARIES_BYTES_MAX / next.content.len())]
+        {
+            let others = copies(other.with_id(2).unwrap(), count);
+            assert!(
+                compressor.accepts(&next, &others[1..]) && !compressor.accepts(&next, &others),
+                "{count}"
+            );
         }
-        let state = compressor.state.lock();
-        assert_eq!(
-            state.sample_bytes,
-            state.samples.values().map(|(samples, _)| samples.len()).sum::<usize>()
-        );
-        assert!(state.samples.len() <= SAMPLED_MAX.0 && state.sample_bytes <= SAMPLED_MAX.1);
     }
 }

@@ -74,6 +74,10 @@ impl Dictionary {
         &self.encoded
     }
 
+    pub(super) fn content_len(&self) -> usize {
+        self.content.len()
+    }
+
     pub(super) fn exclusions(&self) -> u32 {
         self.exclusions
     }

@@ -8,7 +8,8 @@
 //! READING ORDER
 //! 1. `options` selects the values to compress, and `prefix` decides which keys share a dictionary.
 //! 2. `dictionary` defines a dictionary and its encoding, and `codec` wraps zstd.
-//! 3. `training` samples recent values, and trains a dictionary from them.
+//! 3. `training` samples recent values, and trains a dictionary from them. `sampler` keeps the samples of
+//!    all prefixes within one limit.
 //! 4. `compressor` compresses new values, also ahead of their writes (`prepared`), and `registry` holds the
 //!    dictionaries that reads need.
 //! 5. `stored` defines a value that has been read but not yet decompressed.
@@ -32,6 +33,7 @@ mod options;
 mod prefix;
 mod prepared;
 mod registry;
+mod sampler;
 mod stored;
 mod training;
 

@@ -12,7 +12,7 @@ use crate::batch::Malformed;
 
 /// Maximum bytes of one value that are sampled and count toward the sampling period. A dictionary does little
 /// for the rest of a long value.
-const SAMPLE_BYTES_MAX: usize = 16 << 10;
+pub(super) const SAMPLE_BYTES_MAX: usize = 16 << 10;
 /// Approximate limit on the samples for one training, bytes.
 const SAMPLES_BYTES_MAX: u64 = 1 << 20;
 /// Minimum number of samples for a training. zstd needs about ten.
@@ -73,9 +73,24 @@ impl Samples {
         self.bytes.len()
     }
 
+    /// Number of samples.
+    pub(super) fn count(&self) -> usize {
+        self.lens.len()
+    }
+
+    /// Whether there are enough samples for a training.
+    pub(super) fn are_enough(&self) -> bool {
+        self.lens.len() >= SAMPLES_MIN
+    }
+
+    /// Ends the sampling period early.
+    pub(super) fn end_period(&mut self) {
+        self.written_bytes = self.written_bytes.max(self.period_bytes);
+    }
+
     /// Whether the sampling period has ended, so that a dictionary can be trained.
     pub(super) fn is_complete(&self) -> bool {
-        self.written_bytes >= self.period_bytes && self.lens.len() >= SAMPLES_MIN
+        self.written_bytes >= self.period_bytes && self.are_enough()
     }
 
     /// Counts a written value toward the sampling period, and copies it if a sample is due.

@@ -101,13 +101,17 @@ impl ValueCompression {
         Ok(())
     }
 
-    /// Trains a dictionary if that is due, which blocks for up to some tens of milliseconds.
-    pub(crate) fn train(&self) {
-        let has_room = self.trained.lock().len() < TRAINED_MAX;
-        if has_room && let Some(trained) = self.compressor.train() {
+    /// Trains a dictionary if that is due, which blocks for up to some tens of milliseconds. Returns whether the
+    /// next call may train another.
+    pub(crate) fn train(&self) -> bool {
+        if self.trained.lock().len() >= TRAINED_MAX {
+            return false;
+        }
+        if let Some(trained) = self.compressor.train() {
             self.trained.lock().push_back(trained);
             self.has_trained.notify_one();
         }
+        self.compressor.is_training_due()
     }
 
     pub(crate) fn take_trained(&self) -> Option<Trained> {

@@ -39,9 +39,7 @@ impl Store {
         }
         self.save_commit_position();
         // Under a CPU limit this thread spends the shards' quota, whatever its priority.
-        if !self.parts.gate.are_heartbeats_late() {
-            self.parts.compression.train();
-        }
+        let is_training_due = !self.parts.gate.are_heartbeats_late() && self.parts.compression.train();
         let was_full = engine.is_short_of_space();
         self.parts.holds.let_go(was_full);
         let work = engine.maintain_step(budget_bytes);
@@ -61,7 +59,7 @@ impl Store {
             Work::Damaged(error) => self.parts.corrupt.report(&error.clone().into()),
             Work::More => {}
         }
-        Ok(work)
+        Ok(if is_training_due && matches!(work, Work::Idle) { Work::More } else { work })
     }
 
     /// The fraction of a core that [`Store::maintain_step`] should use: 1 if no client is waiting or if
