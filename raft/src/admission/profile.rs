@@ -107,7 +107,7 @@ impl<'a> Profile<'a> {
     }
 
     pub(super) fn class(&self, policy: &Policy, caller: &Caller) -> Class {
-        policy.classify(self.method, self.keys(), user_of(caller)).0
+        policy.classify_sized(self.method, self.keys(), user_of(caller), self.cost).0
     }
 
     fn single(method: Method, keys: Keys<'a>, value_bytes: usize) -> Self {

@@ -22,6 +22,7 @@ use crate::remote::Remote;
 use crate::replica::AppliedState;
 use crate::state::Placement;
 use crate::types::Counters;
+use crate::types::FormatVersion;
 use crate::types::activity::{ClusterEvent, KEY_BYTES_MAX, NAME_BYTES_MAX, ROWS_MAX, printable};
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
@@ -54,7 +55,7 @@ struct Facts {
     /// The owner of each range, by its first key.
     ranges: BTreeMap<Bytes, GroupId>,
     placement: Option<Arc<Placement>>,
-    cluster_version: u32,
+    cluster_version: FormatVersion,
     policy: Arc<Policy>,
     repairs: u64,
     /// Whether each replica set is unavailable.
@@ -128,7 +129,7 @@ impl EventLog {
             alarms: self.applied.alarms().into_iter().map(|alarm| (alarm, ())).collect(),
             ranges,
             placement: Some(self.applied.placement()),
-            cluster_version: self.applied.cluster_version().number(),
+            cluster_version: self.applied.cluster_version(),
             policy,
             repairs: self.counters.mended.load(Ordering::Relaxed),
             outages: self
@@ -204,7 +205,10 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
     if new.cluster_version != old.cluster_version {
         events.push(("version", format!("cluster version is now {}", new.cluster_version)));
     }
-    if !Arc::ptr_eq(&new.policy, &old.policy) && new.policy != old.policy {
+    // The default policy changes with the cluster version.
+    if !Arc::ptr_eq(&new.policy, &old.policy)
+        && Policy::clone(&new.policy).for_version(old.cluster_version) != *old.policy
+    {
         events.push(("policy", "admission policy changed".to_owned()));
     }
     for (set, before, after) in differences(&old.outages, &new.outages) {

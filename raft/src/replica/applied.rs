@@ -472,5 +472,8 @@ impl StateWriter {
 }
 
 fn policy_of(state: &HomeState) -> Arc<Policy> {
-    state.policy.clone().unwrap_or_default().into()
+    state
+        .policy
+        .clone()
+        .map_or_else(|| Policy::default().for_version(state.cluster_version).into(), Arc::from)
 }

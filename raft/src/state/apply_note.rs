@@ -81,11 +81,14 @@ impl HomeState {
             }
             Note::ClusterVersion(version) => {
                 self.cluster_version = self.cluster_version.max(version);
+                // The default policy depends on the version.
+                effects.policy |= self.policy.is_none();
                 effects.members = true;
             }
             Note::Policy(policy) => {
                 // The default one is not stored, so that it follows later releases.
-                self.policy = Some(policy).filter(|policy| **policy != Policy::default());
+                let default = Policy::default().for_version(self.cluster_version);
+                self.policy = Some(policy).filter(|policy| **policy != default);
                 effects.policy = true;
             }
             Note::RangePolicy(policy) => {

@@ -26,18 +26,26 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`]; [`Error::Version`] below
-    /// cluster version 3.
+    /// cluster version 3, or below 9 for rules of the operator's own with the condition `kubernetes`.
     pub fn check_policy(&self, policy: &Policy) -> Result<()> {
+        self.policy_to_store(policy).map(drop)
+    }
+
+    fn policy_to_store(&self, policy: &Policy) -> Result<Policy> {
         self.check_root()?;
         policy.check().map_err(Error::InvalidPolicy)?;
-        if !self.allows(FormatVersion::V3) {
+        let version = self.cluster_version();
+        let policy = policy.clone().for_version(version);
+        let needed = policy.version_needed();
+        if !self.allows(needed) {
+            let change =
+                if needed > FormatVersion::V3 { "a rule with `kubernetes`" } else { "changing the policy" };
             return Err(Error::Version(format!(
-                "changing the policy needs cluster version 3, but the cluster is at {}; upgrade all members and remove \
-                 --max-cluster-version",
-                self.cluster_version()
+                "{change} needs cluster version {needed}, but the cluster is at {version}; upgrade all members and remove \
+                 --max-cluster-version"
             )));
         }
-        Ok(())
+        Ok(policy)
     }
 
     /// Replaces the policy of the cluster. No policy, quota or alarm keeps root from doing so.
@@ -45,8 +53,7 @@ impl Store {
     /// # Errors
     /// As [`Store::check_policy`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn set_policy(&self, policy: &Policy) -> Result<At<()>> {
-        self.check_policy(policy)?;
-        let json = serde_json::to_string(policy).expect("plain data");
+        let json = serde_json::to_string(&self.policy_to_store(policy)?).expect("plain data");
         let At { revision, .. } = self.submit(Command::SetPolicy(json)).await?;
         Ok(At { revision, answer: () })
     }

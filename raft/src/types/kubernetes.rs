@@ -1,5 +1,5 @@
-//! Parses the resource and namespace from a key that kube-apiserver wrote. Below its `--etcd-prefix`, keys
-//! have these forms:
+//! Parses the resource and namespace from a key that kube-apiserver wrote, and recognizes its heartbeats and
+//! events. Below its `--etcd-prefix`, keys have these forms:
 //!
 //! ```text
 //! RESOURCE/[NAMESPACE/]NAME              built in; the key does not name the API group
@@ -96,6 +96,37 @@ impl<'a> Resource<'a> {
         };
         group.as_bytes()
     }
+}
+
+/// The path of a key below its first segment, which may be an API server's `--etcd-prefix`, with up to three
+/// segments. Missing ones are empty.
+fn below_root(key: &[u8]) -> Option<[&[u8]; 3]> {
+    let mut segments = segment(key.strip_prefix(b"/")?)?.1.split(|byte| *byte == b'/');
+    let path = [(); 3].map(|()| segments.next().unwrap_or_default());
+    segments.next().is_none().then_some(path)
+}
+
+/// Whether `key` has the form of a node's heartbeat, a control plane's leader election, or an API server's
+/// endpoint. Leases in the namespaces of applications do not count: any program may have `/app/leases/a/b`.
+pub(super) fn is_heartbeat(key: &[u8]) -> bool {
+    match below_root(key) {
+        Some([b"leases", namespace, [_, ..]]) => {
+            matches!(namespace, b"kube-node-lease" | b"kube-system") || namespace.starts_with(b"openshift-")
+        }
+        Some([b"masterleases", [_, ..], []]) => true,
+        _ => false,
+    }
+}
+
+/// Whether `key` is the one that an API server reads to check the store.
+pub(super) fn is_health_check(key: &[u8]) -> bool {
+    matches!(below_root(key), Some([b"health", [], []]))
+}
+
+/// Whether `key` has the form of an Event's, whose name ends with a dot and the time in 16 hexadecimal digits.
+pub(super) fn is_event(key: &[u8]) -> bool {
+    let Some([b"events", [_, ..], name]) = below_root(key) else { return false };
+    matches!(name.last_chunk::<17>(), Some([b'.', time @ ..]) if time.iter().all(u8::is_ascii_hexdigit))
 }
 
 /// Splits a path at its first slash.

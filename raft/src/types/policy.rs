@@ -8,6 +8,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::{FormatVersion, kubernetes};
+
 /// Maximum number of rules, and of rate limits, in a policy.
 pub const RULES_MAX: usize = 256;
 /// Maximum number of prefixes, and of users, in one rule.
@@ -18,6 +20,8 @@ pub const QUOTAS_MAX: usize = 10_000;
 pub const POLICY_BYTES_MAX: usize = 1024 * 1024;
 /// The maximum weight of a request class.
 pub const WEIGHT_MAX: u32 = 1000;
+/// Maximum cost of a request that counts as [`Kubernetes::Heartbeats`], in bytes. Real ones have about 1 KiB.
+const HEARTBEAT_BYTES_MAX: u64 = 8 << 10;
 
 /// A priority class of requests, for admission control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -97,6 +101,21 @@ pub struct Rule {
     /// The caller must be one of these users. Callers have names only while authentication is on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,
+    /// The request must be of this kind, under any `--etcd-prefix` of one segment. Since cluster version 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubernetes: Option<Kubernetes>,
+}
+
+/// The kinds of kube-apiserver's requests that a rule recognizes by the form of their keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Kubernetes {
+    /// A small request for one key: a node's or control plane's Lease, an API server's endpoint, or the key that
+    /// its health check reads.
+    Heartbeats,
+    /// A request for Events by their keys.
+    Events,
 }
 
 /// The weight of each class, from 1 to [`WEIGHT_MAX`].
@@ -238,13 +257,14 @@ impl Weights {
 }
 
 impl Default for Policy {
-    /// The default policy, which suits Kubernetes with its default `--etcd-prefix`.
+    /// The default policy, which suits Kubernetes.
     fn default() -> Self {
         let rule = |class, methods: &[Method], prefixes: &[&str]| Rule {
             class,
             methods: methods.to_vec(),
             prefixes: prefixes.iter().map(|prefix| (*prefix).to_owned()).collect(),
             users: Vec::new(),
+            kubernetes: None,
         };
         let heartbeats =
             ["/registry/leases/", "/registry/masterleases/", "/registry/health", "compact_rev_key"];
@@ -255,6 +275,8 @@ impl Default for Policy {
                 rule(Class::Lists, &[Method::List, Method::Watch], &[]),
                 rule(Class::Bulk, &[Method::Snapshot], &[]),
                 rule(Class::Events, &[], &["/registry/events/"]),
+                Rule { kubernetes: Some(Kubernetes::Heartbeats), ..rule(Class::System, &[], &[]) },
+                Rule { kubernetes: Some(Kubernetes::Events), ..rule(Class::Events, &[], &[]) },
             ],
             weights: Weights::default(),
             rate_limits: Vec::new(),
@@ -268,21 +290,69 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// The class of a request, and the index of the rule that gives it.
+    /// The class of a small request, and the index of the rule that gives it.
     #[must_use]
     pub fn classify(&self, method: Method, keys: &[Keys<'_>], user: Option<&str>) -> (Class, Option<usize>) {
-        let index = self.rules.iter().position(|rule| rule.matches(method, keys, user));
+        self.classify_sized(method, keys, user, 0)
+    }
+
+    /// This policy for a cluster at `version`: if it has the default rules, they become that version's.
+    #[must_use]
+    pub fn for_version(mut self, version: FormatVersion) -> Policy {
+        if version < FormatVersion::V9 && self.rules == Policy::default().rules {
+            self.rules.retain(|rule| rule.kubernetes.is_none());
+        }
+        self
+    }
+
+    /// The lowest cluster version at which this policy can be stored.
+    pub(crate) fn version_needed(&self) -> FormatVersion {
+        if self.rules.iter().any(|rule| rule.kubernetes.is_some()) {
+            FormatVersion::V9
+        } else {
+            FormatVersion::V3
+        }
+    }
+
+    /// As [`Policy::classify`], for a request that costs `bytes`.
+    pub(crate) fn classify_sized(
+        &self,
+        method: Method,
+        keys: &[Keys<'_>],
+        user: Option<&str>,
+        bytes: u64,
+    ) -> (Class, Option<usize>) {
+        let index = self.rules.iter().position(|rule| rule.matches(method, keys, user, bytes));
         (index.map_or(Class::Default, |index| self.rules[index].class), index)
     }
 }
 
 impl Rule {
-    fn matches(&self, method: Method, keys: &[Keys<'_>], user: Option<&str>) -> bool {
+    fn matches(&self, method: Method, keys: &[Keys<'_>], user: Option<&str>, bytes: u64) -> bool {
         let is_within =
             |keys: &Keys<'_>| self.prefixes.iter().any(|prefix| lies_within(*keys, prefix.as_bytes()));
         (self.methods.is_empty() || self.methods.contains(&method))
             && (self.prefixes.is_empty() || !keys.is_empty() && keys.iter().all(is_within))
             && (self.users.is_empty() || self.users.iter().any(|name| Some(name.as_str()) == user))
+            && self.kubernetes.is_none_or(|kind| kind.matches(method, keys, bytes))
+    }
+}
+
+impl Kubernetes {
+    fn matches(self, method: Method, keys: &[Keys<'_>], bytes: u64) -> bool {
+        let Some(&(first, _)) = keys.first() else { return false };
+        match self {
+            // A tenant chooses its own keys, so it must not get priority for bulk data by naming them so.
+            Kubernetes::Heartbeats => {
+                (kubernetes::is_heartbeat(first)
+                    || method == Method::Get && kubernetes::is_health_check(first))
+                    && bytes <= HEARTBEAT_BYTES_MAX
+                    && keys.iter().all(|(key, range_end)| *key == first && range_end.is_empty())
+            }
+            Kubernetes::Events => {
+                keys.iter().all(|(key, range_end)| range_end.is_empty() && kubernetes::is_event(key))
+            }
+        }
     }
 }
 
@@ -362,6 +432,39 @@ mod tests {
             let keys: Vec<Keys<'_>> =
                 keys.iter().map(|(key, end)| (key.as_bytes(), end.as_bytes())).collect();
             assert_eq!(Policy::default().classify(method, &keys, None).0, want, "{why}");
+        }
+    }
+
+    #[test]
+    fn the_default_rules_recognize_kubernetes_under_any_first_segment_from_version_9() {
+        let (current, earlier) = (Policy::default(), Policy::default().for_version(FormatVersion::V8));
+        for (method, key, want) in [
+            (Method::Write, "/tenant_a/leases/kube-node-lease/n1", Class::System),
+            (Method::Get, "/tenant_a/leases/kube-system/kube-scheduler", Class::System),
+            (Method::Write, "/kubernetes.io/leases/openshift-kube-scheduler/kube-scheduler", Class::System),
+            (Method::Write, "/tenant_a/masterleases/10.0.0.1", Class::System),
+            (Method::Get, "/tenant_a/health", Class::System),
+            (Method::Write, "/tenant_a/events/shop/web-0.17f3a9c2d41b08e6", Class::Events),
+            (Method::Write, "/tenant_a/pods/leases/kube-system", Class::Default),
+            (Method::Write, "/a/b/leases/kube-node-lease/n1", Class::Default),
+            (Method::Write, "app/leases/kube-node-lease/n1", Class::Default),
+            (Method::Write, "/app/leases/kube-node-lease/n1/x", Class::Default),
+            (Method::Write, "/app/leases/worker-1", Class::Default),
+            (Method::Write, "/app/leases/east/worker-1", Class::Default),
+            (Method::Write, "/app/health", Class::Default),
+            (Method::Write, "/app/events/orders/17.json", Class::Default),
+        ] {
+            let keys = [(key.as_bytes(), &b""[..]); 3];
+            assert_eq!(current.classify(method, &keys, None).0, want, "{key}");
+            assert_eq!(earlier.classify(method, &keys, None).0, Class::Default, "{key}");
+        }
+        let [one, other] = ["/t/masterleases/a", "/t/masterleases/b"].map(|key| (key.as_bytes(), &b""[..]));
+        for (keys, bytes, why) in [
+            (&[one][..], HEARTBEAT_BYTES_MAX + 1, "a large value"),
+            (&[one, other], 0, "several keys"),
+            (&[(one.0, other.0)], 0, "a range"),
+        ] {
+            assert_eq!(current.classify_sized(Method::Write, keys, None, bytes).0, Class::Default, "{why}");
         }
     }
 

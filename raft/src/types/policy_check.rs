@@ -75,6 +75,10 @@ fn check_rule(rule: &Rule, earlier: &[Rule]) -> Result<(), String> {
     if !rule.prefixes.is_empty() && !rule.methods.iter().all(has_keys) {
         return Err("only the methods get, list and write are matched by prefix; give the others a rule without prefixes".to_owned());
     }
+    if rule.kubernetes.is_some() && !rule.methods.iter().all(|it| matches!(it, Method::Get | Method::Write)) {
+        return Err("`kubernetes` matches only the methods get and write; give the others a rule without it"
+            .to_owned());
+    }
     match earlier.iter().position(|earlier| covers(earlier, rule)) {
         Some(index) => Err(format!(
             "it can never match, since rule {} matches all its requests first; move it up or remove it",
@@ -92,6 +96,7 @@ fn covers(wide: &Rule, narrow: &Rule) -> bool {
     }
     all(&wide.methods, &narrow.methods, Method::eq)
         && all(&wide.users, &narrow.users, String::eq)
+        && all(wide.kubernetes.as_slice(), narrow.kubernetes.as_slice(), PartialEq::eq)
         && all(&wide.prefixes, &narrow.prefixes, |wide, narrow| narrow.starts_with(wide))
 }
 
@@ -146,6 +151,11 @@ mod tests {
                 r#"{"rules":[{"class":"bulk","methods":["lease"],"prefixes":["a"]}]}"#,
                 "rule 1: only the methods",
             ),
+            (
+                r#"{"rules":[{"class":"bulk","methods":["list"],"kubernetes":"events"}]}"#,
+                "rule 1: `kubernetes`",
+            ),
+            (r#"{"rules":[{"class":"bulk","kubernetes":"events"},{"class":"system"}]}"#, ""),
             (r#"{"rate_limits":[{"requests_per_second":5}]}"#, "rate limit 1: it names neither"),
             (
                 r#"{"rate_limits":[{"user":"u","requests_per_second":0}]}"#,

@@ -47,7 +47,7 @@ impl FormatVersion {
     pub const V8: FormatVersion = FormatVersion(8);
     /// Adds the peer messages by which a member copies a store in the order of its files, and one that
     /// announces a requested leadership transfer. Others report the log that a replica set retains for a lagging
-    /// member, and pace repeated rebuilds.
+    /// member, and pace repeated rebuilds. A rule of the admission policy can have the condition `kubernetes`.
     pub const V9: FormatVersion = FormatVersion(9);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;

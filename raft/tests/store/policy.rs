@@ -6,7 +6,7 @@ use engine::disk::MemoryDisk;
 use raft::auth::{AuthChange, Caller};
 use raft::policy::{Class, Client, Policy};
 use raft::request::Range;
-use raft::{Error, Store};
+use raft::{Error, FormatVersion, Store};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -194,4 +194,59 @@ async fn a_connection_that_fills_the_memory_budget_keeps_its_heartbeats() {
     store.put(put("/registry/leases/kube-node-lease/n", "")).await.unwrap();
     assert_eq!(store.take_urgency(), raft::Urgency::Heartbeat);
     assert_eq!(Vec::from_iter(store.class_stats().iter().map(|stats| stats.memory_limited)), [0, 0, 1, 0, 0]);
+}
+
+const TENANTS_HEARTBEAT: &str = "/a/leases/kube-node-lease/n1";
+
+#[tokio::test(start_paused = true)]
+async fn the_default_rules_follow_the_cluster_version_and_stored_rules_do_not() {
+    for stored in [None, Some(json!({"weights": {"lists": 9}}))] {
+        let mut cluster = Cluster::new(1);
+        cluster.max_versions.insert(1, FormatVersion::V8);
+        cluster.open(1).await;
+        cluster.joined(1).await;
+        cluster.server(1).set_policy(stored.clone().unwrap_or_else(|| json!({}))).await;
+        let class = |store: &Store| {
+            store
+                .policy()
+                .classify(raft::policy::Method::Write, &[(TENANTS_HEARTBEAT.as_bytes(), b"")], None)
+                .0
+        };
+        assert_eq!(class(cluster.store(1)), Class::Default);
+        let own = policy(json!({"rules": [{"class": "system", "kubernetes": "heartbeats"}]}));
+        let error = cluster.store(1).set_policy(&own).await.unwrap_err().to_string();
+        assert!(error.contains("needs cluster version 9"), "{error}");
+
+        cluster.kill(1).await;
+        cluster.max_versions.clear();
+        cluster.open(1).await;
+        let store = cluster.store(1);
+        crate::sets::until("the version is raised", async || store.allows(FormatVersion::V9)).await;
+        store.linearizable_barrier().await.unwrap();
+        assert_eq!(class(store), if stored.is_some() { Class::Default } else { Class::System });
+        store.set_policy(&own).await.unwrap();
+        assert_eq!(class(store), Class::System);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_flood_of_heartbeats_starves_no_other_tenant_and_stays_within_its_quota() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    server
+        .set_policy(json!({"write_window_bytes": 65_536, "quotas": [{"prefix": "/a/", "hard_keys": 250}]}))
+        .await;
+    let (store, before) = (&server.store, server.store.revision());
+    let flood: Vec<_> =
+        (0..300).map(|n| send(store, 1, &format!("{TENANTS_HEARTBEAT}-{n}"), 6_000)).collect();
+    let others =
+        [send(store, 2, "/b/leases/kube-node-lease/n1", 500), send(store, 2, "/b/pods/shop/web", 6_000)];
+    for other in others {
+        let position = other.await.unwrap().unwrap() - before;
+        assert!(position <= 24, "the two windows hold 17 writes, but it was write {position}");
+    }
+    let mut rejected = 0;
+    for sent in flood {
+        rejected += u32::from(sent.await.unwrap() == Err(Error::NoSpace));
+    }
+    assert_eq!((rejected, store.class_stats()[Class::System as usize].served), (50, 301));
 }

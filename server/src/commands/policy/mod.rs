@@ -10,10 +10,11 @@ use std::path::PathBuf;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::{Parser, Subcommand};
+use raft::FormatVersion;
 use raft::policy::{Method, Policy};
 use serde_json::json;
 use server::client::{Client, ClientError, interval};
-use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage};
+use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage, VersionListRequest};
 use tonic::{Code, Status};
 
 use super::document::{from_json, read, text, to_json};
@@ -104,9 +105,14 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 }
 
 fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure> {
-    let request = PolicySetRequest { policy: to_json(policy), dry_run };
-    let response = block_on(async {
-        received(Client::connect(&flags.store.store()).await?.policies().policy_set(request).await)
+    let (policy, response) = &block_on(async {
+        let client = Client::connect(&flags.store.store()).await?;
+        let version = received(client.versions().version_list(VersionListRequest {}).await)?.cluster_version;
+        // Members of an earlier version would reject this release's default rules.
+        let policy =
+            policy.clone().for_version(FormatVersion::supported(version).unwrap_or(FormatVersion::NEWEST));
+        let request = PolicySetRequest { policy: to_json(&policy), dry_run };
+        Ok::<_, Failure>((policy, received(client.policies().policy_set(request).await)?))
     })??;
     let changes = text::changes(&from_json(&response.previous_policy)?, policy);
     let warnings = review::warnings(policy, &response.usage);
