@@ -6,7 +6,9 @@
 
 use bytes::Bytes;
 
-#[derive(Debug, Clone)]
+const REGISTRY: &str = "/registry/";
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Layout {
     /// kube-apiserver's key prefix. It begins and ends with a slash.
     pub(crate) root: String,
@@ -14,7 +16,7 @@ pub(crate) struct Layout {
 
 impl Default for Layout {
     fn default() -> Layout {
-        Layout::new("/registry")
+        Layout::new(REGISTRY)
     }
 }
 
@@ -23,6 +25,16 @@ impl Layout {
     pub(crate) fn new(etcd_prefix: &str) -> Layout {
         let segments = etcd_prefix.split('/').filter(|segment| !segment.is_empty());
         Layout { root: segments.fold("/".to_owned(), |root, segment| root + segment + "/") }
+    }
+
+    /// The layout that `key` has if it is an object's: this one if it covers the key. Otherwise the prefix is
+    /// taken to end after `/registry/`, or else after the first segment.
+    pub(crate) fn of_key(&self, key: &[u8]) -> Layout {
+        let root = std::str::from_utf8(key).ok().filter(|key| !key.starts_with(&self.root)).and_then(|key| {
+            let first = key.strip_prefix('/')?.find('/')? + 2;
+            Some(&key[..key.find(REGISTRY).map_or(first, |at| at + REGISTRY.len())])
+        });
+        Layout { root: root.unwrap_or(&self.root).to_owned() }
     }
 
     pub(crate) fn key(&self, resource: &str, rest: &str) -> Bytes {

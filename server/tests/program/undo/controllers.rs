@@ -190,3 +190,32 @@ async fn the_lease_of_another_restore_is_taken_only_once_it_has_expired() {
     expect(cluster.run(format!("{RESTORE} --restart-timeout 1s")), Err("the objects are restored"));
     assert_eq!(cluster.values(OWNER).await.len(), 1);
 }
+
+#[tokio::test]
+async fn objects_are_recognized_under_another_etcd_prefix() {
+    let cluster = Cluster::new(1, "").await;
+    let keys =
+        ["/a/example.com/volumes/shop/data", "/kubernetes.io/example.com/volumes/shop/data", "/app/jobs/1"];
+    let mut at = 0;
+    for key in keys {
+        at = cluster.put(key, object("first", &[])).await;
+    }
+    for key in keys {
+        cluster.put(key, object("second", &[])).await;
+    }
+    expect(
+        cluster.run(format!("restore --prefix / --at {at}")),
+        Ok("restore each control plane's prefix separately"),
+    );
+    for (key, uid) in keys.into_iter().zip(["second", "second", "first"]) {
+        assert_eq!(cluster.values(key).await, [object(uid, &[])], "{key}");
+    }
+
+    cluster.delete(keys[0]).await;
+    let spec = json!({"holderIdentity": "tenant", "leaseDurationSeconds": 2});
+    let lease = json!({"metadata": {"uid": "lease"}, "spec": spec}).to_string();
+    cluster.put(LEASE.replace("/registry/", "/a/"), lease).await;
+    let result = cluster.run(format!("restore --prefix /a/example.com/ --at {at} --dry-run"));
+    assert!(!result.1.contains("another control plane"), "{}", result.1);
+    expect(result, Ok("this restarts kube-controller-manager"));
+}

@@ -4,7 +4,7 @@
 //! would delete the result. Unchanged objects are buffered too, so that the comparison can be repeated
 //! without the history.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
 use engine::KeyRange;
@@ -84,6 +84,12 @@ impl Comparison {
             .collect()
     }
 
+    /// The layouts of the selected objects: one for each control plane that has some.
+    pub(super) fn layouts(&self) -> BTreeSet<Layout> {
+        let objects = self.writes.iter().chain(&self.kept).filter(|step| step.is_kubernetes);
+        objects.map(|step| self.layout.of_key(step.change.key())).collect()
+    }
+
     fn step(&mut self, (current, old): (Option<KeyValue>, Option<KeyValue>)) -> Result<Option<Step>> {
         if old.is_none() && !self.options.deletes_new {
             return Ok(None);
@@ -107,11 +113,13 @@ impl Comparison {
         self.values.store(change, action, is_kubernetes).map(Some)
     }
 
-    /// Whether the value is a Kubernetes object. JSON and CBOR count only under kube-apiserver's prefix,
-    /// since other applications store them too.
+    /// Whether the value is a Kubernetes object. Other applications store JSON and CBOR too, so those count
+    /// only under kube-apiserver's prefix, or under a key of the form of a custom resource's.
     fn is_object(&self, pair: &KeyValue) -> bool {
+        let is_custom =
+            || self.layout.of_key(&pair.key).resource(&pair.key).is_some_and(|it| it.contains('.'));
         has_magic(&pair.value)
-            || self.layout.resource(&pair.key).is_some()
+            || (self.layout.resource(&pair.key).is_some() || is_custom())
                 && (is_opaque(&pair.value) || Object::parse(&pair.value).is_some())
     }
 
@@ -134,7 +142,8 @@ fn skip_superseded(steps: &mut [Step], layout: &Layout) {
         .collect();
     for step in steps.iter_mut().filter(|step| step.action == Action::Write && step.recreates()) {
         let owner = step.new_owners().find(|it| live.contains(&it.uid));
-        if let (Some("pods" | "jobs"), Some(owner)) = (layout.resource(step.change.key()), owner) {
+        let key = step.change.key();
+        if let (Some("pods" | "jobs"), Some(owner)) = (layout.of_key(key).resource(key), owner) {
             step.action = Action::Skip(format!("its owner {owner} still exists, and creates what it needs"));
         }
     }

@@ -115,8 +115,10 @@ impl Plan {
             }
         }
 
-        let (ranges, layout) = (selection.ranges([&then, &now]).await?, &selection.layout);
-        let mut comparison = Comparison::read([&then, &now], ranges, layout, options).await?;
+        let ranges = selection.ranges([&then, &now]).await?;
+        let mut comparison = Comparison::read([&then, &now], ranges, &selection.layout, options).await?;
+        let selection = &selection.for_objects_of(comparison.layouts(), &mut warnings);
+        let layout = &selection.layout;
         let (uids, steps) = (&comparison.uids(), &comparison.writes);
         let losses = Losses { selection, layout, then: Some(&then), now: &now, uids, steps };
         warnings.extend(losses.find(&mut comparison.values).await?);

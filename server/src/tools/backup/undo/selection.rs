@@ -1,6 +1,8 @@
 //! Defines the selection of keys for a restore or a diff (prefixes, exact keys and Kubernetes namespaces),
 //! and resolves it to key ranges.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use engine::KeyRange;
 
@@ -45,7 +47,8 @@ impl Selection {
         self
     }
 
-    /// Sets kube-apiserver's `--etcd-prefix`, by default `/registry`.
+    /// Sets kube-apiserver's `--etcd-prefix`. By default namespaces are selected under `/registry`, and a
+    /// restore of other keys takes the prefix from the objects that it finds.
     #[must_use]
     pub fn etcd_prefix(self, prefix: &str) -> Selection {
         Selection { layout: Layout::new(prefix), ..self }
@@ -55,6 +58,27 @@ impl Selection {
     #[must_use]
     pub fn resource(&self, key: &[u8]) -> Option<String> {
         self.layout.resource_name(key)
+    }
+
+    /// This selection, given the `layouts` of its objects. It adopts a single layout unless it has one of its own
+    /// choice. Warns of objects in other layouts, since a restore deals with one control plane.
+    pub(super) fn for_objects_of(
+        &self,
+        mut layouts: BTreeSet<Layout>,
+        warnings: &mut Vec<String>,
+    ) -> Selection {
+        let adopts = layouts.len() == 1 && self.layout == Layout::default() && self.namespaces.is_empty();
+        let layout = adopts.then(|| layouts.pop_first()).flatten().unwrap_or_else(|| self.layout.clone());
+        layouts.remove(&layout);
+        if let Some(other) = layouts.first() {
+            warnings.push(format!(
+                "objects under \"{}\" belong to another control plane than \"{}\", so their controllers are not restarted and \
+                 they are checked less; restore each control plane's prefix separately",
+                other.root.escape_debug(),
+                layout.root.escape_debug()
+            ));
+        }
+        Selection { layout, ..self.clone() }
     }
 
     pub(super) fn namespace_key(&self, name: &str) -> Bytes {
