@@ -1,4 +1,5 @@
-//! The environment: `ETCD_A_B` sets `--a-b`, `KEELSON_C` sets Keelson's own `--c`.
+//! The environment: `ETCD_A_B` sets `--a-b`, `KEELSON_C` sets Keelson's own `--c`. So does `ETCD_C`, since some
+//! managers of etcd pass on no other variables.
 //!
 //! A flag wins over its variable; an empty variable sets nothing. A variable of these families that means nothing is
 //! worth a warning, since it is most often a misspelling. Notices are etcd's, word by word.
@@ -51,6 +52,18 @@ pub(crate) fn settings(
         .filter_map(|argument| Some((variable_of(argument)?, argument.get_long()?.to_owned())))
         .collect();
     flags.remove(VERSION);
+    let is_set = |variable: &str| variables.get(variable).is_some_and(|value| !value.is_empty());
+    let mut overridden = BTreeMap::new();
+    for (variable, flag) in flags.clone() {
+        let Some(alias) = variable.strip_prefix("KEELSON_").map(|name| format!("ETCD_{name}")) else {
+            continue;
+        };
+        if is_set(&variable) {
+            overridden.insert(alias, variable);
+        } else {
+            flags.insert(alias, flag);
+        }
+    }
     if let Some(value) = variables.get(VERSION).filter(|value| !value.is_empty()) {
         let value = value.to_string_lossy().into_owned();
         notices.push(Notice::SpecialVariable { name: VERSION.to_owned(), value });
@@ -58,6 +71,10 @@ pub(crate) fn settings(
     let mut settings = Vec::new();
     let mut rest = Vec::new();
     for (variable, value) in variables.iter().filter(|(variable, _)| *variable != VERSION) {
+        if let Some(own) = overridden.get(variable) {
+            rest.push(Notice::Warning(format!("{variable} is ignored, since {own} is set")));
+            continue;
+        }
         let flag = flags.get(variable);
         if let Some(flag) = flag
             && given.iter().any(|one| one.flag == *flag)
@@ -145,9 +162,9 @@ mod tests {
             (
                 "ETCD_MEMTABLE_BYTES",
                 "1",
-                None,
-                "unrecognized environment variable: ETCD_MEMTABLE_BYTES=1",
-                "not etcd's",
+                Some("memtable-bytes=1"),
+                "recognized and used environment variable: ETCD_MEMTABLE_BYTES=1",
+                "Keelson's own, in etcd's family",
             ),
             (
                 "KEELSON_NAME",
@@ -172,6 +189,16 @@ mod tests {
             assert_eq!(got.as_deref(), want, "{variable}: {why}");
             let notices: Vec<String> = notices.iter().map(ToString::to_string).collect();
             assert_eq!(notices.join("; "), told, "{variable}: {why}");
+        }
+    }
+
+    #[test]
+    fn keelsons_variable_overrides_its_alias() {
+        for (own, want) in [("false", "false"), ("", "true")] {
+            let both = [("ETCD_IMPORT_ETCD_DATA", "true"), ("KEELSON_IMPORT_ETCD_DATA", own)];
+            let variables = pick(both.map(|(name, value)| (name.into(), value.into())).into_iter());
+            let settings = settings(&variables, &[], &mut Vec::new()).expect("all UTF-8");
+            assert_eq!(Vec::from_iter(settings.iter().map(|one| &one.value)), [want]);
         }
     }
 

@@ -55,7 +55,7 @@ By default it serves the etcd API on http://localhost:2379, to local clients onl
 
 Keelson accepts etcd's flags. `-name x`, `--name x` and `--name=x` are equivalent; a boolean flag takes a value only
 after `=`. Each flag has an environment variable, such as ETCD_DATA_DIR for --data-dir; those of Keelson's own flags
-start with KEELSON_. A flag overrides its variable. With --config-file, other flags and variables are ignored.
+start with KEELSON_ or ETCD_. A flag overrides its variable. With --config-file, other flags and variables are ignored.
 Sizes accept units (8GiB, 16Mi, 1.5GB). Durations are written as 500ms, 1h30m or 7d.
 
 Commands (run `keelson help COMMAND` for the flags of each):

@@ -2,7 +2,7 @@
 //!
 //! READING ORDER: `flags` (all names), `given` (values with where they were
 //! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `guards` (what protects
-//! something), `addresses`, `discovery`, `sets`, `tls` and
+//! something), `addresses`, `default_dir`, `discovery`, `sets`, `tls` and
 //! `validate` (rules between values), `settings` (the result), `notice` (what is told of it), `bootstrap` and `ids` (a
 //! first start), `resolver` (comparing URLs), `help`.
 //!
@@ -20,6 +20,7 @@ mod argv;
 mod auth_token;
 mod bootstrap;
 mod compression;
+mod default_dir;
 mod discovery;
 mod environment;
 mod file;

@@ -74,9 +74,8 @@ pub(super) fn validate(
 
     let replication_factor = super::sets::replication_factor(&flags, given)?;
     let data_dir = if flags.member.data_dir.is_empty() {
-        let data_dir = format!("{}.keelson", flags.member.name);
-        notices.push(Notice::DefaultDataDir(data_dir.clone()));
-        PathBuf::from(data_dir)
+        let imports = flags.own.import_etcd_data.0 && purpose == Purpose::Serve;
+        super::default_dir::choose(&flags.member.name, imports, &mut notices)
     } else {
         PathBuf::from(&flags.member.data_dir)
     };

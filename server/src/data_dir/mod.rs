@@ -7,6 +7,7 @@
 //! * Only [`make`] creates anything. It is called last, after all other checks have passed.
 //! * Foreign files, such as those of a launcher, do not prevent a start and are never removed.
 
+pub(crate) mod etcd_guard;
 pub(crate) mod permissions;
 pub(crate) mod shadow;
 pub(crate) mod swap;
@@ -112,9 +113,9 @@ pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
     names.sort();
     match strangers(&names) {
         None => {
-            let unrelated = names
-                .iter()
-                .find(|name| !is_ours(name) && *name != "lost+found" && !name.starts_with(ETCD_VOTE));
+            let is_known = |name: &str| ["lost+found", etcd_guard::GUARD].contains(&name);
+            let unrelated =
+                names.iter().find(|name| !is_ours(name) && !is_known(name) && !name.starts_with(ETCD_VOTE));
             if let Some(file) = unrelated.filter(|_| !has_store(path)) {
                 tracing::warn!(data_dir = %path.display(), file, "creating a new store in a directory with unrelated files");
             }

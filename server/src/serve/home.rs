@@ -157,6 +157,7 @@ async fn serve_all(
     for tls in [&settings.listen.tls, &settings.listen.peer_tls].into_iter().flatten() {
         tls.keep()?;
     }
+    data_dir::etcd_guard::ensure(&settings.data_dir);
     budget.store_opened();
     let (home_sender, arrivals) = shard::connection_queue();
     let mut senders = vec![home_sender];

@@ -154,7 +154,9 @@ impl<'a> Launch<'a> {
 
     /// Runs the switch from etcd, and responds to probes and peers until the new store exists.
     async fn switch(&mut self, switch: Switch) -> Result<(), Halt> {
-        let (listeners, listen, responder) = (self.listen()?, &self.settings.listen, switch.responder());
+        // If etcd still runs, it has the ports too, but the error should name the directory.
+        let listeners = self.listen().or_else(|error| switch.check(self.settings).and(Err(error)))?;
+        let (listen, responder) = (&self.settings.listen, switch.responder());
         let _probes = listeners.serve_probes(listen);
         let _responding = listeners.serve_only_peers(listen, move |request| {
             responder.respond(request.method(), request.uri().path())

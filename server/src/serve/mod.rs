@@ -161,7 +161,7 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
         crate::config::memory::log_limit(config);
         let found = if store.needs_import { None } else { discover(config)? };
         let mut settings = Settings::from_config(found.as_ref().unwrap_or(config))?;
-        let switch = if store.needs_import { Switch::begin(data_dir, config, &settings)? } else { None };
+        let switch = store.needs_import.then(|| Switch::new(data_dir, config));
         first_start::describe(config, &mut settings);
         let traces = settings.traces.clone();
         let settings = Settings { release_memory, ..settings };

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use prost::Message as _;
 use server::pb::etcdserverpb as pb;
@@ -11,8 +12,9 @@ use crate::common::bolt::{items, number, saved};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Running, keelson, port};
+use crate::common::surroundings::SlowSyncs;
 use crate::common::wal::{WalFile, name};
-use crate::common::{Connection, served, soon};
+use crate::common::{Connection, page, served, soon};
 
 const READY: &str = "ready to serve client requests";
 
@@ -252,6 +254,74 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
         let _running = start(dir, &plain);
         assert_eq!(node.count().await.1, 3, "etcd's files are no longer needed");
     });
+}
+
+#[test]
+fn an_import_passes_liveness_probes_and_leaves_no_guard_until_it_has_ended() {
+    let sources = sources();
+    let (dir, node, metrics) = (sources.path(), Node::new("a"), port());
+    etcd_directory(&dir.join("snapshot"), &dir.join("a"));
+    let mut command =
+        keelson(&words(&format!("{} --listen-metrics-urls=http://127.0.0.1:{metrics}", node.listening())));
+    let disk = SlowSyncs::new(Duration::from_secs(3_600));
+    let (_running, lines) =
+        Running::begin(disk.apply(command.current_dir(dir).env("ETCD_IMPORT_ETCD_DATA", "true")));
+    block_on(async {
+        crate::common::until(async || dir.join("a/keelson-store").exists()).await;
+        for (port, path, want) in [
+            (metrics, "/livez", 200),
+            (metrics, "/readyz", 503),
+            (node.client, "/livez", 200),
+            (node.peer, "/", 503),
+        ] {
+            assert_eq!(soon(page(([127, 0, 0, 1], port).into(), "GET", path)).await.status, want, "{path}");
+        }
+        assert!(!dir.join("a/proxy").exists(), "etcd may still return");
+        disk.set_delay(Duration::ZERO);
+        lines.find(READY);
+        assert_eq!(node.count().await.1, 2);
+        assert!(dir.join("a/proxy").is_file() && !dir.join("a/keelson-store/proxy").exists());
+    });
+}
+
+#[test]
+fn a_served_directory_has_a_guard_against_etcd_that_blocks_no_restore() {
+    let sources = sources();
+    let (dir, node) = (sources.path(), Node::new("a"));
+    let guard = dir.join("a/proxy");
+    // The second start finds a directory as an earlier release has left it.
+    for _ in 0..2 {
+        start(dir, &node.listening()).end("TERM");
+        assert!(std::fs::read_to_string(&guard).unwrap().contains("keeps etcd from starting"));
+        assert!(!dir.join("a/member").exists(), "kubeadm's rollback would overwrite the store");
+        std::fs::remove_file(&guard).unwrap();
+    }
+    for (command, flag, keys) in
+        [("restore --from backup --data-dir a", "", 1), ("", "--import-etcd-data", 2)]
+    {
+        std::fs::remove_dir_all(dir.join("a")).unwrap();
+        std::fs::create_dir(dir.join("a")).unwrap();
+        std::fs::write(&guard, "left by a wipe").unwrap();
+        if command.is_empty() {
+            etcd_directory(&dir.join("snapshot"), &dir.join("a"));
+        } else {
+            run(dir, command).unwrap();
+        }
+        let _running = start(dir, &format!("{} {flag}", node.listening()));
+        block_on(async { assert_eq!(node.count().await.1, keys) });
+    }
+}
+
+#[test]
+fn etcds_default_directory_is_imported_and_used_from_then_on() {
+    let sources = sources();
+    let (dir, node) = (sources.path(), Node::new("a"));
+    etcd_directory(&dir.join("snapshot"), &dir.join("a.etcd"));
+    for flag in ["--import-etcd-data", ""] {
+        let _running = start(dir, &node.listening().replace("--data-dir=a", flag));
+        block_on(async { assert_eq!(node.count().await.1, 2, "{flag}") });
+    }
+    assert!(!dir.join("a.keelson").exists());
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(in crate::serve) struct Flags {
 pub(in crate::serve) enum Directory {
     /// No data.
     Empty,
-    /// etcd's data, which `--import-etcd-data` imports after a vote.
+    /// etcd's data, which `--import-etcd-data` imports.
     Etcd,
     /// Data, but no identity.
     Unidentified,
@@ -87,7 +87,7 @@ pub(in crate::serve) enum Question {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::serve) enum Step {
     Ask(Question),
-    /// Vote on the etcd log to keep, and import or copy it.
+    /// Import etcd's data. Several members first vote on the log to keep, and the others copy it.
     Switch,
     /// Replace the store as `keelson recover` does.
     Recover,

@@ -15,8 +15,7 @@ pub(in crate::serve) struct OneTime {
     /// `--auto-join-recover`, if it names this member: recovers the cluster only if all other members are
     /// empty.
     pub(in crate::serve) recover: Option<Force>,
-    /// The pending switch for `--import-etcd-data`, if the members still have to vote on the etcd log to
-    /// import.
+    /// The pending switch for `--import-etcd-data`, if the member has etcd's data and no store yet.
     pub(in crate::serve) switch: Option<Switch>,
 }
 

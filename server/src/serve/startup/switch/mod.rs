@@ -9,7 +9,8 @@
 //! READING ORDER
 //! 1. `protocol` defines the status that each member reports, and `peers` polls those statuses.
 //! 2. `decision` derives this member's next step from them.
-//! 3. This file opens etcd's files, stores the vote and runs the voting loop.
+//! 3. This file opens etcd's files, stores the vote and runs the voting loop. It reads those files on other
+//!    threads, so that probes are served meanwhile.
 //!
 //! INVARIANTS
 //! * A vote is durable before any peer sees it, and is valid only while the voter's etcd log is unchanged.
@@ -20,8 +21,8 @@ mod decision;
 mod peers;
 mod protocol;
 
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use engine::disk::{DirDisk, Disk};
 use parking_lot::Mutex;
@@ -45,9 +46,15 @@ use protocol::{Ballot, Responder, Switched};
 /// The term of the entries that `etcdutl snapshot restore` writes. Every leader's term is higher.
 const RESTORED_TERM: u64 = 1;
 
-/// The switch from etcd of a member that has etcd's data, and needs its peers to get a store: the members
-/// vote on the etcd log to import.
+/// The switch from etcd of a member that has etcd's data, and no store yet.
 pub(in crate::serve) struct Switch {
+    source: PathBuf,
+    config: Box<Config>,
+    responder: Responder,
+}
+
+/// A switch that needs the peers: the members vote on the etcd log to import.
+struct Voter {
     etcd: EtcdMember,
     /// The identity that this member takes if the vote chooses its etcd log.
     identity: Identity,
@@ -64,18 +71,56 @@ struct Vote {
 }
 
 impl Switch {
-    /// Opens etcd's data directory `source`, and prepares the vote on which log to import. If no vote is
-    /// needed, imports the directory at once and returns `None`: for example if the member is alone, or all
-    /// members were restored from a snapshot (they then reject a peer with other data).
+    /// `source` is etcd's data directory. Nothing is read yet.
+    pub(in crate::serve) fn new(source: &Path, config: &Config) -> Switch {
+        Switch {
+            source: source.to_owned(),
+            config: config.clone().into(),
+            responder: Responder(Arc::new(OnceLock::new())),
+        }
+    }
+
+    pub(in crate::serve) fn responder(&self) -> Responder {
+        self.responder.clone()
+    }
+
+    /// Checks that no etcd runs on the directory, and that its data can be imported. Changes nothing.
     ///
     /// # Errors
-    /// [`ServeError::Config`] if it cannot be imported, does not fit the flags, or has changed since the
-    /// member voted.
-    pub(in crate::serve) fn begin(
-        source: &Path,
-        config: &Config,
-        settings: &Settings,
-    ) -> Result<Option<Switch>, ServeError> {
+    /// [`ServeError::Config`] with the reason.
+    pub(in crate::serve) fn check(&self, settings: &Settings) -> Result<(), ServeError> {
+        EtcdMember::open(&self.source, self.config.etcd_wal_dir.as_deref(), settings).map(drop)
+    }
+
+    /// Imports this member's etcd data, or copies a peer's store. Returns the member's origin. Cancelling it is as
+    /// safe as a crash.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`] if the data cannot be imported, does not fit the flags, or has changed since the
+    /// member voted, or if the member cannot take part in the new cluster; those of the import and the copy.
+    pub(in crate::serve) async fn run(self, settings: &Settings) -> Result<Origin, ServeError> {
+        let (Switch { source, config, responder }, own) = (self, settings.clone());
+        match on_thread(move || Voter::begin(&source, &config, &own)).await? {
+            Begun::Imported(origin) => Ok(origin),
+            Begun::Voting(voter) => {
+                responder.0.get_or_init(|| Arc::clone(&voter.ballot));
+                voter.run(settings).await
+            }
+        }
+    }
+}
+
+/// The result of [`Voter::begin`].
+enum Begun {
+    Imported(Origin),
+    Voting(Box<Voter>),
+}
+
+impl Voter {
+    /// Opens etcd's data directory `source`, and prepares the vote on which log to import. If no vote is
+    /// needed, imports the directory at once: for example if the member is alone, or all members were restored
+    /// from a snapshot (they then reject a peer with other data).
+    fn begin(source: &Path, config: &Config, settings: &Settings) -> Result<Begun, ServeError> {
         let mut etcd = EtcdMember::open(source, config.etcd_wal_dir.as_deref(), settings)?;
         config.apply_raft_groups(&mut etcd.origin);
         let adopted = first_start::adopted_by_etcd_data(config, &etcd.origin, etcd.has_run)?;
@@ -92,7 +137,8 @@ impl Switch {
         let disk = etcd.create_store_dir(settings)?;
         if !votes {
             etcd.record(&disk, None)?;
-            return etcd.import(disk, identity, settings).map(|()| None);
+            let origin = identity.origin.clone();
+            return etcd.import(disk, identity, settings).map(|()| Begun::Imported(origin));
         }
         let vote: Option<Vote> = sealed_json::load(&*disk, ETCD_VOTE)?;
         if vote.as_ref().is_some_and(|vote| vote.last != etcd.last) {
@@ -103,20 +149,11 @@ impl Switch {
         let Origin { cluster_id, member_id, members, .. } = etcd.origin.clone();
         let (voter_sets, vote) = (etcd.voter_sets.clone(), vote.map(|vote| vote.member));
         let ballot = Ballot { cluster_id, member_id, last: etcd.last, members, voter_sets, vote };
-        Ok(Some(Switch { etcd, identity, disk, ballot: Arc::new(Mutex::new(ballot)) }))
+        Ok(Begun::Voting(Box::new(Voter { etcd, identity, disk, ballot: Arc::new(Mutex::new(ballot)) })))
     }
 
-    pub(in crate::serve) fn responder(&self) -> Responder {
-        Responder(Arc::clone(&self.ballot))
-    }
-
-    /// Waits for the vote's result, then imports this member's etcd data or copies a peer's store. Returns
-    /// the member's origin. Cancelling it is as safe as a crash.
-    ///
-    /// # Errors
-    /// [`ServeError::Config`] if the member cannot take part in the new cluster; those of the import and the
-    /// copy.
-    pub(in crate::serve) async fn run(self, settings: &Settings) -> Result<Origin, ServeError> {
+    /// Waits for the vote's result, then imports this member's etcd data or copies a peer's store.
+    async fn run(self, settings: &Settings) -> Result<Origin, ServeError> {
         let (mut peers, mut log) = (Peers::default(), WaitLog::default());
         peers.learn(&self.etcd.origin.members);
         loop {
@@ -142,18 +179,11 @@ impl Switch {
         }
     }
 
-    /// Imports this member's etcd data on a thread of its own, so that probes, peers and signals are served
-    /// meanwhile.
     async fn import(self, settings: Settings) -> Result<Origin, ServeError> {
-        let Switch { etcd, identity, disk, .. } = self;
+        let Voter { etcd, identity, disk, .. } = self;
         etcd.record(&disk, Some(etcd.last))?;
-        let (origin, (running, ended)) = (identity.origin.clone(), oneshot::channel::<()>());
-        let importer = thread::start("keelson-import", move || {
-            let _running = running;
-            etcd.import(disk, identity, &settings)
-        })?;
-        _ = ended.await;
-        importer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|()| origin)
+        let origin = identity.origin.clone();
+        on_thread(move || etcd.import(disk, identity, &settings)).await.map(|()| origin)
     }
 
     /// Copies the store from a peer. Once this has begun, the directory is like that of any member that
@@ -181,6 +211,19 @@ pub(in crate::serve) fn router(store: &Store, disk: &dyn Disk) -> axum::Router {
             axum::Router::new()
         }
     }
+}
+
+/// Runs `work` on a thread of its own, so that probes, peers and signals are served meanwhile.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ServeError> + Send + 'static,
+) -> Result<T, ServeError> {
+    let (running, ended) = oneshot::channel::<()>();
+    let worker = thread::start("keelson-import", move || {
+        let _running = running;
+        work()
+    })?;
+    _ = ended.await;
+    worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn rejected(reason: &str) -> ServeError {

@@ -4,7 +4,7 @@
 //! Unknown fields are ignored; an unknown state is an error.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::response::{IntoResponse as _, Response};
@@ -68,16 +68,17 @@ impl Switched {
     }
 }
 
-/// Serves the peer port until the member has a store.
+/// Serves the peer port until the member has a store. It has no ballot before etcd's files are read, nor if no
+/// vote is needed.
 #[derive(Clone)]
-pub(in crate::serve) struct Responder(pub(super) Arc<Mutex<Ballot>>);
+pub(in crate::serve) struct Responder(pub(super) Arc<OnceLock<Arc<Mutex<Ballot>>>>);
 
 impl Responder {
     pub(in crate::serve) fn respond(&self, method: &Method, path: &str) -> Response {
-        if method != Method::GET || path != ROUTE.path {
-            return (StatusCode::SERVICE_UNAVAILABLE, "the member has no store yet\n").into_response();
+        match self.0.get().filter(|_| method == Method::GET && path == ROUTE.path) {
+            Some(ballot) => json(&Status::Voting(ballot.lock().clone())),
+            None => (StatusCode::SERVICE_UNAVAILABLE, "the member has no store yet\n").into_response(),
         }
-        json(&Status::Voting(self.0.lock().clone()))
     }
 }
 
