@@ -98,7 +98,7 @@ jobs:
       env:
         CGROUP: /sys/fs/cgroup
         WEED: ${{ runner.temp }}/weed/bin/weed
-        # The test on real kubelets needs cgroup v1, which hosted runners lack.
+        # The tests on real kubelets need cgroup v1, which hosted runners lack.
         NO_SKIP: ${{ matrix.tests != 'kube' && '1' || '' }}
       run: |
         sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/tests/run ${NO_SKIP:+--no-skip} --seed "$RUN_SEED" "$TESTS" |

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Gets the older etcd releases that a migration must accept: etcd-3.4, etcdctl-3.4 and etcd-3.5 in $PEERS/bin.
-# 3.5 is built from its Go module. 3.4 has none, so it is unpacked from the packages of Debian 12, or taken from the directory ETCD_3_4.
+# Gets the older etcd releases that a migration must accept: etcd-3.4, etcdctl-3.4, etcd-3.5 and etcd-3.6 in $PEERS/bin.
+# 3.5 and 3.6 are built from their Go modules. 3.4 has none, so it is unpacked from the packages of Debian 12, or taken from the directory ETCD_3_4.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
@@ -18,5 +18,7 @@ fi
   reject "$ETCD_3_4/etcd is not etcd 3.4: set ETCD_3_4 to a directory with etcd and etcdctl of that version"
 install "$ETCD_3_4/etcd" "$PEERS/bin/etcd-3.4"
 install "$ETCD_3_4/etcdctl" "$PEERS/bin/etcdctl-3.4"
-printf 'module peers.local\ngo 1.24\nrequire go.etcd.io/etcd/server/v3 v3.5.21\n' >go.mod
-GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0 go build -o "$PEERS/bin/etcd-3.5" go.etcd.io/etcd/server/v3
+for version in 3.5.21 3.6.12; do
+  printf 'module peers.local\ngo 1.24\nrequire go.etcd.io/etcd/server/v3 v%s\n' "$version" >go.mod
+  GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0 go build -o "$PEERS/bin/etcd-${version%.*}" go.etcd.io/etcd/server/v3
+done

@@ -5,6 +5,7 @@ member='keelson curl jq'
 loaded="$member keelson-load"
 kube="$member openssl etcd kubernetes"
 containers="$kube root ip setpriv pyyaml"
+nodes="$kube root ip nft gcc cgroup-v1 containerd runc cni-plugins kubelet kube-proxy coredns"
 # seeds COUNT: a half-open range.
 seeds() { echo "$FIRST_SEED..$((FIRST_SEED + $1))"; }
 
@@ -31,6 +32,7 @@ define compat/differential 'build cargo etcd' 'etcd and Keelson respond alike to
 arguments --seeds "$(seeds 100)"
 define compat/etcdctl "$member etcd" 'etcdctl prints the same for etcd and Keelson'
 quick
+define compat/managers "$member etcd old-etcd" "Steps of etcd's managers: etcd put back, a rolling swap, kOps' restore and Kubespray's archive"
 define compat/migrate "$loaded etcd" 'Live migration from etcd, and back' env LOAD="$BIN" scripts/tests/compat/migrate.sh
 quick --keys 2000 --rate 200
 define compat/mirror-rate "$loaded etcd python3" 'Revisions a second that the mirror copies across a round trip of 20 ms'
@@ -101,11 +103,11 @@ define instructions 'build cargo jq valgrind gungraun-runner' 'The hot paths sta
 define kube/alerts promtool "The charts' alerts under promtool"
 define kube/blackout "$kube" 'Kubernetes on three members that are all killed'
 define kube/chart-placement "$containers helm" 'The chart spreads each replica set over nodes and zones'
-define kube/chart-scenarios "$kube root ip nft gcc cgroup-v1 containerd runc cni-plugins kubelet kube-proxy coredns helm last-release" \
-  'The procedures of helm.md as written, on real kubelets'
+define kube/chart-scenarios "$nodes helm last-release" 'The procedures of helm.md as written, on real kubelets'
 define kube/chart-upgrades "$containers helm" 'Upgrades of the chart keep the quorum'
 define kube/charts helm 'The charts lint, and render as in charts/golden'
 define kube/check "$kube kwok go" 'Kubernetes on a member that is killed'
+define kube/etcd-operator "$nodes buildah etcd-operator" "etcd's own operator creates, scales and switches a cluster on real kubelets"
 define kube/kubeadm "$containers kubeadm" "kubeadm's manifests and runbooks, as local processes"
 define kube/lost-set "$kube" 'Recovery from a lost replica set under kube-apiserver, with TLS and authentication'
 define kube/lost-site "$kube python3" 'The loss of a site under kube-apiserver, and the promotion of a standby 60 ms away'
