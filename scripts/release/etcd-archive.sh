@@ -27,9 +27,11 @@ elf_header() { od -An -tx1 -N4 <"$1" && od -An -tx1 -j18 -N2 <"$1"; }
   reject "'$keelson' is not a binary for the architecture of $name; if it is a .gz file, decompress it"
 grep -qaF 'Keelson Version: ' <"$keelson" || reject "'$keelson' is not Keelson"
 install -m 755 -- "$keelson" "$work/$name/etcd"
-# A binary for another architecture cannot report its version here.
-if reported=$("$work/$name/etcd" --version 2>/dev/null | sed -n 's/^etcd Version: //p') && [ "$reported" != "$version" ]; then
-  echo "warning: Keelson reports etcd $reported, so Kubespray restarts it at every run; use etcd's archive of that version" >&2
+# A binary for another architecture cannot be tried here.
+if [ "$(elf_header "$keelson")" = "$(elf_header "$BASH")" ]; then
+  reported=$("$work/$name/etcd" --version | sed -n 's/^etcd Version: //p') || reject "'$keelson' does not run; it may be truncated"
+  [ "$reported" = "$version" ] ||
+    echo "warning: Keelson reports etcd $reported, so Kubespray restarts it at every run; use etcd's archive of that version" >&2
 fi
 
 mkdir -p -- "$directory"

@@ -195,6 +195,21 @@ async fn a_hung_disk_costs_as_much_as_a_member_that_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hung_leader_of_a_group_costs_only_the_outcome_of_its_writes_in_flight() {
+    let scene = Scene::new(Shape::Groups).await;
+    let (store, victim) = (scene.cluster.store(1), scene.cluster.server(3));
+    store.group_lead(2, 3).await.expect("it is a voter");
+    spread(&scene.cluster).await;
+    victim.syncs.send_replace(false);
+    let start = Instant::now();
+    assert_eq!(store.put(put("c", "in flight")).await.unwrap_err(), raft::Error::LeaderChanged);
+    assert!(start.elapsed() < 4 * SECOND, "{:?}", start.elapsed());
+    scene.write(5).await;
+    assert!(scene.write(6).await <= HELD_BYTES_MAX);
+    victim.syncs.send_replace(true);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_burst_forces_no_rebuild() {
     for shape in [Shape::OneGroup, Shape::Groups] {
         let scene = Scene::new(shape).await;

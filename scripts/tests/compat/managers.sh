@@ -110,7 +110,8 @@ name=etcd-v$version-linux-$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
 mkdir "$name" unpacked
 cp "$PEERS"/bin/etcd{,ctl,utl} "$name"
 tar -cf - "$name" | gzip -1 >"$name.tar.gz"
-for arguments in "snapshot.db $SERVER out" "$name.tar.gz snapshot.db out" "$name.tar.gz $ETCD out" "$name.tar.gz $SERVER ."; do
+head -c $(($(stat -Lc %s "$SERVER") * 2 / 3)) "$SERVER" >truncated
+for arguments in "snapshot.db $SERVER out" "$name.tar.gz truncated out" "$name.tar.gz snapshot.db out" "$name.tar.gz $ETCD out" "$name.tar.gz $SERVER ."; do
   read -ra words <<<"$arguments"
   status=0
   "$ROOT/scripts/release/etcd-archive.sh" "${words[@]}" >archive.log 2>&1 || status=$?

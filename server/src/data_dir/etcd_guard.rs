@@ -34,7 +34,8 @@ pub(crate) fn ensure(store_dir: &Path) {
     };
     let data_dir = store_dir.parent().filter(is_imported).unwrap_or(store_dir);
     let path = data_dir.join(GUARD);
-    if path.symlink_metadata().is_err()
+    // A full disk leaves the file empty.
+    if !path.symlink_metadata().is_ok_and(|found| !found.is_file() || found.len() > 0)
         && let Err(error) = create(data_dir)
     {
         tracing::warn!(path = %path.display(), %error, "failed to write the file that keeps etcd from starting on this directory");
@@ -46,9 +47,11 @@ pub(crate) fn ensure(store_dir: &Path) {
     reason = "the guard is no part of the store, and may be outside its directory"
 )]
 fn create(data_dir: &Path) -> io::Result<()> {
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(data_dir.join(GUARD))?;
+    let mut file = File::options().append(true).create(true).mode(0o600).open(data_dir.join(GUARD))?;
     // The name alone stops etcd.
     File::open(data_dir)?.sync_all()?;
-    file.write_all(TEXT.as_bytes())?;
-    file.sync_all()
+    if let Err(error) = file.write_all(TEXT.as_bytes()) {
+        tracing::info!(%error, "failed to write the text of the file `proxy`; it stops etcd all the same");
+    }
+    Ok(())
 }

@@ -19,3 +19,6 @@ pub(crate) mod version;
 
 /// The gRPC metadata key with which `Sets.SetMemberAdd` adds a standby. Released messages cannot get a field.
 pub(crate) const STANDBY_KEY: &str = "keelson-standby";
+
+/// The request metadata with the newest cluster version whose admission policies the client can decode.
+pub(crate) const POLICY_VERSION_KEY: &str = "keelson-policy-version";

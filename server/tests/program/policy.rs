@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use server::pb::etcdserverpb as pb;
-use server::pb::keelsonpb::PolicySetRequest;
+use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest};
 use tonic::{Code, Status};
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
@@ -313,4 +313,23 @@ fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
         let output = keelson(&[]).args(words).stdout(full).output().expect("it runs");
         assert_eq!(output.status.code(), Some(1), "{words:?}: {output:?}");
     }
+}
+
+#[tokio::test]
+async fn the_rules_of_version_9_reach_neither_earlier_clients_nor_earlier_clusters() {
+    let current = Member::start(&[], raft::FormatVersion::NEWEST.number());
+    let shown = current.ok("show", "");
+    assert_eq!(shown.matches("kubernetes:").count(), 2, "{shown}");
+    assert_eq!(current.ok("set -", &shown), "No changes.\n");
+    let mut earlier_client = PoliciesClient::new(Connection::new(current.address).await);
+    let policy = soon(earlier_client.policy_get(PolicyGetRequest {})).await.unwrap().into_inner().policy;
+    assert!(policy.contains("/registry/leases/") && !policy.contains("kubernetes"), "{policy}");
+    let set = soon(earlier_client.policy_set(PolicySetRequest { policy: policy.clone(), dry_run: false }));
+    assert_eq!(set.await.unwrap().into_inner().previous_policy, policy);
+
+    let held = Member::start(&["--max-cluster-version=8"], 8);
+    let outcome = held.policy("set -", &shown);
+    assert!(outcome.code == Some(1) && outcome.stderr.contains("needs cluster version 9"), "{outcome:?}");
+    assert_eq!(held.ok("reset", ""), "No changes.\n");
+    assert!(!held.ok("set -", "weights: {lists: 9}").contains("rule"));
 }

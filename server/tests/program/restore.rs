@@ -289,12 +289,12 @@ fn a_served_directory_has_a_guard_against_etcd_that_blocks_no_restore() {
     let sources = sources();
     let (dir, node) = (sources.path(), Node::new("a"));
     let guard = dir.join("a/proxy");
-    // The second start finds a directory as an earlier release has left it.
-    for _ in 0..2 {
+    // The second start finds the guard as a full disk leaves it, and the third finds none, as after an upgrade.
+    for round in 0..3 {
         start(dir, &node.listening()).end("TERM");
         assert!(std::fs::read_to_string(&guard).unwrap().contains("keeps etcd from starting"));
         assert!(!dir.join("a/member").exists(), "kubeadm's rollback would overwrite the store");
-        std::fs::remove_file(&guard).unwrap();
+        if round == 0 { std::fs::write(&guard, "") } else { std::fs::remove_file(&guard) }.unwrap();
     }
     for (command, flag, keys) in
         [("restore --from backup --data-dir a", "", 1), ("", "--import-etcd-data", 2)]

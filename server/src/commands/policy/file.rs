@@ -7,11 +7,22 @@ use crate::commands::document::{self, Size};
 
 /// Reads and validates a policy.
 pub(super) fn parse(text: &str) -> Result<Policy, String> {
-    let sections = ["rules", "weights", "rate_limits", "quotas"];
-    let fields = document::fields::<PolicyFile>(text, &sections, "keelson policy reset")?;
-    let policy: Policy = serde_json::from_value(fields.into()).expect("the same fields");
+    let policy: Policy = serde_json::from_value(fields(text)?.into()).expect("the same fields");
     policy.check()?;
     Ok(policy)
+}
+
+/// Whether the policy in `text` lists its rules, instead of leaving them to the default.
+pub(super) fn lists_rules(text: &str) -> bool {
+    fields(text).is_ok_and(|fields| fields.contains_key("rules"))
+}
+
+fn fields(text: &str) -> Result<serde_json::Map<String, serde_json::Value>, String> {
+    document::fields::<PolicyFile>(
+        text,
+        &["rules", "weights", "rate_limits", "quotas"],
+        "keelson policy reset",
+    )
 }
 
 /// The form of a [`Policy`] in a policy file.

@@ -13,7 +13,7 @@ use clap::{Parser, Subcommand};
 use raft::FormatVersion;
 use raft::policy::{Method, Policy};
 use serde_json::json;
-use server::client::{Client, ClientError, interval};
+use server::client::{Client, ClientError, interval, policy_request};
 use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage, VersionListRequest};
 use tonic::{Code, Status};
 
@@ -97,22 +97,34 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             let (policy, _) = get(&flags)?;
             Ok(if flags.json { format!("{}\n", to_json(&policy)) } else { text::yaml(&policy) })
         }
-        Action::Set { file, dry_run } => set(&flags, &read(file, file::parse)?, *dry_run),
-        Action::Reset { dry_run } => set(&flags, &Policy::default(), *dry_run),
+        Action::Set { file, dry_run } => {
+            let (policy, lists_rules) = read(file, |text| Ok((file::parse(text)?, file::lists_rules(text))))?;
+            set(&flags, &policy, lists_rules, *dry_run)
+        }
+        Action::Reset { dry_run } => set(&flags, &Policy::default(), false, *dry_run),
         Action::Usage => usage(&flags),
         Action::Classify(request) => classify(&flags, request),
     }
 }
 
-fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure> {
+/// Sets `policy`. Unless the operator `lists_rules`, it gets the default rules of the cluster's version.
+fn set(flags: &Flags, policy: &Policy, lists_rules: bool, dry_run: bool) -> Result<String, Failure> {
     let (policy, response) = &block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        let version = received(client.versions().version_list(VersionListRequest {}).await)?.cluster_version;
-        // Members of an earlier version would reject this release's default rules.
-        let policy =
-            policy.clone().for_version(FormatVersion::supported(version).unwrap_or(FormatVersion::NEWEST));
-        let request = PolicySetRequest { policy: to_json(&policy), dry_run };
-        Ok::<_, Failure>((policy, received(client.policies().policy_set(request).await)?))
+        let number = received(client.versions().version_list(VersionListRequest {}).await)?.cluster_version;
+        let version = FormatVersion::supported(number).unwrap_or(FormatVersion::NEWEST);
+        if lists_rules
+            && version < FormatVersion::V9
+            && policy.rules.iter().any(|rule| rule.kubernetes.is_some())
+        {
+            return Err(Failure::failed(&format!(
+                "a rule with `kubernetes` needs cluster version 9, but the cluster is at {version}; leave the rule out, or upgrade all \
+                 members and remove --max-cluster-version"
+            )));
+        }
+        let policy = policy.clone().for_version(version);
+        let request = policy_request(PolicySetRequest { policy: to_json(&policy), dry_run });
+        Ok((policy, received(client.policies().policy_set(request).await)?))
     })??;
     let changes = text::changes(&from_json(&response.previous_policy)?, policy);
     let warnings = review::warnings(policy, &response.usage);
@@ -189,7 +201,7 @@ fn classify(flags: &Flags, request: &Classify) -> Result<String, Failure> {
 }
 
 fn get(flags: &Flags) -> Result<(Policy, Vec<QuotaUsage>), Failure> {
-    let get = async |client: &Client| client.policies().policy_get(PolicyGetRequest {}).await;
+    let get = async |client: &Client| client.policies().policy_get(policy_request(PolicyGetRequest {})).await;
     let response = received(block_on(super::endpoints::read(&flags.store.store(), get))??.1)?;
     Ok((from_json(&response.policy)?, response.usage))
 }
