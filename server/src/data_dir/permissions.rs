@@ -4,7 +4,7 @@ use engine::disk::{DirDisk, PermissionWarning};
 
 /// The files of a member's data directory other than the engine's. Small files are replaced through
 /// `NAME.new`.
-const MEMBER_FILES: [&str; 14] = [
+const MEMBER_FILES: [&str; 15] = [
     "IDENTITY",
     "PEERS",
     "COMMITTED",
@@ -19,6 +19,7 @@ const MEMBER_FILES: [&str; 14] = [
     super::ETCD_SOURCE,
     "fixtures",
     super::CHECKPOINT,
+    super::etcd_guard::GUARD,
 ];
 
 /// Makes a starting member's data directory accessible to its owner only. Logs a warning for each failure.
