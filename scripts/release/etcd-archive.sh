@@ -26,10 +26,14 @@ elf_header() { od -An -tx1 -N4 <"$1" && od -An -tx1 -j18 -N2 <"$1"; }
 [ "$(elf_header "$keelson" 2>/dev/null)" = "$(elf_header "$work/$name/etcd")" ] ||
   reject "'$keelson' is not a binary for the architecture of $name; if it is a .gz file, decompress it"
 grep -qaF 'Keelson Version: ' <"$keelson" || reject "'$keelson' is not Keelson"
+# elf_field OFFSET BYTES: a number in Keelson's ELF header.
+elf_field() { od -An --endian=little "-tu$2" "-j$1" "-N$2" <"$keelson"; }
+# The table of sections ends the file.
+(($(wc -c <"$keelson") >= $(elf_field 40 8) + $(elf_field 58 2) * $(elf_field 60 2))) || reject "'$keelson' is truncated; download it again"
 install -m 755 -- "$keelson" "$work/$name/etcd"
 # A binary for another architecture cannot be tried here.
 if [ "$(elf_header "$keelson")" = "$(elf_header "$BASH")" ]; then
-  reported=$("$work/$name/etcd" --version | sed -n 's/^etcd Version: //p') || reject "'$keelson' does not run; it may be truncated"
+  reported=$("$work/$name/etcd" --version | sed -n 's/^etcd Version: //p') || reject "'$keelson' does not run on this machine; use a release's static binary"
   [ "$reported" = "$version" ] ||
     echo "warning: Keelson reports etcd $reported, so Kubespray restarts it at every run; use etcd's archive of that version" >&2
 fi
