@@ -1,9 +1,10 @@
 //! Once faults have been unchanged for some election timeouts, every request succeeds and every watch
 //! delivers within a bound. A healthy leader with a quorum stays.
 //!
-//! [`Bounds`] counts the protocol's round trips and syncs; `docs/develop/testing.md` derives them. No term is
-//! fitted to a measurement, and none grows with the number of requests, except through their bytes. All times
-//! are milliseconds of the world.
+//! [`Bounds`] counts the protocol's round trips and syncs, and its methods derive each term. No term is
+//! fitted to a measurement, and none grows with the number of requests, except through their bytes. Raise a
+//! bound only if the protocol needs the extra step in the failing trace. All times are milliseconds of the
+//! world.
 
 use super::{Judged, OF_AVAILABILITY, Violation};
 
