@@ -147,6 +147,8 @@ mod tests {
         // These figures come from a recording by scripts/tests/kube/values.sh: the mean size, then the shares
         // alone, with the previous value and with a dictionary. The custom resource's are those of
         // argoproj.io. Generated events have no updates. A share may be 1 % below the real one.
+        // The recording is of Kubernetes 1.34. Its script makes up the status of pods and nodes, and the
+        // custom resources, and kube-apiserver encodes them.
         let real = [
             ("pods", 6009, 0.398, Some(0.030), 0.103),
             ("replicasets", 5400, 0.376, Some(0.007), 0.062),

@@ -5,6 +5,17 @@
 //! fresh directory. Only [`overhead`] has two at once. The method is in `method.md`, which becomes the end of
 //! the page.
 //!
+//! FIGURES that `method.md` does not define. Counters are read when the servers are idle, after a `sync`, and
+//! CPU time is summed over the members.
+//! * Device bytes: what the kernel counts for the machine's disks, per member, minus the growth of Keelson's
+//!   segment files. Keelson fills a new segment with zeros, and later reuses it without doing so again. These
+//!   short runs never get there, so the subtraction estimates a store of constant size, and "with
+//!   preallocation" is a growing one. The estimate is too low by about half a frame per MiB of the first
+//!   segment, which grows in steps of that size. Relocations count only as far as the one compaction causes
+//!   them. At kubemix's rates nearly every write has its own sync, which writes at least a page of 4 KiB.
+//! * Log bytes: `keelson_engine_logged_bytes_total`, per member: the least that device bytes can be.
+//! * Peer bytes: `etcd_network_peer_sent_bytes_total` of all members, per follower.
+//!
 //! Reading order: [`server`] (what is counted), [`pods`], [`cluster`], [`overhead`] (the three cases),
 //! [`page`].
 

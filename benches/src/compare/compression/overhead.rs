@@ -2,6 +2,10 @@
 //!
 //! A few percent drown in the drift of a machine over seconds. So two servers run at once, and take turns at
 //! bursts of some tens of milliseconds, in the order ABBA. Both get the same keys and values.
+//!
+//! The median ratio of neighbouring bursts has the least noise, but misses occasional background work. The
+//! total is all CPU time from idle to idle. One pair is noisy: with `--off-flag=--value-compression=true`,
+//! identical clusters of three members differ by up to 9 %, and the median of four pairs by up to 4 %.
 
 use super::pods::{KEY_BYTES, PREFIX, put};
 use super::server::{CALLERS_64, Server, TRAINING_PAUSE, drive};

@@ -1,7 +1,13 @@
 //! Slow motion: each member gets 1/F of a core and a clock that runs F times slower, so it behaves as on a
 //! core of its own.
 //!
-//! `method.md`, which is part of the generated page, describes the method and its limits.
+//! `method.md`, which is part of the generated page, describes the method and its limits. In addition:
+//! * A cluster starts and is filled in real time.
+//! * The proxies that add the peers' round trip run in the load generator, outside the members' limits.
+//!   Clients have no round trip, and reads never wait for a disk.
+//! * The wall clock and the kernel's timers, such as TCP's, run in real time.
+//! * `kubemix` uses a small store: every node's lease, and of each other resource one object for 25 nodes.
+//!   Its load is too short for most of an API server's lists.
 //!
 //! Reading order: [`shape`], [`samples`], [`plan`]; [`preload`], [`cgroup`], [`meter`] and [`emulation`]; the
 //! loads [`closed_loop`] and [`kubemix`]; then [`archive`], [`page`] and [`plot`].
