@@ -101,7 +101,7 @@ jobs:
         # The tests on real kubelets need cgroup v1, which hosted runners lack.
         NO_SKIP: ${{ matrix.tests != 'kube' && '1' || '' }}
       run: |
-        sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/tests/run ${NO_SKIP:+--no-skip} --seed "$RUN_SEED" "$TESTS" |
+        sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/tests/run --long ${NO_SKIP:+--no-skip} --seed "$RUN_SEED" "$TESTS" |
           sed -u 's/^skipped /::warning::&/'
     - if: always()
       uses: actions/upload-artifact@v4

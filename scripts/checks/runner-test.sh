@@ -46,12 +46,19 @@ arguments "$FIRST_SEED"
 define hangs bash '' sleep 60
 define compiles build '' false
 define gets helm '' true
+define in-part bash '' true
+partial 'type check only'
+define only-long bash '' test long =
+arguments usual
+long long
 LIST
 mkdir -p "$work/peers/bin" "$work/scripts/peers"
 ln -s "$(type -P false)" "$work/peers/bin/go"
 run() { PEERS=$work/peers "$work/scripts/tests/run" --logs "$work/logs" "$@"; }
 expect 0 '1 passed, 0 failed, 1 skipped' run a
-expect 0 '1 passed, 0 failed, 0 skipped' run --quick
+expect 0 '0 passed, 0 failed, 0 skipped, 1 partial' run --quick
+expect 0 '1 passed' run --long only-long
+expect 1 '1 failed' run only-long
 expect 1 '1 passed, 1 failed, 1 skipped' run only-quick a
 expect 1 '0 passed, 0 failed, 2 skipped' run --no-build compiles gets
 expect 1 'timed out' run --timeout 1 hangs
@@ -66,24 +73,46 @@ expect 1 'replay: scripts/tests/run --seed 8 seeded' run --seed 8 seeded
 expect 2 '--seed must be' run --seed 1..2 seeded
 
 table_has() { expect 0 "$1" tr -d '`' <"$work/logs/results.md"; }
-table_has '| hangs |  | hangs (timed out) |  |'
+# The script for helm was added after this result.
+table_has '| hangs |  |  | hangs† (timed out) |  |'
 rm -r "$work/logs"
 expect 1 '1 failed' run a seeded
-table_has '| seeded |  | seeded (exit code 1) |  |'
+table_has '| seeded |  |  | seeded (exit code 1) |  |'
 # A rerun replaces its own result, and keeps the others.
 expect 0 '1 passed' run --seed 7 seeded
-expect 0 '1 passed' run --quick
+expect 0 '1 partial' run --quick
+expect 0 '1 partial' run in-part
 table_has '| seeded | seeded |  |  |'
-table_has '| a | passes |  | skipped (needs no-such-command) |'
-table_has '| only-quick | only-quick (quick) |'
-table_has '| hangs |  |  | hangs (not run) |'
+table_has '| a | passes |  |  | skipped (needs no-such-command) |'
+table_has '| only-quick |  | only-quick (short form) |'
+table_has '| in-part |  | in-part (type check only) |'
+table_has '| hangs |  |  |  | hangs (not run) |'
 table_has 'Version 1.2.3; seed 1, 7;'
-table_has '3 passed, 0 failed, 1 skipped, 3 not run.'
+table_has '2 passed, 2 partial, 0 outdated, 0 failed, 1 skipped, 4 not run.'
 echo '// A fix.' >"$work/crate/src/lib.rs"
 expect 0 '1 passed' run --seed 7 seeded
 table_has '| seeded | seeded |'
 table_has '| a | passes† |'
-table_has '† Ran before'
+table_has '† Outdated'
+table_has '1 passed, 0 partial, 3 outdated, 0 failed, 1 skipped, 4 not run.'
+for changed in charts/a/values.yaml crate/proto/a.proto scripts/other.sh; do
+  expect 0 '1 passed' run a/passes
+  install -D "$work/Cargo.toml" "$work/$changed"
+  expect 0 '1 passed' run --seed 7 seeded
+  table_has '| a | passes† |'
+done
+
+# Publishing replaces only the table, however often it is repeated.
+page=$work/docs/develop/testing.md
+install -D -m 644 docs/develop/testing.md "$page"
+expect 0 '' run --publish
+expect 0 '' run --publish
+expect 0 '' diff <(sed '1,/^<!-- results/d; /^<!-- end of results/,$d' "$page") <(echo; cat "$work/logs/results.md"; echo)
+without_results() { sed '/^<!-- results/,/^<!-- end of results/d' "$1"; }
+expect 0 '' diff <(without_results "$page") <(without_results docs/develop/testing.md)
+expect 2 'has no results' run --logs "$work/none" --publish
+echo 'no markers' >"$page"
+expect 2 'must have the line' run --publish
 
 printf '#[test]\n#[ignore = "slow"]\nfn takes_long() {}\n' >"$work/slow.rs"
 expect 2 'nothing runs the ignored test takes_long' "$work/scripts/checks/ignored-tests.sh"

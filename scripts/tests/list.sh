@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The system tests: name, needs and purpose. `run` documents `define`, `arguments` and `quick`, and needs.sh resolves the needs.
+# The system tests: name, needs and purpose. `run` documents `define`, `arguments`, `quick`, `long` and `partial`, and needs.sh resolves the needs.
 
 member='keelson curl jq'
 loaded="$member keelson-load"
@@ -8,6 +8,10 @@ containers="$kube root ip setpriv pyyaml"
 nodes="$kube root ip nft gcc cgroup-v1 containerd runc cni-plugins kubelet kube-proxy coredns"
 # seeds COUNT: a half-open range.
 seeds() { echo "$FIRST_SEED..$((FIRST_SEED + $1))"; }
+
+# First, since it builds the static binaries that other tests need.
+define release 'build cargo jq dpkg-deb dpkg-shlibdeps readelf' 'The files that ship are built, and their images start' \
+  bash -c 'cargo fetch --locked && scripts/release.sh'
 
 define backup/life 'build cargo' "A backup location's life against a model, from 20 seeds" \
   env BACKUP_SEEDS="$(seeds 20)" cargo test --workspace --test api backup_life
@@ -56,7 +60,8 @@ define faults/cluster-rounds "$member simtest etcd root ip" 'Three members are p
 arguments --seed "$FIRST_SEED"
 define faults/crash-images 'build cargo' 'The engine after power loss at every point'
 define faults/damages 'build cargo' 'The engine with corrupt files'
-arguments 10000000 $(((FIRST_SEED - 1) * 10000000 + 1))
+arguments 1000000 $(((FIRST_SEED - 1) * 10000000 + 1))
+long 10000000 $(((FIRST_SEED - 1) * 10000000 + 1))
 define faults/full-disk "$loaded etcd root" 'A member survives a full disk'
 define faults/fuzz 'build cargo-fuzz nightly' 'The parsers under cargo-fuzz'
 define faults/kill-rounds 'keelson keelson-load' 'kill -9 of a real process under load'
@@ -91,7 +96,9 @@ for kind in ext4 xfs btrfs; do
 done
 define hosts/arm64 'build cargo jq aarch64-unknown-linux-gnu' 'The binaries type-check for aarch64 Linux' \
   scripts/tests/hosts/cross-check.sh aarch64-unknown-linux-gnu
+partial 'type check only'
 define hosts/macos 'build cargo jq aarch64-apple-darwin' 'The same for macOS' scripts/tests/hosts/cross-check.sh aarch64-apple-darwin
+partial 'type check only'
 define hosts/delayed-syncs 'build cargo' "keelson-load delays a server's syncs, on Linux 5.19 or later with seccomp notifications" \
   cargo test --workspace --bin keelson-load both_kinds_of_sync_succeed_no_sooner_than_the_delay -- --ignored
 define hosts/memory-limit "$loaded root memory-cgroup" 'A member limited to 512 MiB survives bursts of large puts'
