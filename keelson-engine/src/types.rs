@@ -1,5 +1,7 @@
 //! The nouns shared by log, tables and reads.
 
+use std::sync::LazyLock;
+
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroU32;
@@ -207,7 +209,11 @@ impl Pointer {
 
     /// Whether `value` matches the pointer's length and checksum.
     pub(crate) fn leads_to(&self, value: &[u8]) -> bool {
-        value.len() == self.len as usize && crc32fast::hash(value) == self.crc
+        // A new hasher detects the CPU's features, which takes a quarter as long as hashing a short value.
+        static HASHER: LazyLock<crc32fast::Hasher> = LazyLock::new(crc32fast::Hasher::new);
+        let mut hasher = HASHER.clone();
+        hasher.update(value);
+        value.len() == self.len as usize && hasher.finalize() == self.crc
     }
 }
 

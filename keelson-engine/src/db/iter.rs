@@ -20,6 +20,7 @@ use crate::engine::{Engine, ValueBatch};
 use crate::error::{Error, Result};
 use crate::mvcc::live::LiveKeys;
 use crate::mvcc::view::View;
+use crate::table::key::owned;
 use crate::table::visible::Question;
 use crate::table::{Direction, KeyRange};
 use crate::types::{Space, Value};
@@ -262,20 +263,24 @@ impl<'t> End<'t> {
         Ok(end)
     }
 
+    #[inline]
     fn next_key(&mut self, engine: &Engine, view: &View) -> Result<Option<Bytes>> {
         if let Some(key) = self.batch.pop_key() {
             return Ok(Some(key));
         }
         self.count = 0;
-        self.error.take().map_or(Ok(()), Err)?;
-        Ok(self.next_entry(engine, view)?.map(|_| Bytes::copy_from_slice(self.key())))
+        if self.error.is_some() {
+            // Taking an absent error would still copy its bytes.
+            return self.error.take().map_or(Ok(None), Err);
+        }
+        Ok(self.next_entry(engine, view)?.map(|_| owned(self.key())))
     }
 
     #[inline]
     fn next_pair(&mut self, engine: &Engine, view: &View) -> Result<Option<(Bytes, Bytes)>> {
         if self.count == 0 {
             let Some(value) = self.next_entry(engine, view)? else { return Ok(None) };
-            return Ok(Some((Bytes::copy_from_slice(self.key()), engine.cached_value(value)?)));
+            return Ok(Some((owned(self.key()), engine.cached_value(value)?)));
         }
         if self.batch.is_empty() {
             if self.error.is_none() {

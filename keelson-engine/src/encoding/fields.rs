@@ -74,7 +74,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A LEB128 number.
-    #[inline]
+    #[inline(always)] // A call costs more than a short number, and an index entry has several.
     pub(crate) fn varint(&mut self) -> Result<u64, Reason> {
         match self.bytes.get(self.at) {
             Some(&byte) if byte < 0x80 => {
@@ -89,6 +89,7 @@ impl<'a> Fields<'a> {
         }
     }
 
+    #[inline(never)]
     fn long_varint(&mut self) -> Result<u64, Reason> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {

@@ -16,7 +16,7 @@ use super::Engine;
 use super::value_cache::{Source, Window};
 use crate::disk::near::together;
 use crate::error::Result;
-use crate::table::key::prefetch;
+use crate::table::key::{owned, prefetch};
 use crate::types::{Pointer, Value};
 
 /// Maximum stored size of a value that is read ahead, bytes. A longer value gains nothing from a shared read,
@@ -85,7 +85,8 @@ impl ValueBatch {
             Slot::Unread(pointer, _) if pointer.len <= VALUE_BYTES_MAX => Some(Wanted::new(pointer, at)),
             _ => None,
         });
-        let mut wanted: Vec<Wanted> = unread.collect();
+        let mut wanted = Vec::with_capacity(pairs.len());
+        unread.for_each(|unread| wanted.push(unread));
         wanted.sort_unstable_by_key(|wanted| wanted.place);
         for mut rest in wanted.chunk_by(|a, b| a.file() == b.file()) {
             while let Some(first) = rest.first() {
@@ -140,11 +141,12 @@ impl ValueBatch {
             }
             Slot::Inline(value) => value,
         };
-        Ok(Some((Bytes::copy_from_slice(&self.buffer[key]), value)))
+        Ok(Some((owned(&self.buffer[key]), value)))
     }
 
+    #[inline]
     pub(crate) fn pop_key(&mut self) -> Option<Bytes> {
-        self.pairs.pop_front().map(|(key, _)| Bytes::copy_from_slice(&self.buffer[key]))
+        self.pairs.pop_front().map(|(key, _)| owned(&self.buffer[key]))
     }
 }
 

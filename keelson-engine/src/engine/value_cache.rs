@@ -22,6 +22,7 @@ use super::Engine;
 use crate::disk::File;
 use crate::error::Result;
 use crate::log::Location;
+use crate::table::key::owned;
 use crate::table::reader::Cached;
 use crate::types::{Pointer, Value};
 
@@ -97,12 +98,13 @@ impl Engine {
 
     /// # Errors
     /// [`Error::Corrupt`](crate::Error::Corrupt) if the value does not decompress.
+    #[inline]
     pub(super) fn copy_or_decompress(&self, pointer: &Pointer, stored: &[u8]) -> Result<Bytes> {
         match pointer.compression() {
             Some(compression) => {
                 self.noted(self.values.dictionaries.decompress(stored, compression, &mut None))
             }
-            None => Ok(Bytes::copy_from_slice(stored)),
+            None => Ok(owned(stored)),
         }
     }
 

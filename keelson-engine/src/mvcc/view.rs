@@ -7,16 +7,22 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
+
 use super::live::LiveKeys;
 use super::rule::Rule;
 use crate::error::Result;
+use crate::table::key::owned;
 use crate::table::levels::Levels;
 use crate::table::memtable::Memtable;
 use crate::table::merged::MergedVisible;
 use crate::table::versions::{MergedVersions, Versions};
 use crate::table::visible::{Question, Visible};
-use crate::table::{Direction, KeyMeta, KeyRange, Version};
+use crate::table::{Direction, Found, KeyMeta, KeyRange, Version};
 use crate::types::Space;
+
+/// Maximum bytes of a scan's keys that share one allocation. A caller that keeps one of them keeps all.
+const KEY_BLOCK_BYTES: usize = 2048;
 
 /// The memtables and tables that a read searches, from newest to oldest.
 #[derive(Debug, Clone)]
@@ -98,9 +104,16 @@ impl View {
             return Ok(());
         }
         let mut keys = LiveKeys::new(self, question, limit, trusts_counts)?;
-        for _ in 0..limit {
-            let Some(next) = keys.next(self)? else { break };
-            out.push(meta(keys.key(), next));
+        let mut block = BytesMut::new();
+        for left in (1..=limit).rev() {
+            let Some(version) = keys.next(self)? else { break };
+            let key = keys.key();
+            if block.capacity() < key.len() {
+                let bytes = key.len().saturating_mul(left).min(KEY_BLOCK_BYTES);
+                block = BytesMut::with_capacity(bytes.max(key.len()));
+            }
+            block.extend_from_slice(key);
+            out.push(Found { key: block.split().freeze(), version }.into_meta());
         }
         Ok(())
     }
@@ -169,7 +182,7 @@ impl View {
                 version.filter(|version| !version.is_transfer() && (from..=to).contains(&version.main))
             {
                 let version = crate::table::reader::detached(&version);
-                out.push(crate::table::Found { key: key.clone(), version }.into_meta());
+                out.push(Found { key: key.clone(), version }.into_meta());
             }
         };
         while let Some((next, version)) = merged.peek() {
@@ -236,7 +249,7 @@ impl View {
 
 #[inline]
 fn meta(key: &[u8], version: Version) -> KeyMeta {
-    crate::table::Found { key: bytes::Bytes::copy_from_slice(key), version }.into_meta()
+    Found { key: owned(key), version }.into_meta()
 }
 
 #[cfg(test)]

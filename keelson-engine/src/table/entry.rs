@@ -123,13 +123,14 @@ impl Version {
 
 /// A version together with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found<K = Bytes> {
-    pub(crate) key: K,
+pub(crate) struct Found {
+    pub(crate) key: Bytes,
     pub(crate) version: Version,
 }
 
 impl Found {
     /// The face of it that readers get.
+    #[inline]
     pub(crate) fn into_meta(self) -> KeyMeta {
         let Found { key, version } = self;
         KeyMeta {

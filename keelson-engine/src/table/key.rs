@@ -3,8 +3,10 @@
 //! Reading a key through a pointer usually misses the cache. So short keys are stored in place, and a search
 //! first compares *heads*: eight bytes of each key, as a number.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// An owned key, which needs no allocation if it is short.
@@ -20,7 +22,18 @@ const SCANNED_HEADS_MAX: usize = 17 * LINE_HEADS;
 pub(crate) fn head(key: &[u8]) -> u64 {
     match key.first_chunk() {
         Some(bytes) => u64::from_be_bytes(*bytes),
-        None => key.iter().zip((0..8).rev()).fold(0, |head, (byte, at)| head | u64::from(*byte) << (8 * at)),
+        None => {
+            // Two or three loads, which may overlap, cover each length without a loop.
+            let (len, byte) = (key.len(), |at: usize| u64::from(key[at]) << (56 - 8 * at));
+            match (key.first_chunk(), key.last_chunk()) {
+                (Some(first), Some(last)) => {
+                    u64::from(u32::from_be_bytes(*first)) << 32
+                        | u64::from(u32::from_be_bytes(*last)) << (64 - 8 * len)
+                }
+                _ if len == 0 => 0,
+                _ => byte(0) | byte(len / 2) | byte(len - 1),
+            }
+        }
     }
 }
 
@@ -31,9 +44,17 @@ pub(crate) fn prefetch(bytes: &[u8]) {
     std::hint::black_box(byte(0) ^ byte(64) ^ byte(128) ^ byte(192));
 }
 
+/// Copies `bytes` into their own allocation, with fewer steps than [`Bytes::copy_from_slice`].
+#[inline]
+pub(crate) fn owned(bytes: &[u8]) -> Bytes {
+    Box::<[u8]>::from(bytes).into()
+}
+
 /// Length of the common prefix.
 pub(crate) fn common(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let same = 8 * words.take_while(|(a, b)| a == b).count();
+    same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
 }
 
 /// Narrows a search for `key` among sorted keys to the positions that need a full comparison: earlier keys
@@ -41,16 +62,19 @@ pub(crate) fn common(a: &[u8], b: &[u8]) -> usize {
 /// bytes of each.
 #[inline]
 pub(crate) fn candidates(prefix: &[u8], heads: &[u64], key: &[u8]) -> Range<usize> {
-    let shared = common(prefix, key);
-    if shared < prefix.len() {
-        return if key.get(shared) < prefix.get(shared) { 0..0 } else { heads.len()..heads.len() };
+    let (start, rest) = key.split_at(prefix.len().min(key.len()));
+    // Scattered keys share no prefix, and need no call of `memcmp`.
+    match if prefix.is_empty() { Ordering::Equal } else { start.cmp(prefix) } {
+        Ordering::Less => return 0..0,
+        Ordering::Greater => return heads.len()..heads.len(),
+        Ordering::Equal => {}
     }
-    let head = head(&key[shared..]);
+    let head = head(rest);
     let from = if heads.len() <= SCANNED_HEADS_MAX {
-        // These loads are independent, so their cache misses overlap. Those of a binary search do not.
-        let lines = heads.chunks_exact(LINE_HEADS).filter(|line| line[LINE_HEADS - 1] < head).count();
-        let line = heads[lines * LINE_HEADS..].iter().take(LINE_HEADS);
-        lines * LINE_HEADS + line.filter(|other| **other < head).count()
+        // The CPU runs ahead of these comparisons, so their cache misses overlap. Those of a binary search do not.
+        let (lines, _) = heads.as_chunks::<LINE_HEADS>();
+        let before = LINE_HEADS * lines.iter().take_while(|line| line[LINE_HEADS - 1] < head).count();
+        before + heads[before..].iter().take_while(|other| **other < head).count()
     } else {
         heads.partition_point(|other| *other < head)
     };
@@ -69,8 +93,27 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_short_key_is_padded_with_zeros() {
+        let key = [1, 2, 3, 4, 5, 6, 7, 8, 9];
+        for len in 0..=key.len() {
+            let padded = std::array::from_fn(|at| if at < len { key[at] } else { 0 });
+            assert_eq!(head(&key[..len]), u64::from_be_bytes(padded), "{len} bytes");
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
+        #[test]
+        fn a_common_prefix_ends_at_the_first_difference(
+            prefix in vec(any::<u8>(), 0..30),
+            a in vec(any::<u8>(), 0..20),
+            b in vec(any::<u8>(), 0..20),
+        ) {
+            let want = prefix.len() + a.iter().zip(&b).take_while(|(a, b)| a == b).count();
+            prop_assert_eq!(common(&[&prefix[..], &a].concat(), &[&prefix[..], &b].concat()), want);
+        }
+
         #[test]
         fn only_candidates_need_a_comparison(
             prefix in vec(0u8..2, 0..3),

@@ -11,20 +11,22 @@
 //!
 //! It does not hold the buffers it is given: keys and inline values are copied.
 
+mod chunk;
 mod leaves;
 mod node;
 mod totals;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 
+pub(crate) use self::chunk::Chunk;
 use self::leaves::{Leaves, Slot};
 use self::totals::Totals;
 use super::key::Key;
-use super::{Direction, Found, KeyRange, Version, Write};
+use super::{Direction, KeyRange, Version, Write};
 use crate::types::{FileId, Revision, Space, Value};
 
 /// Maximum keys that a reader visits per acquisition of the memtable's lock.
@@ -100,12 +102,11 @@ impl Memtable {
         assert!(before == 0, "a transaction of revision {before} gets {main}");
     }
 
-    /// Copies a version and its key for a reader, and makes the revision absolute by adding `origin`.
+    /// Copies a version for a reader, and makes the revision absolute by adding `origin`.
     #[inline(always)] // Spares a scan one copy of each version.
-    fn found(&self, key: &[u8], version: &Version) -> Found<Key> {
-        let mut version = version.clone();
-        version.main += self.origin.load(Ordering::Acquire);
-        Found { key: Key::from_slice(key), version }
+    fn copied(&self, version: &Version) -> Version {
+        let (origin, value) = (version.origin.clone(), version.value.clone());
+        Version { main: version.main + self.origin.load(Ordering::Acquire), origin, value, ..*version }
     }
 
     /// Converts `main` to the relative revision used in `content`, by subtracting `origin`; `None` if every version here is newer.
@@ -136,9 +137,7 @@ impl Memtable {
 
     /// The newest version of `key` at or below revision `main`.
     pub(crate) fn version(&self, space: Space, key: &[u8], main: i64) -> Option<Version> {
-        let mut version = self.content.read().leaves(space).slot(key)?.at(self.inside(main)?)?.clone();
-        version.main += self.origin.load(Ordering::Acquire);
-        Some(version)
+        Some(self.copied(self.content.read().leaves(space).slot(key)?.at(self.inside(main)?)?))
     }
 
     /// The net change in the key count of `range` (the sum of weights) from this memtable's versions at or below revision `main`.
@@ -160,7 +159,7 @@ impl Memtable {
         self.content.read().leaves(space).middle(range)
     }
 
-    /// Appends to `out` each key's newest version at or below revision `main`, including tombstones. Stops after examining [`CHUNK`] keys,
+    /// Fills the empty `out` with each key's newest version at or below revision `main`, including tombstones. Stops after examining [`CHUNK`] keys,
     /// or once `out` has `limit` items. Returns the unscanned part of `range`; `None` if the scan is complete.
     pub(crate) fn visible(
         &self,
@@ -169,7 +168,7 @@ impl Memtable {
         main: i64,
         direction: Direction,
         limit: usize,
-        out: &mut VecDeque<Found<Key>>,
+        out: &mut Chunk,
     ) -> Option<KeyRange> {
         let main = self.inside(main).filter(|_| !range.is_empty())?;
         let content = self.content.read();
@@ -195,22 +194,25 @@ impl Memtable {
         slots: impl Iterator<Item = &'s Slot>,
         main: i64,
         limit: usize,
-        out: &mut VecDeque<Found<Key>>,
+        out: &mut Chunk,
     ) -> Option<&'s Key> {
         let mut last = None;
         for (looked_at, slot) in slots.enumerate() {
+            if looked_at == 0 {
+                out.restart(limit, slot.key.len());
+            }
             if looked_at == CHUNK || out.len() >= limit {
                 return last;
             }
             if let Some(version) = slot.at(main) {
-                out.push_back(self.found(&slot.key, version));
+                out.push(&slot.key, self.copied(version));
             }
             last = Some(&slot.key);
         }
         None
     }
 
-    /// Appends to `out` up to [`CHUNK`] versions in `range` with a revision in the inclusive `window`, keys ascending and revisions
+    /// Fills the empty `out` with up to [`CHUNK`] versions in `range` with a revision in the inclusive `window`, keys ascending and revisions
     /// descending. Returns where to resume; `None` at the end.
     pub(crate) fn versions(
         &self,
@@ -218,10 +220,11 @@ impl Memtable {
         range: &KeyRange,
         window: (i64, i64),
         resume: Option<&Resume>,
-        out: &mut VecDeque<Found<Key>>,
+        out: &mut Chunk,
     ) -> Option<Resume> {
         let origin = self.origin.load(Ordering::Acquire);
         let window = (window.0.saturating_sub(origin), window.1.saturating_sub(origin));
+        out.restart(0, 0);
         let content = self.content.read();
         let start = resume.map_or(&range.start[..], |resume| &resume.key);
         let slots = content.leaves(space).slots_from(start);
@@ -245,7 +248,7 @@ impl Memtable {
                     let below = Revision { main: version.main, sub: version.sub.saturating_add(1) };
                     return Some(Resume { key: slot.key.clone(), below });
                 }
-                out.push_back(self.found(&slot.key, version));
+                out.push(&slot.key, self.copied(version));
             }
         }
         None

@@ -3,15 +3,13 @@
 //! A window of revisions (both ends belong to it) leaves out versions, and whole blocks unread.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::block::order;
-use super::key::Key;
-use super::memtable::{Memtable, Resume};
+use super::memtable::{Chunk, Memtable, Resume};
 use super::reader::Table;
 use super::walker::Walker;
-use super::{Found, KeyRange, Version};
+use super::{KeyRange, Version};
 use crate::error::Result;
 use crate::types::{Revision, Space};
 
@@ -29,7 +27,7 @@ pub(crate) struct MemoryVersions {
     space: Space,
     range: KeyRange,
     window: (i64, i64),
-    chunk: VecDeque<Found<Key>>,
+    chunk: Chunk,
     resume: Option<Resume>,
 }
 
@@ -53,7 +51,7 @@ impl Versions {
         range: KeyRange,
         window: (i64, i64),
     ) -> Self {
-        let mut chunk = VecDeque::new();
+        let mut chunk = Chunk::default();
         let resume = memtable.versions(space, &range, window, None, &mut chunk);
         let mut source = MemoryVersions { memtable, space, range, window, chunk, resume };
         source.refill();
@@ -89,7 +87,7 @@ impl Versions {
     /// The version that is due; `None` at the end.
     pub(crate) fn peek(&self) -> Option<(&[u8], &Version)> {
         match self {
-            Versions::Memory(source) => source.chunk.front().map(|found| (&found.key[..], &found.version)),
+            Versions::Memory(source) => source.chunk.front(),
             Versions::Table(source) => source.position.map(|at| source.walker.interval().entry(at)),
         }
     }

@@ -6,15 +6,13 @@
 //! A memtable may have very many keys that are newer than what is asked for. It is searched no further than the merge has
 //! come (see [`Next`]): else each step of a long list would look at all of them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::block::Cursor;
-use super::key::Key;
-use super::memtable::Memtable;
+use super::memtable::{Chunk, Memtable};
 use super::reader::{Table, detached};
 use super::walker::Walker;
-use super::{Direction, Found, KeyRange, Version};
+use super::{Direction, KeyRange, Version};
 use crate::error::Result;
 use crate::types::{Revision, Space};
 
@@ -69,7 +67,7 @@ pub(crate) struct MemoryVisible {
     memtable: Arc<Memtable>,
     /// The part of the key range that has not been copied from the memtable yet; `None` at the end.
     rest: Option<KeyRange>,
-    chunk: VecDeque<Found<Key>>,
+    chunk: Chunk,
     /// The key limit with which the last chunk was copied.
     chunk_keys: usize,
 }
@@ -107,8 +105,7 @@ impl Visible {
     /// Creates an iterator over a memtable. `expected_keys` estimates how many keys the scan will read, and sizes the first chunk.
     pub(crate) fn of_memtable(memtable: Arc<Memtable>, question: &Question, expected_keys: usize) -> Self {
         let chunk_keys = expected_keys.saturating_add(1).clamp(COPIED_MIN, COPIED);
-        let (Question { space, range, main, direction }, mut chunk) =
-            (question, VecDeque::with_capacity(COPIED_MIN));
+        let (Question { space, range, main, direction }, mut chunk) = (question, Chunk::default());
         let rest = memtable.visible(*space, range, *main, *direction, chunk_keys, &mut chunk);
         Visible::Memory(MemoryVisible { memtable, rest, chunk, chunk_keys })
     }
@@ -132,17 +129,23 @@ impl Visible {
 
     /// Advances the source, and stores its next item in `next`. Returns `false` at the end. The caller must not change `next.key` between
     /// calls.
+    #[inline]
     pub(super) fn advance(&mut self, question: &Question, next: &mut Next) -> Result<bool> {
         match self {
             Visible::Memory(source) => Ok(source.advance(question, next)),
-            Visible::Tables(TablesVisible { current, rest }) => {
-                while !current.advance(question, next)? {
-                    let Some(table) = rest.next() else { return Ok(false) };
-                    *current = InTable::new(table, question)?;
-                }
-                Ok(true)
-            }
+            Visible::Tables(source) => source.advance(question, next),
         }
+    }
+}
+
+impl TablesVisible {
+    #[inline(never)] // Its large stack frame would slow down the scan of a memtable.
+    fn advance(&mut self, question: &Question, next: &mut Next) -> Result<bool> {
+        while !self.current.advance(question, next)? {
+            let Some(table) = self.rest.next() else { return Ok(false) };
+            self.current = InTable::new(table, question)?;
+        }
+        Ok(true)
     }
 }
 
@@ -186,17 +189,24 @@ impl InTable {
 }
 
 impl MemoryVisible {
+    #[inline]
     fn advance(&mut self, question: &Question, next: &mut Next) -> bool {
+        let Some((key, version)) = self.chunk.pop_front() else { return self.refill(question, next) };
+        next.set(key, Some(version));
+        true
+    }
+
+    /// As [`MemoryVisible::advance`], once the chunk is empty.
+    #[inline(never)]
+    fn refill(&mut self, question: &Question, next: &mut Next) -> bool {
         let Question { space, main, direction, .. } = *question;
-        if self.chunk.is_empty()
-            && let Some(rest) = self.rest.take()
-        {
+        if let Some(rest) = self.rest.take() {
             self.chunk_keys = (2 * self.chunk_keys).min(COPIED);
             self.rest =
                 self.memtable.visible(space, &rest, main, direction, self.chunk_keys, &mut self.chunk);
         }
-        if let Some(Found { key, version }) = self.chunk.pop_front() {
-            next.set(&key, Some(version));
+        if let Some((key, version)) = self.chunk.pop_front() {
+            next.set(key, Some(version));
             return true;
         }
         let Some(rest) = &self.rest else { return false };

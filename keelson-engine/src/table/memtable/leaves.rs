@@ -182,9 +182,8 @@ impl Leaves {
     /// The branch that would contain `key`.
     fn branch_of(&self, key: &[u8]) -> usize {
         let key = (head(key), key);
-        self.branches
-            .partition_point(|branch| (head(branch.leaves.first()), branch.leaves.first()) <= key)
-            .saturating_sub(1)
+        let later = self.branches.get(1..).unwrap_or_default();
+        later.partition_point(|branch| (head(branch.leaves.first()), branch.leaves.first()) <= key)
     }
 }
 

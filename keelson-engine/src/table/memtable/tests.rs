@@ -21,19 +21,21 @@ fn range(from: u16, to: Option<u16>) -> KeyRange {
     KeyRange { start: bytes(from), end: to.map(bytes) }
 }
 
+fn drain(chunk: &mut Chunk) -> impl Iterator<Item = (Bytes, Version)> {
+    std::iter::from_fn(|| chunk.pop_front().map(|(key, version)| (Bytes::copy_from_slice(key), version)))
+}
+
 fn all_visible(
     table: &Memtable,
     range: &KeyRange,
     main: i64,
     direction: Direction,
 ) -> Vec<(Bytes, Revision)> {
-    let (mut found, mut rest) = (VecDeque::new(), Some(range.clone()));
+    let (mut found, mut rest) = (Chunk::default(), Some(range.clone()));
     let mut result = Vec::new();
     while let Some(range) = rest {
         rest = table.visible(Space::Kv, &range, main, direction, 100, &mut found);
-        result.extend(
-            found.drain(..).map(|found| (Bytes::copy_from_slice(&found.key), found.version.revision())),
-        );
+        result.extend(drain(&mut found).map(|(key, version)| (key, version.revision())));
     }
     result
 }
@@ -76,10 +78,10 @@ proptest! {
                 let got = table.version(Space::Kv, &key.to_be_bytes(), main).map(|version| version.main);
                 prop_assert_eq!(got, want);
             }
-            let (mut found, mut resume, mut got) = (VecDeque::new(), None, Vec::new());
+            let (mut found, mut resume, mut got) = (Chunk::default(), None, Vec::new());
             loop {
                 resume = table.versions(Space::Kv, &range, (main / 2, main), resume.as_ref(), &mut found);
-                got.extend(found.drain(..).map(|found| (Bytes::copy_from_slice(&found.key), found.version.main)));
+                got.extend(drain(&mut found).map(|(key, version)| (key, version.main)));
                 if resume.is_none() { break; }
             }
             let want: Vec<_> = inside().flat_map(|(key, versions)| {
@@ -97,11 +99,11 @@ fn a_hot_key_comes_out_in_chunks() {
     for main in 1..=1000 {
         table.apply(&[write(1, main, 0, i8::from(main == 1)), write(1, main, 1, 0)]);
     }
-    let (mut found, mut resume, mut got) = (VecDeque::new(), None, Vec::new());
+    let (mut found, mut resume, mut got) = (Chunk::default(), None, Vec::new());
     loop {
         resume = table.versions(Space::Kv, &KeyRange::all(), (0, i64::MAX), resume.as_ref(), &mut found);
         assert!(found.len() <= CHUNK);
-        got.extend(found.drain(..).map(|found| found.version.revision()));
+        got.extend(drain(&mut found).map(|(_, version)| version.revision()));
         if resume.is_none() {
             break;
         }
