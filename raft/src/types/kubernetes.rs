@@ -98,34 +98,40 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// The path of a key below its first segment, which may be an API server's `--etcd-prefix`, with up to three
-/// segments. Missing ones are empty.
-fn below_root(key: &[u8]) -> Option<[&[u8]; 3]> {
-    let mut segments = segment(key.strip_prefix(b"/")?)?.1.split(|byte| *byte == b'/');
-    let path = [(); 3].map(|()| segments.next().unwrap_or_default());
-    segments.next().is_none().then_some(path)
+/// The path of a key below its first segment, which may be an API server's `--etcd-prefix`.
+fn below_root(key: &[u8]) -> Option<&[u8]> {
+    Some(segment(key.strip_prefix(b"/")?)?.1)
+}
+
+/// The up to two segments that follow `resource` in `path`. Missing ones are empty. Every request's key passes
+/// through here, so the resource is compared before the rest is split.
+fn below_resource<'a>(path: &'a [u8], resource: &[u8]) -> Option<[&'a [u8]; 2]> {
+    let mut segments = path.strip_prefix(resource)?.split(|byte| *byte == b'/');
+    let [[], first, second] = [(); 3].map(|()| segments.next().unwrap_or_default()) else { return None };
+    segments.next().is_none().then_some([first, second])
 }
 
 /// Whether `key` has the form of a node's heartbeat, a control plane's leader election, or an API server's
 /// endpoint. Leases in the namespaces of applications do not count: any program may have `/app/leases/a/b`.
 pub(super) fn is_heartbeat(key: &[u8]) -> bool {
-    match below_root(key) {
-        Some([b"leases", namespace, [_, ..]]) => {
-            matches!(namespace, b"kube-node-lease" | b"kube-system") || namespace.starts_with(b"openshift-")
-        }
-        Some([b"masterleases", [_, ..], []]) => true,
-        _ => false,
+    let Some(path) = below_root(key) else { return false };
+    if let Some([namespace, [_, ..]]) = below_resource(path, b"leases") {
+        return matches!(namespace, b"kube-node-lease" | b"kube-system")
+            || namespace.starts_with(b"openshift-");
     }
+    matches!(below_resource(path, b"masterleases"), Some([[_, ..], []]))
 }
 
 /// Whether `key` is the one that an API server reads to check the store.
 pub(super) fn is_health_check(key: &[u8]) -> bool {
-    matches!(below_root(key), Some([b"health", [], []]))
+    matches!(below_root(key).and_then(|path| below_resource(path, b"health")), Some([[], []]))
 }
 
 /// Whether `key` has the form of an Event's, whose name ends with a dot and the time in 16 hexadecimal digits.
 pub(super) fn is_event(key: &[u8]) -> bool {
-    let Some([b"events", [_, ..], name]) = below_root(key) else { return false };
+    let Some([[_, ..], name]) = below_root(key).and_then(|path| below_resource(path, b"events")) else {
+        return false;
+    };
     matches!(name.last_chunk::<17>(), Some([b'.', time @ ..]) if time.iter().all(u8::is_ascii_hexdigit))
 }
 
