@@ -49,7 +49,7 @@ pub(super) async fn compression(args: &CompressionArgs) -> Result<bool, Failure>
         options.servers.members = members;
         for &case in &args.cases {
             compression::run(&options, case, &mut results).await?;
-            let text = format!("{head}{}\n{}", page::tables(&results), page::METHOD);
+            let text = format!("{head}{}\n{}", page::disk_tables(&results), page::METHOD);
             fs::write(&args.out, text).map_err(|error| unwritable(&args.out, error))?;
         }
     }

@@ -61,7 +61,7 @@ async fn real_time(args: &ScaleOutArgs) -> Result<Vec<String>, Failure> {
     }
     let page = page::page(&results, plot.is_some(), &fs::read_to_string(&markdown).unwrap_or_default());
     fs::write(markdown, &page)?;
-    println!("{page}");
+    println!("{page}{}", page::costs(&results));
     let missed = results.checks().into_iter().filter_map(|check| {
         Some(format!("{}: {:.2}, but must be {}", check.name, check.ratio, check.missed_bound()?))
     });

@@ -41,14 +41,30 @@ pub(crate) fn page(results: &Results, has_plot: bool, previous: &str) -> String 
     if has_plot {
         out += "\n![the busiest member's cost per write, by cluster size](scale-out.svg)\n";
     }
-    out += &(costs(results) + &capacities(results));
+    out += &method(results);
+    out += &capacities(results);
     if !results.failures.is_empty() {
         out += &format!("\n## Failures\n\n* {}\n", results.failures.join("\n* "));
     }
     out + "\n" + BOUNDS + previous.split_once(BOUNDS).map_or(BOUNDS_AT_FIRST, |(_, kept)| kept)
 }
 
-fn costs(results: &Results) -> String {
+fn method(results: &Results) -> String {
+    if results.costs.is_empty() {
+        return String::new();
+    }
+    let Results { rounds, seconds, rate, keys, .. } = results;
+    format!(
+        "\nClients at all members send {rate} updates per second to {keys} keys with values of {VALUE_BYTES} bytes, \
+         in an open loop of {seconds} s. Each set owns an equal part of the keys. \
+         Figures are medians of {rounds} rounds, each on a new cluster. *Stored bytes* is the \
+         growth of what counts against the quota, without compaction. The command also prints the \
+         cost of each resource under each load.\n"
+    )
+}
+
+/// The tables of each resource under each load. A run prints them; the page has only their ratios.
+pub(crate) fn costs(results: &Results) -> String {
     if results.costs.is_empty() {
         return String::new();
     }

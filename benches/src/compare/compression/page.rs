@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Contender, Options, Results, Row};
+use super::{Contender, Options, Results, Row, STORED};
 use crate::client::Failure;
 use crate::compare::machine::Machine;
 use crate::compare::runner::version;
@@ -29,9 +29,18 @@ pub(crate) fn head(options: &Options, command: &str) -> Result<String, Failure> 
     ))
 }
 
-/// One table for each cluster size and kind of values.
+/// One table for each cluster size and kind of values, with all figures. A run prints them.
 pub(crate) fn tables(results: &Results) -> String {
-    let mut rows: Vec<&Row> = results.rows.iter().collect();
+    render(results.rows.iter().collect())
+}
+
+/// The page's tables, which have only the figures that size a disk.
+pub(crate) fn disk_tables(results: &Results) -> String {
+    let figures = ["user MiB", STORED, "db size MiB", "MiB on disk"];
+    render(results.rows.iter().filter(|row| figures.contains(&row.figure)).collect())
+}
+
+fn render(mut rows: Vec<&Row>) -> String {
     let table = |row: &Row| (row.members, row.content == Content::Random);
     rows.sort_by_key(|row| table(row));
     let mut out = String::new();

@@ -62,12 +62,13 @@ pub(super) fn page(series: Option<(&Setup, &[Sample])>, has_plot: bool) -> Strin
         if has_plot {
             out += "\n![requests per second by members](scale-out-rates.svg)\n";
         }
-        out += &tables(samples);
+        out += &summary(samples);
+        out += &controls(samples);
     }
     out + "\n" + include_str!("method.md")
 }
 
-/// The summary, a table for each load, and the validations.
+/// The summary, a table for each load, and the validations. A run prints them; the page omits the loads.
 pub(super) fn tables(samples: &[Sample]) -> String {
     let mut loads = BTreeMap::<Load, BTreeMap<&Subject, Vec<&Sample>>>::new();
     for sample in samples {
@@ -90,6 +91,12 @@ pub(super) fn tables(samples: &[Sample]) -> String {
             rows.iter().map(|(subject, rounds)| row(subject, columns.iter().map(|(_, cell)| cell(rounds))));
         out += &format!("\n## {title}\n{}", table(&head, rows));
     }
+    out += &controls(samples);
+    out
+}
+
+fn controls(samples: &[Sample]) -> String {
+    let mut out = String::new();
     let checks = Vec::from_iter(validations(samples).map(|(subject, ratio, is_close)| {
         row(&subject, [short(ratio), if is_close { "yes" } else { "**no**" }.to_owned()])
     }));
