@@ -9,10 +9,12 @@ mod target;
 mod connection {
     #[path = "fuzz.rs"]
     pub(crate) mod body;
+    mod buffer;
     mod gather;
     mod intake;
     mod pings;
     mod probe;
+    mod pump;
 }
 
 target!(connection::body);

@@ -109,7 +109,7 @@ struct Answer {
     events: Events,
 }
 
-/// The size in bytes at which a body frame is sent, even if more watch responses are ready to be added.
+/// The size in bytes up to which a body frame takes further watch responses that are ready.
 const FRAME_BYTES: usize = 32 * 1024;
 /// Maximum bytes to preallocate for a frame. A longer frame holds one large response, and reserves its exact
 /// size: growing a buffer by a few bytes would double it, and that memory would be held until the client
@@ -131,18 +131,23 @@ fn frames(
     let mut buffer = BytesMut::new();
     // Length of the longest recent frame. It is preallocated, since growing a buffer copies it.
     let mut usual = 0;
+    // Length of the last response. A frame ends if another such would not fit, and a large one gets its exact size.
+    let mut last = 0;
     // Shared events that complete the last message in the buffer.
     let mut shared = None;
     let mut ended = None;
     let mut is_over = false;
     stream::poll_fn(move |task| {
-        while ended.is_none() && shared.is_none() && buffer.len() < FRAME_BYTES {
+        while ended.is_none() && shared.is_none() && (buffer.is_empty() || buffer.len() + last < FRAME_BYTES)
+        {
             match items.poll_next_unpin(task) {
                 Poll::Ready(Some(Ok(Item::Answer(answer)))) => {
-                    if buffer.is_empty() {
+                    if buffer.is_empty() && 2 * last < FRAME_BYTES {
                         buffer.reserve(usual.min(FRAME_BYTES_AHEAD));
                     }
+                    let before = buffer.len();
                     shared = put(answer, compression, &mut buffer);
+                    last = buffer.len() - before;
                 }
                 Poll::Ready(Some(Ok(Item::Piece(piece)))) if buffer.is_empty() => {
                     return Poll::Ready(Some(Ok(Frame::data(piece))));
@@ -162,7 +167,7 @@ fn frames(
         };
         if let Some(frame) = frame {
             // Small frames are frequent and short-lived, so they do not count against the budget.
-            let frame = if frame.len() < FRAME_BYTES { frame } else { budget.hold_piece(frame) };
+            let frame = if frame.len() < FRAME_BYTES / 2 { frame } else { budget.hold_piece(frame) };
             return Poll::Ready(Some(Ok(Frame::data(frame))));
         }
         if std::mem::replace(&mut is_over, true) {

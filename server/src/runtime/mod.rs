@@ -5,7 +5,7 @@
 //! * `thread` starts a named thread.
 //! * `placement` decides whether each shard runs on its own thread, or all share the home shard's thread.
 //! * `executor` runs the tasks of a shard on the thread that `placement` has selected.
-//! * `shard_threads` owns the threads and executors of all shards except the home shard.
+//! * `shard_threads` owns the threads and executors of all shards except the home shard, and the TLS threads.
 //! * `stream` wraps a socket so that it can move to another thread with its task.
 
 pub(crate) mod executor;

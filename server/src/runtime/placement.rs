@@ -63,7 +63,7 @@ impl Placement {
     }
 
     /// Creates a placement that keeps the shards on their own threads, and never samples the load.
-    pub(super) fn always_spread(runtimes: Vec<Handle>) -> Self {
+    pub(crate) fn always_spread(runtimes: Vec<Handle>) -> Self {
         let (is_spread, due_ms) = (AtomicBool::new(true), AtomicU64::new(u64::MAX));
         Placement { is_spread, due_ms, ..Placement::new(runtimes) }
     }

@@ -1,4 +1,5 @@
-//! Starts and stops a thread with a tokio runtime for each shard other than the home shard (shard 0).
+//! Starts and stops a thread with a tokio runtime for each shard other than the home shard (shard 0), and on a
+//! large machine the TLS threads, which encrypt for the shards' bulk connections.
 //!
 //! These threads start before the store opens and end after it has shut down, since raft groups run on them.
 //! They all end before the home shard's runtime does, because their tasks may hold timers of that runtime.
@@ -20,11 +21,19 @@ use crate::errors::ServeError;
 /// cores and the load. It lets a small machine measure how a large one would divide the work.
 const FORCED_SHARDS: &str = "BENCH_KEELSON_SHARDS";
 const FORCED_SHARDS_MAX: usize = 1024;
+/// The number of shards from which there are TLS threads. With fewer cores, a member's total CPU time limits it
+/// before any one connection does.
+const TLS_SHARDS_MIN: usize = 6;
+/// Maximum number of TLS threads. Each encrypts several gigabits a second, and takes some file descriptors.
+const TLS_THREADS_MAX: usize = 16;
 
-/// The threads of all shards but the home shard. Dropping it drops their tasks, and joins the threads.
+/// The threads of all shards but the home shard, and the TLS threads. Dropping it drops their tasks, and joins the threads.
 #[derive(Debug)]
 pub(crate) struct ShardThreads {
     shards: Vec<Shard>,
+    tls: Vec<Executor>,
+    /// Each thread ends when its sender is dropped.
+    threads: Vec<(oneshot::Sender<Infallible>, JoinHandle<()>)>,
 }
 
 #[derive(Debug)]
@@ -34,8 +43,6 @@ struct Shard {
     /// Runs raft groups and their peer connections.
     groups: Executor,
     runtime: Handle,
-    keeps_running: oneshot::Sender<Infallible>,
-    thread: JoinHandle<()>,
 }
 
 /// The runtime of a shard.
@@ -56,18 +63,26 @@ impl ShardThreads {
     pub(crate) fn start(home: &Handle, shards_max: usize) -> Result<ShardThreads, ServeError> {
         let forced = forced_shards()?;
         let cores = forced.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-        let runtimes = (1..cores.min(shards_max)).map(|_| runtime()).collect::<Result<Vec<_>, _>>()?;
+        let shards = cores.min(shards_max);
+        let tls = if shards >= TLS_SHARDS_MIN { TLS_THREADS_MAX.min(shards - 1) } else { 0 };
+        let runtimes = (1..shards + tls).map(|_| runtime()).collect::<Result<Vec<_>, _>>()?;
         let handles = runtimes.iter().map(Runtime::handle).chain([home]).cloned();
         let placement = if forced.is_some() { Placement::always_spread } else { Placement::new };
         let placement = Arc::new(placement(handles.collect()));
-        let mut threads = ShardThreads { shards: Vec::new() };
+        let mut threads = ShardThreads { shards: Vec::new(), tls: Vec::new(), threads: Vec::new() };
         for (n, runtime) in (1..).zip(runtimes) {
             let executor =
                 || Executor::movable(Arc::clone(&placement), home.clone(), runtime.handle().clone());
-            let (clients, groups, handle) = (executor(), executor(), runtime.handle().clone());
+            let name = if n < shards {
+                let runtime = runtime.handle().clone();
+                threads.shards.push(Shard { clients: executor(), groups: executor(), runtime });
+                format!("keelson-shard-{n}")
+            } else {
+                threads.tls.push(executor());
+                format!("keelson-tls-{}", threads.tls.len())
+            };
             let (keeps_running, ended) = oneshot::channel();
-            let thread = thread::start(&format!("keelson-shard-{n}"), move || _ = runtime.block_on(ended))?;
-            threads.shards.push(Shard { clients, groups, runtime: handle, keeps_running, thread });
+            threads.threads.push((keeps_running, thread::start(&name, move || _ = runtime.block_on(ended))?));
         }
         Ok(threads)
     }
@@ -75,6 +90,12 @@ impl ShardThreads {
     /// The executor for the clients of each shard, and the runtime of its thread.
     pub(crate) fn for_clients(&self) -> impl Iterator<Item = (Executor, &Handle)> {
         self.shards.iter().map(|shard| (shard.clients.clone(), &shard.runtime))
+    }
+
+    /// The executor of the TLS thread for the shard at `position` in [`ShardThreads::for_clients`], if there are
+    /// any.
+    pub(crate) fn for_tls(&self, position: usize) -> Option<Executor> {
+        Some(self.tls[position.checked_rem(self.tls.len())?].clone())
     }
 
     /// The spawner for the raft groups of each shard.
@@ -97,8 +118,9 @@ fn forced_shards() -> Result<Option<usize>, ServeError> {
 impl Drop for ShardThreads {
     fn drop(&mut self) {
         // All of them first: a task may hold a timer of any thread.
-        self.shards.iter().flat_map(|shard| [&shard.clients, &shard.groups]).for_each(Executor::end);
-        for Shard { keeps_running, thread, .. } in self.shards.drain(..) {
+        let of_shards = self.shards.iter().flat_map(|shard| [&shard.clients, &shard.groups]);
+        of_shards.chain(&self.tls).for_each(Executor::end);
+        for (keeps_running, thread) in self.threads.drain(..) {
             drop(keeps_running);
             // The panic hook has reported a panic.
             let _ = thread.join();

@@ -162,9 +162,9 @@ async fn serve_all(
     let (home_sender, arrivals) = shard::connection_queue();
     let mut senders = vec![home_sender];
     let mut shards = Vec::new();
-    for (executor, runtime) in threads.for_clients() {
+    for (position, (executor, runtime)) in threads.for_clients().enumerate() {
         let (sender, arrivals) = arrivals.next_queue();
-        let member = member.new_shard(&settings.listen, executor.clone());
+        let member = member.new_shard(&settings.listen, executor.clone(), threads.for_tls(position));
         let served = shard::serve(&member, arrivals, settings.release_memory);
         senders.push(sender);
         shards.push(runtime.spawn(async move {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use rcgen::{ExtendedKeyUsagePurpose, SerialNumber, date_time_ymd};
 use server::pb::authpb::UserAddOptions;
 use server::pb::etcdserverpb::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, WatchCreateRequest,
-    WatchRequest, watch_request,
+    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, RangeRequest,
+    WatchCreateRequest, WatchRequest, watch_request,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -163,6 +163,64 @@ fn grpc_and_pages_share_a_port_also_with_those_in_the_clear() {
         assert!(line.contains("client offered only unsupported versions"), "{line}");
     });
     running.end("TERM");
+}
+
+/// The bytes that the TLS threads of a process have written.
+#[cfg(target_os = "linux")]
+fn written_by_tls_threads(pid: u32) -> usize {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
+    let written = threads.filter_map(|thread| {
+        let read = |name| std::fs::read_to_string(thread.as_ref().expect("an entry").path().join(name)).ok();
+        read("comm")?.strip_prefix("keelson-tls-")?;
+        read("io")?.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<usize>().ok())
+    });
+    written.sum()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn with_many_shards_another_thread_encrypts_for_a_bulk_connection() {
+    const PUTS: u8 = 20;
+    const VALUE_BYTES: usize = 100_000;
+    let (dir, authority, client) =
+        (tempfile::tempdir().expect("a directory"), Authority::new("ours"), port());
+    let mut args = member(dir.path(), 1, port());
+    args.push(format!("--listen-client-urls=https://127.0.0.1:{client}"));
+    args.extend(files(&authority.issue("", "127.0.0.1", |_| {}), dir.path()));
+    let (running, _lines) = Running::ready(keelson(&args).env("BENCH_KEELSON_SHARDS", "6"));
+    run(async {
+        let stream = authority.client(None).connect(client, "h2").await.expect("connected");
+        let connection = Connection::over(stream).await;
+        let (mut kv, mut watch) = (KvClient::new(connection.clone()), WatchClient::new(connection));
+        let create = WatchCreateRequest { key: Bytes::from("a"), prev_kv: true, ..Default::default() };
+        let create = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
+        let requests = tokio_stream::StreamExt::chain(tokio_stream::once(create), tokio_stream::pending());
+        let mut events = soon(watch.watch(requests)).await.expect("a stream").into_inner();
+        assert!(soon(events.message()).await.expect("a response").expect("one").created);
+        assert_eq!(written_by_tls_threads(running.id()), 0, "small responses stay on their shard");
+
+        let mut previous = None;
+        for value in (0..PUTS).map(|number| Bytes::from(vec![number; VALUE_BYTES])) {
+            let put = PutRequest { key: Bytes::from("a"), value: value.clone(), ..Default::default() };
+            soon(kv.put(put)).await.expect("written");
+            let event = soon(events.message()).await.expect("a response").expect("one").events.remove(0);
+            assert!(event.prev_kv.map(|pair| pair.value) == previous, "the previous value");
+            previous = event.kv.map(|pair| pair.value);
+            let get = soon(kv.range(RangeRequest { key: Bytes::from("a"), ..Default::default() })).await;
+            assert!(get.expect("read").into_inner().kvs[0].value == value && previous == Some(value));
+        }
+        let written = written_by_tls_threads(running.id());
+        assert!(written > 2 * usize::from(PUTS) * VALUE_BYTES, "{written} bytes");
+
+        running.signal("TERM");
+        let status = soon(events.message()).await.expect_err("the member stops");
+        assert_eq!(
+            status.code(),
+            tonic::Code::Unavailable,
+            "the stream's end is sent before the socket closes: {status}"
+        );
+    });
+    assert_eq!(running.exit_code(), Some(0));
 }
 
 #[test]

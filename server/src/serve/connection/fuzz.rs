@@ -15,7 +15,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use super::gather::{Gathered, Spare};
+use super::buffer::Spare;
+use super::gather::Gathered;
 use super::intake::Intake;
 use super::pings::Guarded;
 use super::probe::FRAME as PROBE;
@@ -57,7 +58,7 @@ async fn play(mut input: &[u8]) -> bool {
     let (mut client, socket) = tokio::io::duplex(1 << 24);
     let intake = Intake::default();
     let stream =
-        Guarded::new(Gathered::new(socket, Spare::default()), Duration::from_secs(5), intake.clone());
+        Guarded::new(Gathered::new(socket, Spare::default(), None), Duration::from_secs(5), intake.clone());
     let mut server = Server { stream, intake, read: Vec::new(), written: Vec::new(), has_failed: false };
     let mut sent = Vec::new();
     while let Some(&[op, n]) = input.split_off(..2) {

@@ -5,9 +5,10 @@
 //! the bytes. So writes are buffered below hyper, and [`Gathered::turns`], which drives the connection,
 //! flushes them at the end of the turn.
 //!
-//! INVARIANTS
-//! * Bytes are sent in order, and none stays buffered after a turn unless the socket is full.
-//! * A connection with nothing to send holds no buffer: the connections of a shard share one.
+//! A connection that overflows the buffer within a turn carries bulk data. If it was given a TLS thread, its
+//! stream moves there after that turn, for good; see `pump`.
+//!
+//! INVARIANT: bytes are sent in order, and none stays buffered after a turn unless the socket is full.
 
 use std::error::Error;
 use std::future::poll_fn;
@@ -19,15 +20,8 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Maximum number of buffered bytes: as much as the kernel passes to a network card at once.
-const GATHERED_BYTES_MAX: usize = 64 * 1024;
-/// Unused bytes at the start of the buffer. rustls copies data to just after the start of a page. On some AMD
-/// processors, glibc's `memcpy` is 25 times slower if the source's offset in its page is up to 31 bytes lower
-/// than the destination's.
-const PADDING_BYTES: usize = 256;
-
-/// Holds the write buffer that a shard's connections share, while no connection is using it.
-pub(super) type Spare = Arc<Mutex<Vec<u8>>>;
+use super::buffer::{Spare, WRITE_BYTES_MAX, WriteBuffer};
+use super::pump::{Pump, TlsThread};
 
 /// A stream below hyper that coalesces writes. Clones refer to the same stream.
 pub(super) struct Gathered<S>(Arc<Mutex<Inner<S>>>);
@@ -39,76 +33,62 @@ impl<S> Clone for Gathered<S> {
 }
 
 struct Inner<S> {
-    stream: S,
+    /// `None` only while it is being replaced.
+    route: Option<Route<S>>,
     /// Whether the connection's task is being polled. Flushes are deferred until that poll ends.
     in_turn: bool,
-    waiting: Vec<u8>,
-    /// Number of bytes at the start of `waiting` that are padding or have been sent.
-    sent: usize,
+    /// Whether a turn has overflowed the buffer.
+    is_bulk: bool,
+    /// The thread that takes over the stream once `is_bulk`.
+    tls_thread: Option<TlsThread>,
     spare: Spare,
 }
 
-impl<S: AsyncWrite + Unpin> Inner<S> {
-    /// Sends the buffered bytes.
-    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.sent < self.waiting.len() {
-            let left = &self.waiting[self.sent..];
-            match ready!(Pin::new(&mut self.stream).poll_write(context, left))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                sent => self.sent += sent,
+/// The way to the socket.
+enum Route<S> {
+    Direct(S, WriteBuffer),
+    Pumped(Pump),
+}
+
+impl<S> Inner<S> {
+    fn route(&mut self) -> &mut Route<S> {
+        self.route.as_mut().expect("it is replaced at once")
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Inner<S> {
+    /// Passes the stream to the TLS thread, if that is due. Returns whether it did.
+    fn hand_over(&mut self) -> bool {
+        let Some(thread) = self.tls_thread.take_if(|_| self.is_bulk) else { return false };
+        self.route = self.route.take().map(|route| match route {
+            Route::Direct(stream, buffer) => {
+                Route::Pumped(Pump::start(stream, buffer, Arc::clone(&self.spare), &thread))
             }
-        }
-        self.release();
-        Pin::new(&mut self.stream).poll_flush(context)
+            pumped @ Route::Pumped(_) => pumped,
+        });
+        true
     }
 
-    /// Sends the buffered bytes and `parts` in one write, if the socket has room. Returns the number of bytes
-    /// of `parts` that were sent.
-    fn poll_send_with(
-        &mut self,
-        context: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        while self.sent < self.waiting.len() {
-            let all = [&[io::IoSlice::new(&self.waiting[self.sent..])], parts].concat();
-            match ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &all))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                sent => self.sent += sent,
-            }
-        }
-        let of_parts = self.sent - self.waiting.len();
-        self.release();
-        if of_parts > 0 {
-            Poll::Ready(Ok(of_parts))
-        } else {
-            Pin::new(&mut self.stream).poll_write_vectored(context, parts)
-        }
-    }
-
-    /// Returns the buffer to the shard, after all of it was sent.
-    fn release(&mut self) {
-        if !self.waiting.is_empty() {
-            self.sent = 0;
-            *self.spare.lock() = std::mem::take(&mut self.waiting);
-        }
-    }
-
-    /// If the write buffer is more than twice the size of its unsent bytes, copies those out and returns the
-    /// buffer to the shard.
-    fn shrink(&mut self) {
-        let left = &self.waiting[self.sent..];
-        if self.waiting.capacity() > 2 * left.len() {
-            let left = left.to_vec();
-            *self.spare.lock() = std::mem::replace(&mut self.waiting, left);
-            self.sent = 0;
+    /// Starts to send the buffered bytes. If the socket is full, it wakes the task once it is writable.
+    fn end_turn(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.in_turn = false;
+        match self.route() {
+            Route::Pumped(pump) => pump.start_flush(),
+            Route::Direct(stream, buffer) => match buffer.poll_send(stream, context) {
+                Poll::Ready(sent) => sent,
+                Poll::Pending => {
+                    buffer.shrink();
+                    Ok(())
+                }
+            },
         }
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathered<S> {
-    pub(super) fn new(stream: S, spare: Spare) -> Self {
-        let inner = Inner { stream, in_turn: false, waiting: Vec::new(), sent: 0, spare };
-        Gathered(Arc::new(Mutex::new(inner)))
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Gathered<S> {
+    pub(super) fn new(stream: S, spare: Spare, tls_thread: Option<TlsThread>) -> Self {
+        let route = Some(Route::Direct(stream, WriteBuffer::new(Arc::clone(&spare))));
+        Gathered(Arc::new(Mutex::new(Inner { route, in_turn: false, is_bulk: false, tls_thread, spare })))
     }
 
     /// Drives `connection`, which writes to this stream, to completion, and flushes after each poll.
@@ -123,16 +103,14 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
             self.0.lock().in_turn = true;
             let turn = connection.as_mut().poll(context);
             let mut inner = self.0.lock();
-            inner.in_turn = false;
-            match inner.poll_send(context) {
-                Poll::Ready(Ok(())) => turn,
-                Poll::Ready(Err(error)) => Poll::Ready(turn_error(turn, error)),
-                // The socket is full, and wakes the task once it is writable.
-                Poll::Pending => {
-                    inner.shrink();
-                    turn
-                }
+            if let Err(error) = inner.end_turn(context) {
+                return Poll::Ready(turn_error(turn, error));
             }
+            if turn.is_pending() && inner.hand_over() {
+                // The socket no longer wakes this task, which must register with the pump instead.
+                context.waker().wake_by_ref();
+            }
+            turn
         })
         .await
     }
@@ -155,7 +133,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.lock().stream).poll_read(context, buffer)
+        match self.0.lock().route() {
+            Route::Direct(stream, _) => Pin::new(stream).poll_read(context, buffer),
+            Route::Pumped(pump) => Pin::new(pump).poll_read(context, buffer),
+        }
     }
 }
 
@@ -170,17 +151,18 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let inner = &mut *self.0.lock();
+        let (stream, buffer) = match inner.route() {
+            Route::Direct(stream, buffer) => (stream, buffer),
+            Route::Pumped(pump) => return Pin::new(pump).poll_write_vectored(context, parts),
+        };
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        if inner.waiting.len().saturating_sub(PADDING_BYTES) + 2 * len > GATHERED_BYTES_MAX {
+        if buffer.filled() + 2 * len > WRITE_BYTES_MAX {
             // No second write of this size would fit, so copying it would save no system call.
-            return inner.poll_send_with(context, parts);
+            let sent = buffer.poll_send_with(stream, context, parts);
+            inner.is_bulk = true;
+            return sent;
         }
-        if inner.waiting.capacity() == 0 {
-            inner.waiting = std::mem::take(&mut *inner.spare.lock());
-            inner.waiting.resize(PADDING_BYTES, 0);
-            inner.sent = PADDING_BYTES;
-        }
-        parts.iter().for_each(|part| inner.waiting.extend_from_slice(part));
+        parts.iter().for_each(|part| buffer.push(part));
         Poll::Ready(Ok(len))
     }
 
@@ -190,13 +172,21 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut inner = self.0.lock();
-        if inner.in_turn { Poll::Ready(Ok(())) } else { inner.poll_send(context) }
+        match (inner.in_turn, inner.route()) {
+            (true, _) => Poll::Ready(Ok(())),
+            (false, Route::Direct(stream, buffer)) => buffer.poll_send(stream, context),
+            (false, Route::Pumped(pump)) => Pin::new(pump).poll_flush(context),
+        }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut inner = self.0.lock();
-        ready!(inner.poll_send(context))?;
-        Pin::new(&mut inner.stream).poll_shutdown(context)
+        match self.0.lock().route() {
+            Route::Direct(stream, buffer) => {
+                ready!(buffer.poll_send(stream, context))?;
+                Pin::new(stream).poll_shutdown(context)
+            }
+            Route::Pumped(pump) => Pin::new(pump).poll_shutdown(context),
+        }
     }
 }
 
@@ -210,6 +200,16 @@ mod tests {
     struct Counting {
         writes: Arc<Mutex<Vec<usize>>>,
         stream: tokio::io::DuplexStream,
+    }
+
+    impl AsyncRead for Counting {
+        fn poll_read(
+            mut self: Pin<&mut Self>,
+            context: &mut Context<'_>,
+            buffer: &mut ReadBuf<'_>,
+        ) -> Poll<io::Result<()>> {
+            Pin::new(&mut self.stream).poll_read(context, buffer)
+        }
     }
 
     impl AsyncWrite for Counting {
@@ -253,7 +253,7 @@ mod tests {
             let writes = Arc::default();
             let spare = Spare::default();
             let gathered =
-                Gathered::new(Counting { writes: Arc::clone(&writes), stream }, Arc::clone(&spare));
+                Gathered::new(Counting { writes: Arc::clone(&writes), stream }, Arc::clone(&spare), None);
             let total: usize = parts.iter().sum();
             let mut writer = gathered.clone();
             let connection = async move {
@@ -272,7 +272,50 @@ mod tests {
             }
             assert_eq!(*writes.lock(), want, "{why}");
             assert!(got.is_sorted(), "{why}");
-            assert!(gathered.0.lock().waiting.capacity() == 0 && spare.lock().capacity() > 0, "{why}");
+            let is_released =
+                matches!(gathered.0.lock().route(), Route::Direct(_, buffer) if buffer.capacity() == 0);
+            assert!(is_released && spare.lock().capacity() > 0, "{why}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_bulk_connection_moves_to_the_tls_thread_and_it_loses_nothing() {
+        for (room, parts, is_pumped, why) in [
+            (1 << 20, 2, false, "small responses"),
+            (1 << 20, 40, true, "the socket takes all of the turn"),
+            (1000, 40, true, "bytes are buffered at the move"),
+        ] {
+            let (stream, mut client) = tokio::io::duplex(room);
+            let gathered = Gathered::new(
+                stream,
+                Spare::default(),
+                Some(TlsThread::new(|task| drop(tokio::spawn(task)))),
+            );
+            let mut stream = gathered.clone();
+            let connection = std::pin::pin!(async move {
+                loop {
+                    let first = stream.read_u8().await?;
+                    for number in first..first + parts {
+                        stream.write_all(&[number; 10_000]).await?;
+                    }
+                }
+            });
+            let requests = async {
+                for first in [0, 100] {
+                    client.write_u8(first).await.expect(why);
+                    let mut response = vec![0; usize::from(parts) * 10_000];
+                    client.read_exact(&mut response).await.expect(why);
+                    assert!(
+                        response.into_iter().eq((first..first + parts).flat_map(|n| [n; 10_000])),
+                        "{why}"
+                    );
+                }
+            };
+            tokio::select! {
+                ended = gathered.turns(connection) => panic!("{why}: {ended:?}"),
+                done = tokio::time::timeout(std::time::Duration::from_secs(1), requests) => done.expect(why),
+            }
+            assert_eq!(matches!(gathered.0.lock().route(), Route::Pumped(_)), is_pumped, "{why}");
         }
     }
 }

@@ -4,14 +4,16 @@
 //! READING ORDER
 //! 1. `listener`: accepts connections; `socket`: wraps an accepted socket.
 //! 2. This file: serves one connection.
-//! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays the acknowledgement
-//!    of the pings with which grpc-go measures bandwidth.
+//! 3. `gather`: coalesces writes in a `buffer`; `pump`: moves the encryption of bulk data to another thread;
+//!    `pings`: enforces the keepalive policy; `probe`: delays the acknowledgement of the pings with which
+//!    grpc-go measures bandwidth.
 //! 4. `intake` and `streams`: limit a connection's share of its thread.
 //! 5. `authority`: replaces an invalid `:authority` header; `half_close`: keeps a request running after its
 //!    client has closed the sending side; `shed`: closes gRPC connections while this member lags, so that
 //!    clients fail over. All three intercept the socket's reads with the wrapper in `filtered`.
 
 mod authority;
+mod buffer;
 mod filtered;
 #[cfg(test)]
 mod fuzz;
@@ -23,6 +25,7 @@ mod pings;
 #[cfg(test)]
 mod placement_tests;
 mod probe;
+mod pump;
 mod shed;
 pub(super) mod socket;
 mod streams;
@@ -49,11 +52,13 @@ use crate::settings::ListenSettings;
 use crate::tls::Session;
 use crate::util::flag::Flag;
 use authority::Repaired;
+use buffer::Spare;
 use filtered::ReadFilter as _;
-use gather::{Gathered, Spare};
+use gather::Gathered;
 use intake::Intake;
 use listener::Security;
 use pings::Guarded;
+use pump::TlsThread;
 use streams::{Priorities, Streams};
 
 /// The HTTP/2 flow control window of one stream.
@@ -78,6 +83,8 @@ const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 #[derive(Clone)]
 pub(super) struct Connections {
     executor: Executor,
+    /// Takes over the encryption and the sockets of bulk connections; see [`pump`].
+    tls_thread: Option<TlsThread>,
     max_concurrent_streams: u32,
     keepalive_interval: Option<Duration>,
     keepalive_timeout: Duration,
@@ -92,6 +99,7 @@ impl Connections {
     pub(super) fn new(listen: &ListenSettings, executor: Executor) -> Self {
         Connections {
             executor,
+            tls_thread: None,
             max_concurrent_streams: listen.max_concurrent_streams,
             keepalive_interval: listen.keepalive_interval,
             keepalive_timeout: listen.keepalive_timeout.unwrap_or(FOR_EVER),
@@ -108,6 +116,12 @@ impl Connections {
         let priorities =
             Priorities::new(move || store.take_urgency(), move |age| notified.note_heartbeat_backlog(age));
         Connections { priorities, ..self }
+    }
+
+    /// Lets `tls_thread` take over the encryption and the sockets of bulk connections.
+    pub(super) fn with_tls_thread(self, tls_thread: Option<Executor>) -> Self {
+        let tls_thread = tls_thread.map(|executor| TlsThread::new(move |task| executor.spawn(task)));
+        Connections { tls_thread, ..self }
     }
 
     /// A copy whose connections are shed while `shedding` is raised.
@@ -172,7 +186,7 @@ impl Connections {
                 }
             };
             match tls {
-                None => self.serve_http(stream, front(None), &intake, stopping).await,
+                None => self.with_tls_thread(None).serve_http(stream, front(None), &intake, stopping).await,
                 Some(tls) => {
                     let accepted = tokio::select! {
                         accepted = tls.accept(tls.buffered(stream), remote, remote.ip()) => accepted,
@@ -211,7 +225,7 @@ impl Connections {
     {
         let Some((stream, shed)) = shed::Shed::admit(stream, self.shedding.clone()).await else { return };
         let builder = self.builder(intake);
-        let written = Gathered::new(stream, self.spare);
+        let written = Gathered::new(stream, self.spare, self.tls_thread);
         let guarded = Guarded::new(written.clone(), self.ping_min_time, intake.clone());
         let exchange = half_close::Exchange::default();
         let stream = Repaired::new(intake.clone()).wrap(guarded);
@@ -274,6 +288,7 @@ mod tests {
     fn connections() -> Connections {
         Connections {
             executor: Executor::default(),
+            tls_thread: None,
             max_concurrent_streams: u32::MAX,
             keepalive_interval: None,
             keepalive_timeout: FOR_EVER,

@@ -202,11 +202,18 @@ impl Member {
         self.has_joined.flag().raised().await;
     }
 
-    /// Creates this member's handle for another shard. `executor` runs that shard's tasks.
-    pub(super) fn new_shard(&self, listen: &ListenSettings, executor: Executor) -> Member {
+    /// Creates this member's handle for another shard. `executor` runs that shard's tasks, and `tls_thread`
+    /// encrypts for its bulk connections.
+    pub(super) fn new_shard(
+        &self,
+        listen: &ListenSettings,
+        executor: Executor,
+        tls_thread: Option<Executor>,
+    ) -> Member {
         let (store, task) = self.store.new_shard();
         executor.spawn(Box::pin(task));
-        let connections = Connections::new(listen, executor.clone()).of_store(store.clone());
+        let connections =
+            Connections::new(listen, executor.clone()).with_tls_thread(tls_thread).of_store(store.clone());
         Member { store, connections, executor, ..self.clone() }
     }
 
