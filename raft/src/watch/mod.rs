@@ -4,7 +4,8 @@
 //! * `previous`: the previous pairs of recent changes.
 //! * `history`: older changes, read from the log itself.
 //! * `large`: a large deletion, which is read piece by piece.
-//! * `hub`: one a shard: which watcher wants which change; one wake-up per applied batch.
+//! * `hub`: one per shard: its streams and watchers; one wake-up per applied batch.
+//! * `local`: delivers applied changes to a hub's live watchers. `delivery`: the steps that `merged` shares.
 //! * `preload`: has other shards decompress a hub's next events, and load their previous values.
 //! * `interest`: the index of live watchers by what they watch.
 //! * `events`: the changes that an answer tells, encoded once for all that are told the same.
@@ -13,7 +14,7 @@
 //! * `lag`: which watchers are furthest behind.
 //! * `quota`: how many watches a stream and a connection may have.
 //! * `stream`: its requests and answers: ids, answers in order, catching up, progress.
-//! * `merged`: takes the place of the hub's own reading once the cluster has several replica sets.
+//! * `merged`: takes the place of `local` once the cluster has several replica sets.
 //!
 //! A watcher is a cursor: the next revision it must see. While it keeps up it is *live*, and the hub queues
 //! what it wants. If its stream's queue is full, or it starts in the past, it *lags*: nothing is kept for it
@@ -25,6 +26,7 @@
 //!   queued before it, all changes up to R.
 //! * All changes of one revision are in one answer, unless the watcher asked for fragments.
 
+mod delivery;
 mod encoding;
 mod events;
 mod history;
@@ -33,6 +35,7 @@ mod interest;
 mod lag;
 mod lagging;
 mod large;
+mod local;
 mod merged;
 mod messages;
 mod preload;

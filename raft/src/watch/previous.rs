@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use crate::types::request::KeyValue;
 
 /// Maximum memory of the cached key-value pairs. Beyond it, the lowest revisions are evicted, so a replay
-/// displaces nothing that live watchers need.
-pub(super) const BYTES_MAX: usize = 8 << 20;
+/// displaces nothing that live watchers need. It covers a full queue: a pair that is preloaded and then evicted
+/// is decompressed twice.
+pub(super) const BYTES_MAX: usize = super::queue::BURST_QUEUE_BYTES_MAX;
 /// Memory overhead of a cache entry beyond its key and value, in bytes, assuming half-full B-tree nodes.
 const ENTRY_BYTES: usize = 2 * size_of::<(i64, u32, KeyValue)>();
 

@@ -27,11 +27,17 @@ use crate::replica::Batch;
 use crate::state::{KeyChange, LargeChange};
 use crate::types::{Budget, Held};
 
-/// Maximum bytes of changes queued for a stream; a watcher that would exceed it lags instead.
+/// Maximum bytes of changes queued for a stream, unless they came in a burst. A watcher that would exceed it
+/// lags instead. The changes are shared, so this bounds the memory of the queue's items.
 const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The queue limit for a merged stream, which receives its changes a round at a time.
-pub(super) const MERGED_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The queue limit for a burst, and for a merged stream, which receives its changes a round at a time. The
+/// writes that three API servers have in flight exceed [`QUEUE_BYTES_MAX`], and a lagging watcher's shard would
+/// decompress them all once more.
+pub(super) const BURST_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// A queue with fewer items holds a burst. So few take less memory than one chunk of a response.
+const BURST_ITEMS_MAX: usize = 128;
 
 /// The age stamp of a shared batch: the revision and the shard's `offered_bytes` when it was queued. A batch
 /// that is too old by either measure is released, which bounds shared memory.
@@ -228,7 +234,8 @@ impl StreamState {
     /// Queues changes for a live watcher; `false` if there is no room.
     pub(super) fn queue(&mut self, watch_id: i64, batch: &Arc<Batch>, picks: Vec<u32>, now: Stamp) -> bool {
         let bytes: usize = picks.iter().map(|pick| batch.changes[*pick as usize].size()).sum();
-        let bytes_max = if self.merged.is_some() { MERGED_QUEUE_BYTES_MAX } else { QUEUE_BYTES_MAX };
+        let is_burst = self.merged.is_some() || self.queue.len() < BURST_ITEMS_MAX;
+        let bytes_max = if is_burst { BURST_QUEUE_BYTES_MAX } else { QUEUE_BYTES_MAX };
         if self.queued_bytes > 0 && self.queued_bytes + bytes > bytes_max {
             return false;
         }
@@ -479,6 +486,25 @@ mod tests {
             }
         };
         state.queue.iter().map(told).collect()
+    }
+
+    #[test]
+    fn a_burst_may_fill_more_of_the_queue_than_a_trickle() {
+        for (changes, want, why) in
+            [(1, QUEUE_BYTES_MAX, "many items"), (200, BURST_QUEUE_BYTES_MAX, "few items")]
+        {
+            let mut state = StreamState::new(Arc::default());
+            watcher(&mut state, 1);
+            let batch = batch(2);
+            while state.queue(1, &batch, vec![0; changes], Stamp::at(3)) {}
+            let item_bytes = changes * batch.changes[0].size();
+            assert!(
+                (want - item_bytes..=want).contains(&state.queued_bytes),
+                "{why}: {}",
+                state.queued_bytes
+            );
+        }
+        assert!(BURST_ITEMS_MAX * size_of::<Queued>() < Budget::new(1).piece_bytes());
     }
 
     #[test]

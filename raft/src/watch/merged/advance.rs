@@ -17,17 +17,18 @@ use super::wants::Wants;
 use crate::replica::{Batch, EventHolders};
 use crate::state::KeyChange;
 use crate::types::{Counters, Error, Result};
-use crate::watch::hub::{Hub, Inner, WatcherId, picks, rest_after};
-use crate::watch::queue::{MERGED_QUEUE_BYTES_MAX, Stamp};
+use crate::watch::delivery::{picks, rest_after};
+use crate::watch::hub::{Hub, Inner, WatcherId};
+use crate::watch::queue::{BURST_QUEUE_BYTES_MAX, Stamp};
 use crate::watch::sources::Sources;
 
 /// Maximum bytes of changes in one round of a live cohort, and in the rounds of all lagging cohorts of a
 /// shard together. To keep up, a round must carry more than all sets write during one round trip between busy
 /// members. A stream's queue holds two rounds, so that it can send one while it waits for the next.
-const ROUND_BYTES_MAX: usize = MERGED_QUEUE_BYTES_MAX / 2;
+const ROUND_BYTES_MAX: usize = BURST_QUEUE_BYTES_MAX / 2;
 /// A stream must release a round's shared batch once later rounds have fetched this many bytes. The check
 /// runs once per this many bytes, so a batch may be held for twice as long.
-const SHARED_BYTES: usize = MERGED_QUEUE_BYTES_MAX;
+const SHARED_BYTES: usize = BURST_QUEUE_BYTES_MAX;
 /// Pause after a round has failed because a source is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
