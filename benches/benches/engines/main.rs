@@ -17,7 +17,7 @@ use clap::Parser;
 use serde::Serialize;
 
 use stores::Engine;
-use workload::{Outcome, Workload};
+use workload::{KeyForm, Outcome, Workload};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -45,6 +45,9 @@ struct Flags {
     /// Rounds with values of 4 KiB and a tenth of the keys
     #[arg(long, default_value_t = 3)]
     large_value_rounds: u8,
+    /// Rounds with keys of 80 bytes that share long prefixes
+    #[arg(long, default_value_t = 3)]
+    long_key_rounds: u8,
     /// Rounds with ten times the keys
     #[arg(long, default_value_t = 5)]
     many_key_rounds: u8,
@@ -77,8 +80,14 @@ fn main() -> Result<()> {
     }
     std::fs::create_dir_all(&flags.out)?;
     let Flags { keys, load_seconds_max, .. } = flags;
-    let basic =
-        Workload { keys, commit_keys: keys / 10, value_bytes: 150, cache_bytes: None, load_seconds_max };
+    let basic = Workload {
+        keys,
+        key_form: KeyForm::Random,
+        commit_keys: keys / 10,
+        value_bytes: 150,
+        cache_bytes: None,
+        load_seconds_max,
+    };
     let cached = |bytes| Workload { cache_bytes: Some(bytes), ..basic };
     let large_values = Workload { keys: keys / 10, commit_keys: keys / 100, value_bytes: 4096, ..basic };
     let mut arguments = format!("--keys {keys} --load-seconds-max {load_seconds_max} \\\n ");
@@ -88,6 +97,12 @@ fn main() -> Result<()> {
         ("Equal caches of 64 MiB", "small-cache", flags.small_cache_rounds, cached(64 << 20)),
         ("Equal caches of 1 GiB", "large-cache", flags.large_cache_rounds, cached(1 << 30)),
         ("Values of 4 KiB", "large-value", flags.large_value_rounds, large_values),
+        (
+            "Keys like Kubernetes'",
+            "long-key",
+            flags.long_key_rounds,
+            Workload { key_form: KeyForm::Path, ..basic },
+        ),
         ("Ten times the keys", "many-key", flags.many_key_rounds, Workload { keys: 10 * keys, ..basic }),
     ] {
         arguments += &format!(" --{flag}-rounds {rounds}");

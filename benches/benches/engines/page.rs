@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::stores::Engine;
-use crate::workload::{FIGURES, KEY_BYTES, Outcome, Workload, proc_field, proc_kib};
+use crate::workload::{FIGURES, Outcome, Workload, proc_field, proc_kib};
 use crate::{Case, Result, svg};
 
 /// The engines' colours, in the order of [`Engine::ALL`].
@@ -66,12 +66,13 @@ pub(crate) fn plot(cases: &[Case]) -> String {
 fn table(out: &mut String, case: &Case) -> std::fmt::Result {
     let Workload { keys, commit_keys, value_bytes, load_seconds_max, .. } = case.workload;
     let [keys, commit_keys, value_bytes] = [keys, commit_keys, value_bytes as u64].map(grouped);
+    let key_bytes = case.workload.key_form.bytes();
     let rounds =
         if case.rounds == 1 { "One round".to_owned() } else { format!("Medians of {} rounds", case.rounds) };
     writeln!(out, "\n## {}\n", case.title)?;
     writeln!(
         out,
-        "{keys} keys of {KEY_BYTES} bytes with values of {value_bytes}, loaded in commits of {commit_keys}. {rounds}.\n"
+        "{keys} keys of {key_bytes} bytes with values of {value_bytes}, loaded in commits of {commit_keys}. {rounds}.\n"
     )?;
     writeln!(
         out,

@@ -12,7 +12,11 @@ use serde::{Deserialize, Serialize};
 use crate::Result;
 use crate::stores::{Engine, Store};
 
-pub(crate) const KEY_BYTES: usize = 24;
+/// Bytes of a random key.
+const RANDOM_KEY_BYTES: usize = 24;
+/// A path consists of this prefix, a namespace, a deployment and a suffix of its own, as a pod's key does.
+const PATH_PREFIX: &[u8] = b"/registry/pods/";
+const PATH_KEY_BYTES: usize = 80;
 const SINGLE_COMMITS: u64 = 400;
 const THREADS: u64 = 16;
 const COMMITS_PER_THREAD: u64 = 100;
@@ -42,9 +46,52 @@ pub(crate) const FIGURES: [&str; 13] = [
     "disk, MiB",
 ];
 
+/// The form of a workload's keys.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum KeyForm {
+    Random,
+    /// Keys with long shared prefixes, as Kubernetes has.
+    Path,
+}
+
+impl KeyForm {
+    pub(crate) fn bytes(self) -> usize {
+        match self {
+            KeyForm::Random => RANDOM_KEY_BYTES,
+            KeyForm::Path => PATH_KEY_BYTES,
+        }
+    }
+
+    /// Writes key `number` to the start of `buffer`, and returns it.
+    fn write(self, number: u64, buffer: &mut [u8]) -> &[u8] {
+        let (key, mut random) = (&mut buffer[..self.bytes()], Rng::with_seed(number));
+        match self {
+            KeyForm::Random => random.fill(key),
+            KeyForm::Path => {
+                let mut rest = &mut key[..];
+                let mut push = |part: &[u8]| {
+                    rest.split_off_mut(..part.len()).expect("a path fits").copy_from_slice(part)
+                };
+                let hex = |number: u64, at: usize| b"0123456789abcdef"[(number >> (4 * at)) as usize % 16];
+                let (owner, suffix) = (random.u64(..), random.u64(..));
+                push(PATH_PREFIX);
+                // 256 namespaces with 16 deployments each.
+                push(b"team-production-");
+                push(&[hex(owner, 0), hex(owner, 1)]);
+                push(b"/checkout-api-server-worker-");
+                push(&[hex(owner, 2), b'-', b'x']);
+                push(&std::array::from_fn::<_, 16, _>(|at| hex(suffix, at)));
+                assert!(rest.is_empty(), "{} bytes of a path are unset", rest.len());
+            }
+        }
+        key
+    }
+}
+
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Workload {
     pub(crate) keys: u64,
+    pub(crate) key_form: KeyForm,
     /// Keys in each commit of the load.
     pub(crate) commit_keys: u64,
     pub(crate) value_bytes: usize,
@@ -87,9 +134,13 @@ impl Workload {
             assert!(value.len() == self.value_bytes && value.starts_with(key), "wrong value of {key:?}");
         };
         let (reader, mut random) = (store.reader()?, Rng::with_seed(1));
-        let mut any_key = || key(random.u64(..self.keys));
-        let gets = time_ms(|| (0..GETS).try_for_each(|_| reader.get(&any_key(), check)))?;
-        let scans = time_ms(|| (0..SCANS).try_for_each(|_| reader.scan(&any_key(), 10, check).map(drop)))?;
+        let mut with_any_key = |read: &dyn Fn(&[u8]) -> Result<()>| {
+            read(self.key_form.write(random.u64(..self.keys), &mut [0; PATH_KEY_BYTES]))
+        };
+        let gets = time_ms(|| (0..GETS).try_for_each(|_| with_any_key(&|key| reader.get(key, check))))?;
+        let scans = time_ms(|| {
+            (0..SCANS).try_for_each(|_| with_any_key(&|key| reader.scan(key, 10, check).map(drop)))
+        })?;
         let scan = time_ms(|| {
             assert_eq!(reader.scan(&[0], usize::MAX, check)?, first_of(THREADS), "keys of the full scan");
             Ok(())
@@ -101,7 +152,8 @@ impl Workload {
         let disk = allocated_bytes(directory)? as f64 / MIB;
         let mut reopened = None;
         let reopen = time_ms(|| {
-            reopened.insert(engine.open(directory, self.cache_bytes)?).reader()?.get(&any_key(), check)
+            let reader = reopened.insert(engine.open(directory, self.cache_bytes)?).reader()?;
+            with_any_key(&|key| reader.get(key, check))
         })?;
         drop(reopened);
 
@@ -118,6 +170,7 @@ impl Workload {
     /// background work.
     fn scan_versions_us(&self, engine: Engine, directory: &Path) -> Result<[f64; 2]> {
         let store = engine.open(directory, self.cache_bytes)?;
+        let key = |number| self.key_form.write(number, &mut [0; PATH_KEY_BYTES]).to_vec();
         let keys: Vec<_> = (0..VERSIONED_KEYS).map(key).collect();
         for value in (1..=VERSIONS).map(u64::to_be_bytes) {
             store.commit(keys.iter().map(|key| (&key[..], &value[..])))?;
@@ -140,7 +193,7 @@ impl Workload {
 
     fn unsynced_ms(&self, engine: Engine, directory: &Path) -> Result<f64> {
         let (store, values) = (engine.open(directory, self.cache_bytes)?, self.values(0..UNSYNCED_COMMITS));
-        let pairs = values.chunks(self.value_bytes).map(|value| (&value[..KEY_BYTES], value));
+        let pairs = values.chunks(self.value_bytes).map(|value| (&value[..self.key_form.bytes()], value));
         let time = time_ms(|| store.commit_each_unsynced(pairs))?;
         assert_eq!(store.reader()?.scan(&[0], usize::MAX, |_, _| {})?, UNSYNCED_COMMITS, "keys committed");
         Ok(time)
@@ -155,17 +208,18 @@ impl Workload {
         })
     }
 
-    /// The values of these keys, concatenated. They do not compress.
+    /// The values of these keys, concatenated. Each starts with its key, and the rest does not compress.
     fn values(&self, numbers: Range<u64>) -> Vec<u8> {
         let mut values = vec![0; (numbers.end - numbers.start) as usize * self.value_bytes];
         for (number, value) in numbers.zip(values.chunks_mut(self.value_bytes)) {
             Rng::with_seed(number).fill(value);
+            self.key_form.write(number, value);
         }
         values
     }
 
     fn commit(&self, store: &Store, values: &[u8]) -> Result<()> {
-        store.commit(values.chunks(self.value_bytes).map(|value| (&value[..KEY_BYTES], value)))
+        store.commit(values.chunks(self.value_bytes).map(|value| (&value[..self.key_form.bytes()], value)))
     }
 }
 
@@ -178,12 +232,6 @@ pub(crate) fn proc_field(path: &str, name: &str) -> Result<String> {
 
 pub(crate) fn proc_kib(path: &str, name: &str) -> Result<f64> {
     Ok(proc_field(path, name)?.trim_end_matches(" kB").parse()?)
-}
-
-fn key(number: u64) -> [u8; KEY_BYTES] {
-    let mut key = [0; KEY_BYTES];
-    Rng::with_seed(number).fill(&mut key);
-    key
 }
 
 #[allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
