@@ -4,7 +4,8 @@
 //! One thread: a current-thread runtime, so that the client costs little on a machine that the server shares.
 //!
 //! Reading order: [`cli`], [`client`] (gRPC on h2), [`values`] (Kubernetes objects), [`load`] (throughput and latency),
-//! [`watch`] (fan-out), [`beside`] (puts beside background work), [`kube`] (a cluster), [`rounds`] (kill -9 and the checker),
+//! [`watch`] (fan-out), [`beside`] (puts beside background work), [`kube`] (a cluster),
+//! [`launch`] (server processes), [`rounds`] (kill -9 and the checker),
 //! [`life`] (procedures and faults in sequence), [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members),
 //! [`stalls`] (operations on a million keys), [`commands`] (each subcommand put together).
 
@@ -15,6 +16,7 @@ mod clock;
 mod commands;
 mod compare;
 mod kube;
+mod launch;
 mod life;
 mod load;
 mod rounds;

@@ -9,12 +9,11 @@ use prost::Message;
 use crate::client::fields::watch_answer;
 use crate::client::stream::watch;
 use crate::client::wire::{self, WatchCreateRequest, frame, path, prefix_end};
-use crate::client::{Connection, Endpoint, Failure};
+use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
 use crate::load::driver::{self, Limit, Plan};
 use crate::load::payload::{Keys, Values, slot_random};
 use crate::load::work::Fill;
-use crate::rounds::server::head_revision;
 
 /// The prefix of all keys that the background work uses.
 const PREFIX: &str = "/beside/";

@@ -10,6 +10,7 @@ pub(crate) mod coalesce;
 pub(crate) mod connection;
 pub(crate) mod failure;
 pub(crate) mod fields;
+mod revision;
 #[cfg(test)]
 pub(crate) mod scripted;
 pub(crate) mod skim;
@@ -19,3 +20,4 @@ pub(crate) mod wire;
 
 pub(crate) use connection::{Connection, Endpoint};
 pub(crate) use failure::Failure;
+pub(crate) use revision::head_revision;

@@ -9,15 +9,14 @@ use crate::cli::{
     CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
     check_slots,
 };
-use crate::client::Failure;
 use crate::client::wire::{self, Framer, frame, path, prefix_end};
+use crate::client::{Failure, head_revision};
 use crate::load::driver;
 use crate::load::known::KnownRevisions;
 use crate::load::mixture::{self, Mixture};
 use crate::load::pages::{Pages, Read};
 use crate::load::payload::{Keys, slot_random};
 use crate::load::work::{Count, Fill, Get, List, Login, Put, Snapshot, Update};
-use crate::rounds::server::head_revision;
 
 fn keys(args: &LoadArgs) -> Result<Keys, Failure> {
     Keys::new(&args.prefix, args.key_size, args.keys)

@@ -7,14 +7,14 @@ use super::json;
 use crate::cli::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
 use crate::client::Failure;
 use crate::clock;
+use crate::launch::Process;
 use crate::rounds::run::{Options, Summary};
-use crate::rounds::server::Server;
 
 pub(super) async fn start_time(args: &StartTimeArgs) -> Result<bool, Failure> {
     let mut times = Vec::new();
     for _ in 0..args.rounds {
         let begun = clock::now();
-        let mut server = Server::start(&args.server.server_cmd, &args.server.server_log)?;
+        let mut server = Process::start_shell(&args.server.server_cmd, &args.server.server_log)?;
         let patience = Duration::from_secs(args.server.ready_seconds);
         server.ready(&args.server.endpoint, patience).await?;
         times.push(clock::nanos_between(begun, clock::now()) as f64 / 1e6);

@@ -13,8 +13,8 @@ use super::runner::Options;
 use super::samples::Side;
 use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
 use crate::client::{Connection, Endpoint, Failure};
+use crate::launch::{MemberFlags, Process, initial_cluster, shell_line};
 use crate::load::process::Processes;
-use crate::rounds::server::Server;
 
 /// How long a server may take to start.
 const READY_PATIENCE: Duration = Duration::from_secs(120);
@@ -25,7 +25,7 @@ const QUOTA_BYTES: u64 = 64 << 30;
 /// All members of one side, running.
 pub(super) struct Members {
     /// With their ports.
-    servers: Vec<(u16, Server)>,
+    servers: Vec<(u16, Process)>,
     conditions: Conditions,
 }
 
@@ -84,36 +84,28 @@ impl Options {
         let program = self.program(side);
         let url = |port| loopback(&[port], self.conditions.tls).to_string();
         let advertised = |port| url(self.proxy_port(port).unwrap_or(port + 1));
-        let (client, peer) = (url(port), url(port + 1));
-        let cluster: Vec<String> =
-            self.ports(side).map(|port| format!("at-{port}={}", advertised(port))).collect();
-        let name = format!("at-{port}");
+        let name = |port| format!("at-{port}");
+        let member = MemberFlags {
+            name: &name(port),
+            data_directory: &self.data(side).join(name(port)),
+            client_url: url(port),
+            listen_peer_url: url(port + 1),
+            peer_url: advertised(port),
+        };
         let mut words = vec![program.binary.display().to_string()];
-        for (flag, value) in [
-            ("--name", name.as_str()),
-            ("--data-dir", &self.data(side).join(&name).display().to_string()),
-            ("--listen-client-urls", &client),
-            ("--advertise-client-urls", &client),
-            ("--listen-peer-urls", &peer),
-            ("--initial-advertise-peer-urls", &advertised(port)),
-            ("--initial-cluster", &cluster.join(",")),
-            ("--quota-backend-bytes", &self.quota_bytes.unwrap_or(QUOTA_BYTES).to_string()),
-            ("--log-level", "error"),
-        ] {
-            words.extend([flag.to_owned(), value.to_owned()]);
-        }
+        words.extend(member.to_vec());
+        words.extend([
+            initial_cluster(self.ports(side).map(|port| (name(port), advertised(port)))),
+            format!("--quota-backend-bytes={}", self.quota_bytes.unwrap_or(QUOTA_BYTES)),
+            "--log-level=error".to_owned(),
+        ]);
         if self.conditions.tls {
             words.extend(certificates::flags(&self.directory));
             words.push(format!("--listen-metrics-urls={}", endpoint(self.metrics_port(port))));
         }
         words.extend(program.flags.iter().cloned());
-        words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+        shell_line(&words)
     }
-}
-
-/// A word for the shell.
-pub(crate) fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 impl Members {
@@ -134,7 +126,7 @@ impl Members {
         std::fs::create_dir_all(options.data(side))?;
         let conditions = options.conditions;
         let start = |port| {
-            let spawn = || Server::start(&command(port), &options.log(side));
+            let spawn = || Process::start_shell(&command(port), &options.log(side));
             Ok((port, syncs::delayed(conditions.sync_delay(), spawn)?))
         };
         let mut servers = options.ports(side).map(start).collect::<Result<Vec<_>, Failure>>()?;
@@ -204,20 +196,5 @@ impl Members {
 
     pub(super) fn kill(&mut self) -> Result<(), Failure> {
         self.servers.iter_mut().try_for_each(|(_, server)| server.kill())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::process::Command;
-
-    use super::*;
-
-    #[test]
-    fn words_survive_the_shell() {
-        for word in ["plain", "two words", "it's", "$HOME;`x`"] {
-            let output = Command::new("sh").arg("-c").arg(format!("printf %s {}", quoted(word))).output();
-            assert_eq!(String::from_utf8_lossy(&output.expect("a shell").stdout), word);
-        }
     }
 }

@@ -18,10 +18,9 @@ use super::samples::Side;
 use super::trial;
 use crate::beside::background::space_is_back;
 use crate::client::wire::{self, frame, path, prefix_end};
-use crate::client::{Connection, Endpoint, Failure};
+use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
 use crate::load::process::{Meter, Processes};
-use crate::rounds::server::head_revision;
 
 /// Prefix of the keys that the store holds at the start, and that the storm lists.
 pub(super) const PODS: &str = "/registry/pods/";

@@ -4,10 +4,10 @@
 #![allow(clippy::disallowed_methods, reason = "reports of real programs")]
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -22,11 +22,11 @@ use super::samples::Side;
 use super::upkeep::Upkeep;
 use crate::beside::background::space_is_back;
 use crate::client::wire::{CompactionRequest, frame, path};
-use crate::client::{Connection, Endpoint, Failure, tls};
+use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
+use crate::launch::Process;
 use crate::load::payload::slot_random;
 use crate::load::process::{Processes, device_written_bytes};
-use crate::rounds::server::head_revision;
 
 /// The window over which a server's CPU use is sampled to decide whether it is idle.
 const REST: Duration = Duration::from_millis(500);
@@ -63,17 +63,6 @@ pub(super) async fn idle(servers: &[Processes]) {
     }
 }
 
-/// A load in a process of its own. Dropping it kills it.
-struct Load(Child);
-
-impl Drop for Load {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Runs this binary with the arguments `words`, and returns its report. Failed calls are counted in the
 /// report.
 ///
@@ -89,19 +78,7 @@ pub(super) async fn load(directory: &Path, words: &[String]) -> Result<Value, Fa
 /// As [`load`].
 pub(super) async fn named_load(directory: &Path, name: &str, words: &[String]) -> Result<Value, Failure> {
     let (report, complaint) = (directory.join(format!("{name}.json")), directory.join(format!("{name}.err")));
-    let create = |path: &Path| OpenOptions::new().create(true).write(true).truncate(true).open(path);
-    let mut child = Load(
-        Command::new(std::env::current_exe()?)
-            .args(words)
-            .envs(tls::environment())
-            .stdin(Stdio::null())
-            .stdout(create(&report)?)
-            .stderr(create(&complaint)?)
-            .spawn()?,
-    );
-    while child.0.try_wait()?.is_none() {
-        tokio::time::sleep(GLANCE).await;
-    }
+    Process::start_load(words, &report, &complaint)?.wait(GLANCE).await?;
     let said = |path: &Path| fs::read_to_string(path).unwrap_or_default();
     serde_json::from_str(&said(&report))
         .map_err(|_| Failure::Transport(format!("no report: {}", said(&complaint).trim())))

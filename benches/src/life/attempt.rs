@@ -5,16 +5,15 @@
 
 use std::path::Path;
 
-use super::Result;
 use super::checks::MEMBER_BOUND;
-use super::cluster::path_flag;
 use super::loss::Loss;
 use super::plan::pick;
-use super::process::Process;
 use super::run::Life;
 use super::tools::{number_after, unexpected};
 use super::workload::RETRY_PAUSE;
+use super::{Result, start_process};
 use crate::clock;
+use crate::launch::path_flag;
 use crate::rounds::names::PREFIX;
 use crate::rounds::record::Finding;
 
@@ -36,7 +35,7 @@ impl Life {
         let mut seen = None;
         if is_used {
             let log = self.cluster.directory.join(format!("attempt-m{number}.log"));
-            let member = Process::start(&self.cluster.software.binary, &command[1..], log)?;
+            let member = start_process(&self.cluster.software.binary, &command[1..], &log)?;
             let put = ["put", &format!("{PREFIX}of-the-first-attempt"), "x", "--write-out=fields"];
             let output = self.until_success(&self.options.etcdctl.clone(), &put, &[number]).await?;
             seen = Some(number_after(&output, "\"Revision\" : ")?);

@@ -4,12 +4,13 @@
 use rand::Rng;
 
 use super::checks::{self, MEMBER_BOUND};
-use super::cluster::{Kind, Software, path_flag};
+use super::cluster::{Kind, Software};
 use super::plan::{Beginning, Fault, Plan, Security, Topology, pick};
 use super::restore::{BUMP, Source};
 use super::run::Life;
 use super::workload::RANGE_STARTS;
 use super::{Result, disk, setup_failed};
+use crate::launch::path_flag;
 use crate::rounds::names::key_name;
 use crate::rounds::record::KeyId;
 

@@ -8,18 +8,18 @@
 //! * A member starts with a leftover `--force-new-cluster` only where the manual says that this is harmless.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use super::disk::Disk;
 use super::network::{MEMBERS_MAX, Network};
 use super::plan::{Fault, Security};
-use super::process::Process;
-use super::{Result, setup_failed};
+use super::{Result, setup_failed, start_process};
 use crate::client::Endpoint;
 use crate::clock;
 use crate::compare::conditions::certificates;
+use crate::launch::{MemberFlags, Process, initial_cluster};
 use crate::rounds::record::Finding;
 
 const POLL: Duration = Duration::from_millis(40);
@@ -187,27 +187,25 @@ impl Cluster {
 
     /// `--initial-cluster` with all members.
     pub(super) fn initial_cluster(&self) -> String {
-        let entries = self
-            .with_standbys()
-            .into_iter()
-            .map(|number| format!("m{number}={}", self.network.peer_url(number)));
-        format!("--initial-cluster={}", Vec::from_iter(entries).join(","))
+        let entry = |number| (format!("m{number}"), self.network.peer_url(number));
+        initial_cluster(self.with_standbys().into_iter().map(entry))
     }
 
     /// All flags of a member, for its start or for a command that writes its data directory.
     pub(super) fn flags(&self, number: u16) -> Vec<String> {
-        let (member, client_url) = (self.get(number), self.network.endpoint(number));
-        let mut flags = vec![
-            format!("--name=m{number}"),
-            path_flag("data-dir", &self.data_directory(number)),
-            format!("--listen-client-urls={client_url}"),
-            format!("--advertise-client-urls={client_url}"),
-            format!("--listen-peer-urls={}", self.network.listen_peer_url(number)),
-            format!("--initial-advertise-peer-urls={}", self.network.peer_url(number)),
+        let own = MemberFlags {
+            name: &format!("m{number}"),
+            data_directory: &self.data_directory(number),
+            client_url: self.network.endpoint(number).to_string(),
+            listen_peer_url: self.network.listen_peer_url(number),
+            peer_url: self.network.peer_url(number),
+        };
+        let (member, mut flags) = (self.get(number), own.to_vec());
+        flags.extend([
             format!("--strict-reconfig-check={}", self.is_strict),
             "--heartbeat-interval=200".to_owned(),
             "--bcrypt-cost=4".to_owned(),
-        ];
+        ]);
         if self.security != Security::Plain {
             flags.extend(certificates::flags(&self.directory));
         }
@@ -229,7 +227,7 @@ impl Cluster {
         let member = self.member(number);
         assert!(member.process.is_none(), "m{number} runs already");
         member.saw_outage = has_outage;
-        member.process = Some(Process::start(&member.software.binary, &flags, log)?);
+        member.process = Some(start_process(&member.software.binary, &flags, &log)?);
         Ok(())
     }
 
@@ -243,7 +241,7 @@ impl Cluster {
     pub(super) async fn stop(&mut self, number: u16) -> Result {
         self.check_exits()?;
         let Some(mut process) = self.take_process(number)? else { return Ok(()) };
-        process.signal(libc::SIGTERM);
+        process.stop();
         self.wait_for_exit(&format!("m{number} shuts down"), SHUTDOWN_MAX, &mut process).await.map(drop)
     }
 
@@ -303,15 +301,8 @@ impl Cluster {
         limit: Duration,
         process: &mut Process,
     ) -> Result<bool> {
-        let exit = async {
-            loop {
-                match process.exit_status() {
-                    Some(status) => return status.success(),
-                    None => tokio::time::sleep(POLL).await,
-                }
-            }
-        };
-        self.wait(what, limit, exit).await
+        let status = self.wait(what, limit, process.wait(POLL)).await?;
+        Ok(status.map_err(|error| setup_failed(what, error))?.success())
     }
 
     fn get(&self, number: u16) -> &Member {
@@ -356,8 +347,4 @@ impl Cluster {
         }
         Ok(())
     }
-}
-
-pub(super) fn path_flag(name: &str, path: &Path) -> String {
-    format!("--{name}={}", path.display())
 }

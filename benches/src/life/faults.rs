@@ -12,11 +12,11 @@ use rand::rngs::StdRng;
 use super::checks::{self, MAJORITY_BOUND, MEMBER_BOUND};
 use super::cluster::{Outage, State};
 use super::plan::{Fault, pick};
-use super::process::Process;
 use super::run::Life;
 use super::workload::{RANGE_STARTS, RETRY_PAUSE};
 use super::{Result, disk, setup_failed};
 use crate::clock;
+use crate::launch::Process;
 use crate::rounds::record::Finding;
 
 /// This many large values fill more than one log segment. The log is purged in whole segments, so

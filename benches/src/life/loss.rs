@@ -12,10 +12,9 @@ use rand::seq::SliceRandom;
 use super::checks::{self, MEMBER_BOUND};
 use super::cluster::Kind;
 use super::plan::pick;
-use super::process::Process;
 use super::run::Life;
 use super::workload::{REQUEST_TIMEOUT, RETRY_PAUSE};
-use super::{Result, disk};
+use super::{Result, disk, start_process};
 use crate::clock;
 use crate::rounds::names::PREFIX;
 use crate::rounds::record::Finding;
@@ -190,7 +189,7 @@ impl Life {
                 disk::copy(&old.data, &saved)?;
             }
             let log = self.cluster.directory.join(format!("old-m{number}.log"));
-            old.member.process = Some(Process::start(&old.member.software.binary, &old.flags, log)?);
+            old.member.process = Some(start_process(&old.member.software.binary, &old.flags, &log)?);
         }
         Ok(())
     }

@@ -13,7 +13,7 @@
 //! * A standby catches up after every step and fault.
 //! * Users keep their rights, and old members that return after a recovery change nothing, nor do their backups.
 //!
-//! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`process`], [`cluster`] (the
+//! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`cluster`] (the
 //! members), [`workload`] (the clients), [`checks`], [`kept`], [`run`] (the main loop), and its parts
 //! [`faults`], [`tools`], [`auth`], [`beginnings`], [`steps`], [`restore`], [`loss`], [`force`],
 //! [`recover`], [`attempt`], [`renames`] and [`standby`].
@@ -30,7 +30,6 @@ mod kept;
 mod loss;
 mod network;
 mod plan;
-mod process;
 mod recover;
 mod renames;
 mod restore;
@@ -40,10 +39,18 @@ mod steps;
 mod tools;
 mod workload;
 
+use std::path::Path;
+
+use crate::launch::Process;
 use crate::rounds::record::Finding;
 
 /// A life ends at its first finding.
 type Result<T = ()> = std::result::Result<T, Finding>;
+
+/// Starts a member or one of the operator's commands.
+fn start_process(program: &Path, arguments: &[String], log: &Path) -> Result<Process> {
+    Process::start(program, arguments, log).map_err(|error| setup_failed(program.display(), error))
+}
 
 /// A failure of the test's own surroundings, such as a port in use.
 fn setup_failed(what: impl std::fmt::Display, error: impl std::fmt::Display) -> Finding {

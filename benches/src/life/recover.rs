@@ -11,7 +11,7 @@ use std::time::Duration;
 use rand::Rng;
 
 use super::checks::{self, Listing, MEMBER_BOUND};
-use super::cluster::{Kind, path_flag};
+use super::cluster::Kind;
 use super::loss::{Loss, Remedy};
 use super::plan::{Step, pick};
 use super::renames::{Direction, RenameTrap};
@@ -20,6 +20,7 @@ use super::run::Life;
 use super::tools::{number_after, unexpected};
 use super::workload::Workload;
 use super::{Result, disk, kept, setup_failed};
+use crate::launch::path_flag;
 use crate::rounds::record::Finding;
 
 /// A recovery renames about this many files into the data directory, from its commit to the new identity, and

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use super::cluster::path_flag;
 use super::plan::pick;
 use super::run::Life;
 use super::tools::word_after;
 use super::workload::{REQUEST_TIMEOUT, Workload};
 use super::{Result, checks};
+use crate::launch::path_flag;
 use crate::rounds::check;
 use crate::rounds::record::Finding;
 

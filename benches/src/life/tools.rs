@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::Result;
 use super::checks::{self, MEMBER_BOUND};
 use super::cluster::State;
-use super::process::Process;
 use super::run::Life;
 use super::workload::VALUE_BYTES;
+use super::{Result, start_process};
 use crate::clock;
+use crate::launch::Process;
 use crate::rounds::record::Finding;
 
 /// A command succeeds within this time, with all retries.
@@ -39,7 +39,7 @@ impl Life {
     }
 
     pub(super) fn start_offline(&self, arguments: &[String]) -> Result<Process> {
-        Process::start(&self.cluster.software.binary, arguments, self.cluster.directory.join("commands.log"))
+        start_process(&self.cluster.software.binary, arguments, &self.cluster.directory.join("commands.log"))
     }
 
     /// Starts a command that connects to the given members.
@@ -53,7 +53,7 @@ impl Life {
         let mut line = Vec::from_iter(arguments.iter().map(|argument| (*argument).to_owned()));
         line.push(format!("--endpoints={}", endpoints.join(",")));
         line.extend(self.user.map(|user| format!("--user={user}")));
-        Process::start(program, &line, self.cluster.directory.join("commands.log"))
+        start_process(program, &line, &self.cluster.directory.join("commands.log"))
     }
 
     /// Waits for the command `what`. Returns whether it succeeded, and its output.

@@ -6,7 +6,7 @@
 //! A kill leaves the page cache, so what is proven is recovery from any point of the log, not the disk's syncs.
 //!
 //! Reading order: [`record`] (what was called and seen), [`names`] (keys and values that can be told apart),
-//! [`history`], [`check`] (calls the checkers), [`writer`], [`follower`] (watching), [`server`] (the process), [`run`].
+//! [`history`], [`check`] (calls the checkers), [`writer`], [`follower`] (watching), [`run`].
 
 pub(crate) mod check;
 pub(crate) mod follower;
@@ -14,5 +14,4 @@ pub(crate) mod history;
 pub(crate) mod names;
 pub(crate) mod record;
 pub(crate) mod run;
-pub(crate) mod server;
 pub(crate) mod writer;

@@ -21,11 +21,11 @@ use super::follower::Follower;
 use super::history::History;
 use super::names::{PREFIX, row};
 use super::record::{Call, Finding, KeyId, Outcome, Row};
-use super::server::{Server, head_revision};
 use super::writer::{Recorder, write};
 use crate::client::wire::{self, frame, path, prefix_end};
-use crate::client::{Connection, Endpoint, Failure};
+use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
+use crate::launch::Process;
 use crate::load::payload::slot_random;
 
 /// A watch that does not reach its goal in this time is stalled.
@@ -116,7 +116,7 @@ struct Following {
 struct Run<'a> {
     options: &'a Options,
     random: StdRng,
-    server: Option<Server>,
+    server: Option<Process>,
     history: History,
     recorder: Rc<Recorder>,
     /// Follows over all rounds; its events are those of the round.
@@ -179,13 +179,13 @@ impl Run<'_> {
             return head_revision(&self.options.endpoint).await;
         };
         if self.summary.kills > 0 && self.random.random_range(0..100) < self.options.kill_starting_percent {
-            let mut server = Server::start(command, &self.options.server_log)?;
+            let mut server = Process::start_shell(command, &self.options.server_log)?;
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..SHORT_LIFE_MS))).await;
             server.kill()?;
             self.summary.kills_while_starting += 1;
         }
         let begun = clock::now();
-        let mut server = Server::start(command, &self.options.server_log)?;
+        let mut server = Process::start_shell(command, &self.options.server_log)?;
         let revision = server.ready(&self.options.endpoint, self.options.ready_patience).await?;
         self.start_ms.push(clock::nanos_between(begun, clock::now()) as f64 / 1e6);
         self.server = Some(server);

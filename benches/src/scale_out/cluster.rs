@@ -10,11 +10,11 @@ use std::time::Duration;
 use super::results::{Resource, Shape};
 use crate::cli::ScaleOutArgs;
 use crate::client::{Connection, Endpoint, Failure};
-use crate::compare::members::{loopback, quoted};
+use crate::compare::members::loopback;
 use crate::compare::upkeep::{metric_sum, scrape};
+use crate::launch::{MemberFlags, Process, check_ports_free, initial_cluster, shell_line};
 use crate::load::payload::Keys;
 use crate::load::process::{self, Processes};
-use crate::rounds::server::Server;
 
 pub(super) const PREFIX: &str = "/load/";
 pub(super) const KEY_BYTES: usize = 32;
@@ -27,7 +27,7 @@ const HOME_THREAD: &str = "keelson-shard-0";
 pub(crate) struct Cluster {
     pub(crate) keys: Keys,
     /// Each member's client port and process.
-    members: Vec<(u16, Server)>,
+    members: Vec<(u16, Process)>,
     directory: PathBuf,
     is_secure: bool,
 }
@@ -104,46 +104,30 @@ impl Cluster {
             .map_err(|error| Failure::Usage(format!("cannot create `{}`: {error}", directory.display())))?;
         let mut cluster = Cluster { keys, members: Vec::new(), directory, is_secure };
         let ports: Vec<u16> = (0..commands.len()).map(|member| client_port(port, member)).collect();
-        let url = |port: u16| loopback(&[port], is_secure);
+        let url = |port: u16| loopback(&[port], is_secure).to_string();
         let advertised = |member: usize| url(proxy_ports.get(member).copied().unwrap_or(ports[member] + 1));
-        let peers: Vec<_> = ports
-            .iter()
-            .enumerate()
-            .map(|(member, port)| format!("at-{port}={}", advertised(member)))
-            .collect();
+        let name = |member: usize| format!("at-{}", ports[member]);
         let mut common = vec![
-            format!("--initial-cluster={}", peers.join(",")),
+            initial_cluster((0..ports.len()).map(|member| (name(member), advertised(member)))),
             format!("--quota-backend-bytes={}", quota_mib << 20),
             "--log-level=warn".to_owned(),
         ];
         common.extend(flags);
-        // Check that the ports are free, or the load would go to another process that listens there.
-        for port in ports.iter().flat_map(|port| [*port, port + 1]) {
-            std::net::TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
-                Failure::Usage(format!("port {port}: {error}; choose others with --port"))
-            })?;
-        }
+        check_ports_free(ports.iter().flat_map(|port| [*port, port + 1]))?;
         for (member, &port) in ports.iter().enumerate() {
-            let data = cluster.directory.join(format!("at-{port}"));
-            let own = [
-                format!("--name=at-{port}"),
-                format!("--data-dir={}", data.display()),
-                format!("--listen-client-urls={}", url(port)),
-                format!("--advertise-client-urls={}", url(port)),
-                format!("--listen-peer-urls={}", url(port + 1)),
-                format!("--initial-advertise-peer-urls={}", advertised(member)),
-            ];
-            let words: Vec<_> = commands[member]
-                .iter()
-                .chain(&own)
-                .chain(&common)
-                .chain(user_flags)
-                .map(|word| quoted(word))
-                .collect();
-            cluster.members.push((port, Server::start(&words.join(" "), &data.with_extension("log"))?));
+            let data = cluster.directory.join(name(member));
+            let own = MemberFlags {
+                name: &name(member),
+                data_directory: &data,
+                client_url: url(port),
+                listen_peer_url: url(port + 1),
+                peer_url: advertised(member),
+            };
+            let line = shell_line(&[&commands[member][..], &own.to_vec(), &common, user_flags].concat());
+            cluster.members.push((port, Process::start_shell(&line, &data.with_extension("log"))?));
         }
         for (port, server) in &mut cluster.members {
-            server.ready(&url(*port), READY_TIMEOUT).await?;
+            server.ready(&loopback(&[*port], is_secure), READY_TIMEOUT).await?;
         }
         Ok(cluster)
     }

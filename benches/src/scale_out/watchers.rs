@@ -10,8 +10,7 @@ use tokio::task::JoinSet;
 use crate::client::fields::watch_answer;
 use crate::client::stream::{self, Answers};
 use crate::client::wire::WatchCreateRequest;
-use crate::client::{Connection, Endpoint, Failure};
-use crate::rounds::server::head_revision;
+use crate::client::{Connection, Endpoint, Failure, head_revision};
 
 /// There is one watcher for each API server of a usual control plane.
 pub(super) const WATCHERS: usize = 3;

@@ -23,12 +23,12 @@ use super::storm::PODS;
 use super::trial;
 use crate::client::fields::range_answer;
 use crate::client::wire::{CompactionRequest, PutRequest, RangeRequest, frame, path, prefix_end};
-use crate::client::{Connection, Endpoint, Failure};
+use crate::client::{Connection, Endpoint, Failure, head_revision};
 use crate::clock;
+use crate::launch::Process;
 use crate::load::driver::latencies;
 use crate::load::payload::slot_random;
 use crate::load::report::Latency;
-use crate::rounds::server::{Server, head_revision};
 
 const KEYS: u64 = 30_000;
 const VALUE_BYTES: usize = 5_000;
@@ -91,7 +91,8 @@ async fn round(options: &Options, side: Side) -> Result<Vec<Figures>, Failure> {
     for (_, limit) in LISTS {
         volume.remount()?;
         let (reads, started) = (volume.reads()?, clock::now());
-        let mut server = Server::start(&volume.limited(&options.command(side, port)), &options.log(side))?;
+        let mut server =
+            Process::start_shell(&volume.limited(&options.command(side, port)), &options.log(side))?;
         server.ready(endpoint, START_TIMEOUT).await?;
         let (start, is_listed) = (started.elapsed().as_secs_f64(), Cell::new(false));
         let first = async { list(endpoint, limit).await.inspect(|_| is_listed.set(true)) };

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::client::Failure;
-use crate::compare::members::quoted;
+use crate::launch::quoted;
 use crate::load::cgroup;
 
 /// The limit on requests per second. It applies to reads and writes separately, as does the throughput limit.

@@ -3,7 +3,6 @@
 //! It keeps no connection open, since that would change which shards a load's connections get.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -21,6 +20,7 @@ use crate::compare::members::{Members, endpoint, loopback};
 use crate::compare::runner::{self, Options};
 use crate::compare::samples::Side;
 use crate::compare::upkeep::{metric_sum, scrape};
+use crate::launch::check_ports_free;
 use crate::load::affinity::ReservedCores;
 
 const FORCED_SHARDS: &str = "BENCH_KEELSON_SHARDS";
@@ -58,12 +58,7 @@ impl Cluster {
             Setup::Pinned { cores } => (1, 1, Some(ReservedCores::reserve(cores)?)),
         };
         let (side, options) = (contender.side, options(args, contender, members));
-        // Otherwise the load would go to the process that listens there.
-        for port in args.port..args.port + PORTS {
-            TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
-                Failure::Usage(format!("port {port}: {error}; choose others with --port"))
-            })?;
-        }
+        check_ports_free(args.port..args.port + PORTS)?;
         let wrapper = match &cores {
             Some(cores) => format!("env -u {FORCED_SHARDS} {}", cores.wrapper().join(" ")),
             None => format!("env {FORCED_SHARDS}={}", args.shards),
