@@ -42,6 +42,8 @@ pub(super) struct Computer {
     rots: Vec<Rot>,
     /// Whether the disk has lost data that it had reported as synced.
     forgot: bool,
+    /// Whether the member has lost its disk, and still has its old ID.
+    is_wiped: bool,
     /// Whether the member's `IDENTITY` may be corrupt, which excuses an exit that names that file.
     has_corrupt_identity: bool,
     /// The error with which the last process exited, if any.
@@ -96,6 +98,7 @@ impl Computer {
             disk_times,
             rots: Vec::new(),
             forgot: false,
+            is_wiped: false,
             has_corrupt_identity: false,
             refusal: None,
             leaves: false,
@@ -332,6 +335,7 @@ impl Computer {
     pub(super) fn lose_disk(&mut self, now_ms: u64, returns: bool) {
         self.leave(now_ms + RESTART_MS);
         self.take_new_disk();
+        self.is_wiped = true;
         if !returns {
             self.start_ms = None;
         }
@@ -343,6 +347,7 @@ impl Computer {
         self.take_new_disk();
         self.settings.bootstrap = Ok(origin);
         self.leaves = false;
+        self.is_wiped = false;
     }
 
     fn take_new_disk(&mut self) {
@@ -357,6 +362,10 @@ impl Computer {
         self.leave(0);
         self.is_copying = false;
         self.is_dismantled = true;
+    }
+
+    pub(super) fn is_wiped(&self) -> bool {
+        self.is_wiped
     }
 
     pub(super) fn is_dismantled(&self) -> bool {

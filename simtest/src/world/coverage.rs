@@ -26,7 +26,7 @@ const FLOORS: [(&str, u64); 5] = [
 ];
 
 /// Additional minimum counts for clusters of several members.
-const CLUSTER_FLOORS: [(&str, u64); 9] = [
+const CLUSTER_FLOORS: [(&str, u64); 10] = [
     ("blackouts", 500),
     ("rejected_unconfirmed", 5000),
     ("leader_changes", 1000),
@@ -35,6 +35,7 @@ const CLUSTER_FLOORS: [(&str, u64); 9] = [
     ("deposed_leaders", 50),
     ("installs", 100),
     ("members_replaced", 300),
+    ("disks_lost", 100),
     ("rot_healed", 20),
 ];
 

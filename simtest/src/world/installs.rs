@@ -25,8 +25,7 @@ pub(super) struct OldStore(Log);
 impl OldStore {
     /// The store on `disk`, if it is marked to be replaced and its log can be read.
     pub(super) fn read(disk: &dyn Disk, options: &Options, coverage: &mut Coverage) -> Option<OldStore> {
-        let plan = read_file(disk, REBUILD)?;
-        let plan: Value = serde_json::from_slice(plan.split(|byte| *byte == b'\n').next()?).ok()?;
+        let plan = read_json(disk, REBUILD)?;
         let log = open_copy(disk, options)?.log;
         let is_behind = plan["replacement"]["floor"].as_object().is_some_and(|floor| !floor.is_empty());
         coverage.count_if("absent_members_installed", is_behind && log.groups().len() > 1);
@@ -108,6 +107,11 @@ fn open_copy(disk: &dyn Disk, options: &Options) -> Option<Remains> {
         copy.put_file(&name, read_file(disk, &name)?);
     }
     Engine::salvage(&(Arc::new(copy) as Arc<dyn Disk>), options).ok()
+}
+
+/// The JSON on the first line of a file. The checksum that follows it is not verified.
+pub(super) fn read_json(disk: &dyn Disk, name: &str) -> Option<Value> {
+    serde_json::from_slice(read_file(disk, name)?.split(|byte| *byte == b'\n').next()?).ok()
 }
 
 fn read_file(disk: &dyn Disk, name: &str) -> Option<Vec<u8>> {

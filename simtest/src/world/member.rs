@@ -40,6 +40,8 @@ pub(super) const TELL_MS: u64 = 50;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Told {
     pub(super) id: u64,
+    /// The ID of the home group's leader; 0 if the member hears none.
+    pub(super) leader: u64,
     /// Whether the member leads any raft group. Only reported in the availability phase of a world with
     /// replica sets.
     pub(super) leads_a_group: bool,
@@ -235,6 +237,7 @@ async fn tell(store: Store, wire: Arc<Wire>) {
         let groups = store.groups().unwrap_or_default();
         *wire.told.lock() = Told {
             id: store.member_id(),
+            leader: status.leader,
             leads_a_group: *wire.reports_groups.lock()
                 && groups.iter().any(|group| group.leader == store.member_id()),
             leads_in,

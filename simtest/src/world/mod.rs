@@ -7,7 +7,7 @@
 //! 3. `network`, `disk`, `member`, and the `computer` that a member runs on.
 //! 4. [`run`]: the main loop. `trace` logs its events, and `coverage` counts them.
 //! 5. `remains`: recovery after ignored syncs. `installs`: what a new store must keep. `repairable`: targets
-//!    for lasting bit rot.
+//!    for lasting bit rot. `wiped`: members that lost their disks.
 //! 6. `noise`: overload. `sets`: several replica sets. `availability`: the last phase, in which requests are
 //!    timed. `repair`: worlds with lasting corruption.
 //!
@@ -41,6 +41,7 @@ mod sets;
 mod shards;
 pub mod system;
 mod trace;
+mod wiped;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -495,6 +496,7 @@ impl World {
         }
         if self.now_ms.is_multiple_of(member::TELL_MS) {
             self.leaders.sample(&self.members, &mut self.coverage);
+            wiped::check(&self.members)?;
         }
         self.clients.tick(self.now_ms);
         if let Some(mover) = &self.mover {
