@@ -46,13 +46,12 @@ async fn serve(reader: DiskReader, mut is_served: watch::Receiver<bool>) {
     }
 }
 
-impl Cold {
-    /// One group, three groups, and two sets.
-    async fn all() -> [Cold; 3] {
-        let [one, groups, sets] = [Cluster::new(3), Cluster::divided(3, &three()), sets::unstarted()];
-        [Cold::new(one).await, Cold::new(groups).await, Cold::new(sets).await]
-    }
+/// One group, three groups, and two sets, none of them started.
+fn topologies() -> [Cluster; 3] {
+    [Cluster::new(3), Cluster::divided(3, &three()), sets::unstarted()]
+}
 
+impl Cold {
     /// Writes the keys `0` to `9` under each prefix. Key `0` has lease 1.
     async fn new(mut cluster: Cluster) -> Cold {
         cluster.options.block_cache_bytes = 0;
@@ -110,7 +109,8 @@ impl Cold {
 
 #[tokio::test(start_paused = true)]
 async fn other_requests_pass_one_that_waits_for_the_disk() {
-    for cold in Cold::all().await {
+    for cluster in topologies() {
+        let cold = Cold::new(cluster).await;
         let store = cold.cluster.store(2);
         for prefix in ["a", "b"] {
             let key = |n| format!("{prefix}{n}");
@@ -134,7 +134,8 @@ async fn other_requests_pass_one_that_waits_for_the_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_of_a_cold_key_keep_their_order_and_cancelled_ones_have_no_effect() {
-    for cold in Cold::all().await {
+    for cluster in topologies() {
+        let cold = Cold::new(cluster).await;
         let store = cold.cluster.store(1);
         for key in ["a1", "b1"] {
             cold.is_served.send_replace(false);
@@ -156,7 +157,8 @@ async fn writes_of_a_cold_key_keep_their_order_and_cancelled_ones_have_no_effect
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_expires_once_the_disk_has_its_keys() {
-    for mut cold in Cold::all().await {
+    for cluster in topologies() {
+        let mut cold = Cold::new(cluster).await;
         cold.cluster.server(1).grant(2, 5).await;
         cold.cluster.store(1).put(Put { lease: 2, ..put("a-leased", "") }).await.expect("put");
         cold.flush().await;

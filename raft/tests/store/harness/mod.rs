@@ -77,6 +77,20 @@ pub(crate) struct Server {
     tasks: Vec<tokio::task::JoinHandle<()>>,
 }
 
+/// Stops a member that was not killed. Otherwise the clusters of a test's earlier cases would keep sending
+/// heartbeats, which costs more CPU time than the cases do.
+impl Drop for Server {
+    fn drop(&mut self) {
+        if !self.tasks.is_empty()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            self.tasks.iter().for_each(tokio::task::JoinHandle::abort);
+            let store = self.store.clone();
+            runtime.spawn(async move { store.shutdown().await });
+        }
+    }
+}
+
 impl Server {
     pub(crate) async fn open(disk: &MemoryDisk) -> Server {
         Server::open_with(disk, small(), config()).await
@@ -165,8 +179,8 @@ impl Server {
     }
 
     /// Ends the process at once: nothing more is written.
-    pub(crate) async fn kill(self) {
-        for task in &self.tasks {
+    pub(crate) async fn kill(mut self) {
+        for task in self.tasks.drain(..) {
             task.abort();
         }
         self.store.shutdown().await;
