@@ -7,14 +7,14 @@
 # Seeds are tried from --from on (default: the time in seconds, so they are not those that the code was mended by) until
 # one fails, in worlds of one member and one raft group unless the patch says `members: N` and `groups: N` or `sets: N`, and
 # without a noisy client unless it says `noisy: yes`; likewise `compression: yes` and `repair: yes`. Prints that seed and what was wrong, and fails if a bug was not caught, or if that seed
-# also fails without it. The copy and what is built of it stay under target/planted. env: PROFILE (sim, which keeps assertions; release takes what is built).
-# PLANTED_SIMTEST is the binary of an earlier run, and skips the build.
+# also fails without it.
+# A patch that says `recovery: yes` is tried only in recovery worlds, and --most counts those.
+# env: PROFILE, as for build-planted.sh. PLANTED_SIMTEST is the binary of an earlier run, and skips the build.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
 from=$(date +%s) most=300 jobs=$(nproc)
-: "${PROFILE:=sim}"
 while [ $# -gt 0 ]; do
   case $1 in
   --from) from=$2; shift 2 ;;
@@ -29,27 +29,7 @@ if [ $# = 0 ]; then
   for patch in "$patches"/*.patch; do set -- "$@" "$(basename "$patch" .patch)"; done
 fi
 
-build() {
-  local copy=$PWD/target/planted patch packages
-  [ -d "$copy" ] || git clone --quiet --shared . "$copy"
-  git -C "$copy" fetch --quiet origin HEAD
-  git -C "$copy" reset --quiet --hard FETCH_HEAD
-  cat "$patches/switch.rs" >>"$copy/keelson-engine/src/lib.rs"
-  for patch in "$patches"/*.patch; do
-    git -C "$copy" apply "$patch"
-  done
-  if [ ! -d "$copy/target" ] && [ -d "target/$PROFILE" ]; then
-    # The crates of others are the same here, and need not be built again.
-    mkdir "$copy/target"
-    cp -a "target/$PROFILE" "$copy/target/"
-  fi
-  packages=(-p simtest)
-  # Selects the same features as the release build of scripts/tests/run, so that its dependencies are reused.
-  [ "$PROFILE" != release ] || packages=(--workspace --bin simtest)
-  (cd "$copy" && cargo build --quiet --profile "$PROFILE" --target-dir target "${packages[@]}")
-  PLANTED_SIMTEST=$copy/target/$PROFILE/simtest
-}
-[ -n "${PLANTED_SIMTEST:-}" ] || build
+[ -n "${PLANTED_SIMTEST:-}" ] || PLANTED_SIMTEST=$(scripts/tests/faults/build-planted.sh)
 need "unset PLANTED_SIMTEST to build it" "$PLANTED_SIMTEST"
 
 # The first seed that fails from $from on in a world of so many members and groups, with what is wrong; nothing if none does.
@@ -63,6 +43,13 @@ failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION REPAIR
   sed -n '/"failed": {$/,/}/s/^ *"\([0-9]*\)": "\(.*\)".*/\1 \2/p' <<<"$summary" | head -1
 }
 
+# Like `failing`, for the recovery worlds, whose seeds are the multiples of four (Plan::is_recovery).
+failing_recovery() {
+  local first=$(((from + 3) / 4 * 4)) seed found=''
+  for ((seed = first; seed < first + 4 * $1 && ${#found} == 0; seed += 4)); do found=$(from=$seed failing 1 "${@:2}"); done
+  echo "$found"
+}
+
 declare -A controls=()
 missed=0
 for name in "$@"; do
@@ -72,7 +59,11 @@ for name in "$@"; do
   compression=$(sed -n 's/^compression: //p' "$patches/$name.patch") repair=$(sed -n 's/^repair: //p' "$patches/$name.patch")
   [ -z "$sets" ] || members=$((3 * sets))
   world=("${members:-1}" "${groups:-1}" "${noisy:-no}" "${sets:-1}" "${compression:-no}" "${repair:-no}")
-  found=$(PLANTED=$name failing "$most" "${world[@]}")
+  if grep -qx 'recovery: yes' "$patches/$name.patch"; then
+    found=$(PLANTED=$name failing_recovery "$most" "${world[@]}")
+  else
+    found=$(PLANTED=$name failing "$most" "${world[@]}")
+  fi
   if [ -z "$found" ]; then
     printf '%-22s NOT CAUGHT in %s seeds from %s\n' "$name" "$most" "$from"
     missed=1

@@ -2,13 +2,19 @@
 # Simulated worlds of one member, three members, raft groups and replica sets, from more seeds than `cargo test` runs: the usual ones,
 # and those with repair, compression and noisy clients. A failure does not stop the other kinds.
 #
-#   scripts/tests/faults/worlds.sh [FIRST..END]
+#   scripts/tests/faults/worlds.sh [--planted-build] [FIRST..END]
 #
 # It builds simtest with the profile `sim`, in which openraft validates its state. env: SIMTEST is a binary to use instead.
+# --planted-build shares the binary of planted.sh, which saves a long build. It is of the last commit, and all its bugs stay disabled.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
 cd "$ROOT"
+if [ "${1:-}" = --planted-build ]; then
+  SIMTEST=$(scripts/tests/faults/build-planted.sh)
+  unset PLANTED
+  shift
+fi
 seeds=${1:-1..21}
 [[ $# -le 1 && $seeds == [0-9]*..*[0-9] ]] || usage
 if [ -z "${SIMTEST:-}" ]; then
