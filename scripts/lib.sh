@@ -34,6 +34,8 @@ now_ms() { date +%s%3N; }
 # Below the ports that Linux gives to outgoing connections.
 random_port() { echo $((20000 + RANDOM % 10000)); }
 workspace_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"; }
+# This machine's architecture, as the names of the release files have it.
+release_architecture() { uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/'; }
 # The directory of the static binaries that scripts/release.sh builds for this machine.
 static_directory() { echo "${STATIC:-${CARGO_TARGET_DIR:-$ROOT/target}/$(uname -m)-unknown-linux-gnu/dist}"; }
 

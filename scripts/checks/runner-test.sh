@@ -17,6 +17,7 @@ expect() {
 
 # Parts of other tests, and measurements without a verdict.
 UNLISTED='compat/certificate-verdicts compat/etcdctl-session kube/control-plane kube/figures kube/node kube/values operator/provider sets/suite-member'
+UNLISTED+=' faults/build-planted'
 while read -r file; do
   [[ " $UNLISTED " == *" ${file%.sh} "* ]] || grep -qE "^define ${file%.sh} |scripts/tests/$file" scripts/tests/list.sh ||
     reject "add $file to scripts/tests/list.sh"
@@ -95,12 +96,45 @@ table_has '| seeded | seeded |'
 table_has '| a | passes† |'
 table_has '† Outdated'
 table_has '1 passed, 0 partial, 3 outdated, 0 failed, 1 skipped, 4 not run.'
-for changed in charts/a/values.yaml crate/proto/a.proto scripts/other.sh; do
+for changed in charts/a/values.yaml deploy/a.yaml crate/proto/a.proto scripts/other.sh; do
   expect 0 '1 passed' run a/passes
   install -D "$work/Cargo.toml" "$work/$changed"
   expect 0 '1 passed' run --seed 7 seeded
   table_has '| a | passes† |'
 done
+
+# A test's own script outdates only its result, until another script uses it.
+echo "define own bash ''" >>"$work/scripts/tests/list.sh"
+install <(echo true) "$work/scripts/tests/own.sh"
+change_own_script() {
+  expect 0 '2 passed' run own a/passes
+  echo true >>"$work/scripts/tests/own.sh"
+  expect 0 '1 passed' run --seed 7 seeded
+  table_has '| own | own† |'
+}
+change_own_script
+table_has '| a | passes |'
+echo scripts/tests/own.sh >"$work/scripts/other.sh"
+change_own_script
+table_has '| a | passes† |'
+
+# With --shipped, the server comes from intact release files, and never from --bin.
+cat >>"$work/scripts/tests/list.sh" <<'LIST'
+define serves 'keelson keelson-load' '' "$SERVER"
+LIST
+install -D <(echo false) "$work/built/keelson"
+install <(echo true) "$work/built/keelson-load"
+shipped=(run --bin "$work/built" --shipped "$work/files" serves a/passes)
+expect 1 'has no release files' "${shipped[@]}"
+table_has 'No test ran on the release files.'
+mkdir "$work/files"
+for name in keelson keelson-operator; do echo true | gzip >"$work/files/$name-1.2.3-linux-$(release_architecture).gz"; done
+(cd "$work/files" && sha256sum ./*.gz >SHA256SUMS)
+expect 0 '2 passed' "${shipped[@]}"
+table_has '| serves | **serves** |'
+table_has "The 1 in bold ran on the release files, whose keelson has a SHA-256 that starts with $(echo true | sha256sum | cut -c 1-12)."
+echo : | gzip >"$work/files/keelson-1.2.3-linux-$(release_architecture).gz"
+expect 1 'did NOT match' "${shipped[@]}"
 
 # Publishing replaces only the table, however often it is repeated.
 page=$work/docs/develop/testing.md

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # The system tests: name, needs and purpose. `run` documents `define`, `arguments`, `quick`, `long` and `partial`, and needs.sh resolves the needs.
+# The usual arguments are sized so that a release can run every test whole on two cores. `long` has the weekly workflow's.
 
 member='keelson curl jq'
 loaded="$member keelson-load"
@@ -9,9 +10,12 @@ nodes="$kube root ip nft gcc cgroup-v1 containerd runc cni-plugins kubelet kube-
 # seeds COUNT: a half-open range.
 seeds() { echo "$FIRST_SEED..$((FIRST_SEED + $1))"; }
 
-# First, since it builds the static binaries that other tests need.
+# First, since other tests need its files.
+# shellcheck disable=SC2016 # the inner shell expands it
 define release 'build cargo jq dpkg-deb dpkg-shlibdeps readelf' 'The files that ship are built, and their images start' \
-  bash -c 'cargo fetch --locked && scripts/release.sh'
+  bash -c 'cargo fetch --locked && scripts/release.sh --out "$0"' "$RELEASE_FILES"
+define release-files 'release-files etcd helm jq root ip dpkg-deb' 'Those files have the same binaries, the charts lint, and the package installs'
+arguments "$RELEASE_FILES"
 
 define backup/life 'build cargo' "A backup location's life against a model, from 20 seeds" \
   env BACKUP_SEEDS="$(seeds 20)" cargo test --workspace --test api backup_life
@@ -33,7 +37,8 @@ define_client rust 'build cargo protoc'
 define compat/backup "$loaded etcd" "etcd restores Keelson's snapshot, and the reverse"
 quick --keys 2000
 define compat/differential 'build cargo etcd' 'etcd and Keelson respond alike to random requests'
-arguments --seeds "$(seeds 100)"
+arguments --seeds "$(seeds 20)"
+long --seeds "$(seeds 100)"
 define compat/etcdctl "$member etcd" 'etcdctl prints the same for etcd and Keelson'
 quick
 define compat/managers "$member etcd old-etcd" "Steps of etcd's managers: etcd put back, a rolling swap, kOps' restore and Kubespray's archive"
@@ -57,18 +62,25 @@ define etcd/sets "$suite setpriv" 'The same on two replica sets' scripts/tests/e
 define etcd/e2e "$suite build" "etcd's end-to-end tests; likewise" scripts/tests/etcd-e2e.sh "$SERVER"
 
 define faults/cluster-rounds "$member simtest etcd root ip" 'Three members are partitioned, killed, paused or replaced'
-arguments --seed "$FIRST_SEED"
+arguments --runs 2 --seed "$FIRST_SEED"
+long --runs 5 --seed "$FIRST_SEED"
 define faults/crash-images 'build cargo' 'The engine after power loss at every point'
+arguments 3000
+long 10000
 define faults/damages 'build cargo' 'The engine with corrupt files'
-arguments 1000000 $(((FIRST_SEED - 1) * 10000000 + 1))
+arguments 400000 $(((FIRST_SEED - 1) * 10000000 + 1))
 long 10000000 $(((FIRST_SEED - 1) * 10000000 + 1))
 define faults/full-disk "$loaded etcd root" 'A member survives a full disk'
 define faults/fuzz 'build cargo-fuzz nightly' 'The parsers under cargo-fuzz'
+arguments 30
+long 600
 define faults/kill-rounds 'keelson keelson-load' 'kill -9 of a real process under load'
-arguments --seed "$FIRST_SEED"
+arguments 30 --seed "$FIRST_SEED"
+long 100 --seed "$FIRST_SEED"
 quick 5 --round-ms 200..800 --seed "$FIRST_SEED"
-define faults/lives 'keelson keelson-load etcd last-release root unshare chrt' "Clusters live through the manual's procedures and faults, from 20 seeds"
-arguments "$FIRST_SEED"
+define faults/lives 'keelson keelson-load etcd last-release root unshare chrt' "Clusters live through the manual's procedures and faults"
+arguments "$FIRST_SEED" 8
+long "$FIRST_SEED" 20
 quick "$FIRST_SEED" 2 --steps 5
 define faults/models 'build cargo' 'The protocol models, from thousands of seeds'
 arguments --from "$FIRST_SEED"
@@ -81,9 +93,10 @@ define faults/planted 'build cargo' 'Simulations catch the planted bugs'
 arguments --from "$FIRST_SEED"
 define faults/watch-limits 'build cargo' 'A million watches reach the limits of a stream and a connection' \
   cargo test --workspace --test api watches_are_limited_per_stream_and_per_connection -- --ignored
-define faults/worlds 'build cargo' 'Simulations of each topology, and of repair, noise and compression, from 20 seeds each' \
+define faults/worlds 'build cargo' 'Simulations of each topology, and of repair, noise and compression' \
   env -u SIMTEST scripts/tests/faults/worlds.sh
-arguments "$(seeds 20)"
+arguments --planted-build "$(seeds 8)"
+long "$(seeds 20)"
 
 define groups/absent-member "$loaded" 'Disk usage stays flat while a member of three raft groups is down, and it returns'
 define groups/integration 'build cargo' "The server's integration tests on three raft groups" scripts/tests/integration.sh groups
@@ -124,6 +137,8 @@ define kube/quota "$kube kwok go" 'Leader election survives a store at its quota
 define kube/ranges "$kube" 'No request fails and no watch restarts while ranges split, move and merge'
 define kube/rolling "$kube kwok go" 'Certificates and members are replaced under Kubernetes'
 define kube/rounds "$kube kwok go" 'Kubernetes on three members whose leader is killed every 20 s'
+arguments --minutes 5
+long --minutes 20
 define kube/sets "$kube" 'A cluster grows to two replica sets, loses its leader in a move, and shrinks back'
 define kube/undo "$kube" 'A deleted or reinstalled namespace is restored from history and from a backup, under running controllers'
 
@@ -131,8 +146,9 @@ define operator/e2e "$kube keelson-operator kwok go helm python3" 'The node oper
 define operator/ec2 "$member openssl kubernetes keelson-operator moto root ip" "The node operator's EC2 provider against moto, without a network"
 define operator/faults 'build cargo' 'Migrations with API errors and crashes of the operator, from 100 seeds' \
   env SEED="$FIRST_SEED" SEEDS=100 cargo test --workspace --test integration whatever_fails
-define operator/fleets 'build cargo' 'The node operator in 200 seeded fleets, for two simulated weeks each'
-arguments 200 "$FIRST_SEED"
+define operator/fleets 'build cargo' 'The node operator in seeded fleets, for two simulated weeks each'
+arguments 100 "$FIRST_SEED"
+long 200 "$FIRST_SEED"
 define sets/endpoint "$member simtest" 'The checked workload on nine members in three replica sets, while ranges move'
 arguments --seed "$FIRST_SEED"
 quick --operations 2000 --seed "$FIRST_SEED"

@@ -7,8 +7,24 @@ export MOTO=${MOTO:-$PEERS/moto}
 PLAYWRIGHT=$PEERS/playwright
 if [ -x "$PLAYWRIGHT/bin/playwright" ]; then export PYTHON=${PYTHON:-$PLAYWRIGHT/bin/python}; fi
 
+# is_shipped NEED: whether it comes from the files of scripts/release.sh.
+is_shipped() { [[ -n $SHIPPED && $1 == @(keelson|keelson-operator|static-binaries|release-files) ]]; }
+
+# Verifies the release files, and unpacks this version's binaries into BIN.
+unpack_shipped() {
+  local name
+  [ -f "$SHIPPED/SHA256SUMS" ] || { echo "$SHIPPED has no release files: run the test \`release\` first" >&2; return 1; }
+  (cd "$SHIPPED" && sha256sum --check --quiet SHA256SUMS) || return
+  for name in keelson keelson-operator; do
+    gzip -dc "$SHIPPED/$name-$TESTED_VERSION-linux-$(release_architecture).gz" >"$BIN/$name" || return
+  done
+  chmod 755 "$SERVER" "$OPERATOR"
+}
+
 has() {
+  if is_shipped "$1"; then [ -x "$SERVER" ]; return; fi
   case $1 in
+  release-files) [ -f "$RELEASE_FILES/SHA256SUMS" ] ;;
   keelson* | simtest) [[ -n $BUILT && -x $BIN/$1 ]] ;;
   etcd) [[ -x $PEERS/bin/etcd && -x $PEERS/bin/etcdctl && -x $PEERS/bin/etcdutl ]] ;;
   etcd-suite) has etcd && [ -x "$PEERS/etcd/common.test" ] ;;
@@ -39,6 +55,7 @@ has() {
 }
 
 can_get() {
+  if is_shipped "$1"; then return; fi
   has build || return
   case $1 in
   keelson* | simtest) [ -z "$PREBUILT" ] && has cargo ;;
@@ -53,6 +70,7 @@ can_get() {
 }
 
 get() {
+  if is_shipped "$1"; then unpack_shipped; return; fi
   case $1 in
   keelson* | simtest) step cargo build --locked --release --workspace && BUILT=1 ;;
   etcd | etcd-suite) step scripts/peers/etcd.sh ;;

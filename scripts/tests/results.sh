@@ -2,16 +2,44 @@
 # The table of results that `run` writes. LOGS keeps each test's latest result in a file, so a rerun replaces only its own.
 
 TESTED_VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-# A checksum of the crates' sources, the protos, the charts, the packaging and the scripts, which marks the results from before a fix.
-# It omits Markdown, so that publishing the results does not outdate them, and the fuzz modules, which are test code.
-TESTED_SOURCES=$(find . \( -name target -o -name .git -o -name __pycache__ \) -prune -o -type f ! -name fuzz.rs ! -name '*.md' \
-  \( -name 'Cargo.*' -o -name '*.proto' -o -path './*/src/*' -o -path './charts/*' -o -path './packaging/*' -o -path './scripts/*' \) -print0 |
-  LC_ALL=C sort -z | xargs -0 cat | cksum)
+
+# Sets SOURCES: for each test, a checksum that marks its result as outdated after a fix. It covers the crates' sources, the protos, the
+# charts, the manifests, the packaging and the scripts. A test's own script counts only for that test, unless another script names it.
+# It omits Markdown, so that publishing the results does not outdate them, the fuzz modules, and the lock file that fuzz.sh writes.
+checksum_sources() {
+  local name script named common omitted=()
+  named=$(grep -rIhv --exclude=list.sh --exclude='*.md' --exclude-dir={checks,target} '^ *#' scripts | grep -oE '[a-z0-9-]+\.sh' | sort -u)
+  for name in "${NAMES[@]}"; do
+    script=./scripts/tests/$name.sh
+    if [[ -f $script && $'\n'$named$'\n' != *$'\n'${script##*/}$'\n'* && $(grep -cF "${script#./}" <(printf '%s\n' "${COMMAND[@]}")) = 1 ]]; then
+      SOURCES[$name]=$(cksum <"$script")
+      omitted+=(! -path "$script")
+    fi
+  done
+  common=$(find . \( -name target -o -name .git -o -name __pycache__ \) -prune -o \
+    -type f ! -name fuzz.rs ! -name '*.md' ! -path ./fuzz/Cargo.lock "${omitted[@]}" \
+    \( -name 'Cargo.*' -o -name '*.proto' -o -path './*/src/*' -o -regex '\./\(charts\|deploy\|packaging\|scripts\)/.*' \) -print0 |
+    LC_ALL=C sort -z | xargs -0 cat | cksum)
+  for name in "${NAMES[@]}"; do SOURCES[$name]+=" $common"; done
+}
+declare -A SOURCES=()
+checksum_sources
+
 result_file() { echo "$LOGS/${1//\//-}.result"; }
+
+# shipped_digest NAME: the start of the server's SHA-256, if the test uses the release files.
+shipped_digest() {
+  local item
+  for item in ${NEEDS[$1]}; do
+    if is_shipped "$item" && has "$item"; then sha256sum "$SERVER" | cut -c 1-12; return; fi
+  done
+}
 
 # record_result OUTCOME NAME [REASON]
 record_result() {
-  echo "$1|$TESTED_SOURCES|$FIRST_SEED|${LONG:+long}|${3:-}" >"$(result_file "$2")"
+  local digest=''
+  [ "$1" = skipped ] || digest=$(shipped_digest "$2")
+  echo "$1|${SOURCES[$2]}|$FIRST_SEED|${LONG:+long}|${3:-}|$digest" >"$(result_file "$2")"
   print_results >"$LOGS/results.md"
 }
 
@@ -20,24 +48,30 @@ distinct() { printf '%s\n' "$@" | sort -u | paste -sd, | sed 's/,/, /g'; }
 # Markdown, with a row for each directory of tests. It also names the tests that have no result.
 # The headline counts a success from before a change to the code only as outdated.
 print_results() {
-  local name directory label outcome counted sources seed form reason mark has_marks='' directories=() seeds=()
+  local name directory label outcome counted sources seed form reason digest mark has_marks='' directories=() seeds=() digests=()
   local -A cells=() totals=([passed]=0 [partial]=0 [outdated]=0 [failed]=0 [skipped]=0 [absent]=0)
   for name in "${NAMES[@]}"; do
-    directory=${name%%/*} outcome=absent form='' reason='not run' mark=''
+    directory=${name%%/*} outcome=absent form='' reason='not run' digest='' mark=''
     [[ " ${directories[*]} " == *" $directory "* ]] || directories+=("$directory")
     if [ -s "$(result_file "$name")" ]; then
-      IFS='|' read -r outcome sources seed form reason <"$(result_file "$name")"
+      IFS='|' read -r outcome sources seed form reason digest <"$(result_file "$name")"
       seeds+=("$seed")
-      [ "$sources" = "$TESTED_SOURCES" ] || mark=† has_marks=1
+      [ -z "$digest" ] || digests+=("$digest")
+      [ "$sources" = "${SOURCES[$name]}" ] || mark=† has_marks=1
     fi
     counted=$outcome
     [[ -z $mark || $outcome != pa@(ssed|rtial) ]] || counted=outdated
     totals[$counted]=$((${totals[$counted]} + 1))
-    label=${name#*/}$mark${form:+ ($form)}${reason:+ ($reason)} outcome=${outcome/absent/skipped}
+    label=${digest:+**}${name#*/}${digest:+**}$mark${form:+ ($form)}${reason:+ ($reason)} outcome=${outcome/absent/skipped}
     cells[$directory/$outcome]+=${cells[$directory/$outcome]:+, }$label
   done
   echo "Version $TESTED_VERSION; seed $(distinct "${seeds[@]}"); $(nproc) cores, $(uname -m): ${totals[passed]} passed," \
     "${totals[partial]} partial, ${totals[outdated]} outdated, ${totals[failed]} failed, ${totals[skipped]} skipped, ${totals[absent]} not run."
+  if [ ${#digests[@]} = 0 ]; then
+    echo "No test ran on the release files."
+  else
+    echo "The ${#digests[@]} in bold ran on the release files, whose \`keelson\` has a SHA-256 that starts with $(distinct "${digests[@]}")."
+  fi
   printf '\n| Tests | Passed | Partial | Failed | Skipped |\n| --- | --- | --- | --- | --- |\n'
   for directory in "${directories[@]}"; do
     printf '| %s |' "\`$directory\`"

@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Checks the files of scripts/release.sh as a user gets them. The images and the Debian package must contain the downloadable binaries, so
+# that tests of those binaries hold for them too. Each chart must lint and equal its source, and the package must pass try-install.sh.
+#
+#   scripts/tests/release-files.sh [DIRECTORY, default target/release-files]
+#
+# Needs root on Debian. env: PEERS (default ~/.cache/keelson-peers) has bin/helm and bin/etcdctl; OLD_PACKAGE, as for try-install.sh.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../lib.sh"
+[[ $# -le 1 && ${1:-} != -* ]] || usage
+files=$(realpath -m "${1:-$ROOT/target/release-files}") version=$(workspace_version) architecture=$(release_architecture)
+[ -f "$files/SHA256SUMS" ] || reject "$files has no release files: run scripts/release.sh"
+need "scripts/peers/helm.sh builds it" "$PEERS/bin/helm"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+(cd "$files" && step sha256sum --check SHA256SUMS)
+for name in keelson keelson-operator; do
+  gzip -dc "$files/$name-$version-linux-$architecture.gz" >"$work/$name"
+  image=$files/$name-$version-image.tar chart=$files/$name-$version.tgz
+  [ "$architecture" = amd64 ] || image=$files/$name-$version-$architecture-image.tar
+  layer=$(tar -xOf "$image" ./manifest.json | jq -r '.[0].Layers[0]')
+  tar -xOf "$image" "./$layer" | tar -xzO "./$name" | step cmp - "$work/$name"
+
+  step "$PEERS/bin/helm" lint "$chart"
+  tar -C "$work" --one-top-level=charts -xzf "$chart"
+  step diff --recursive --exclude=.helmignore "$work/charts/$name" "$ROOT/charts/$name"
+  step grep -qF "digest: $(sha256sum "$chart" | cut -d' ' -f1)" "$files/index.yaml"
+done
+
+packages=("$files/keelson_$version"*"_$architecture.deb")
+[ ${#packages[@]} = 1 ] || reject "$files has several packages of $version: empty it, and run scripts/release.sh"
+dpkg-deb --fsys-tarfile "${packages[0]}" | tar -xO ./usr/bin/keelson | step cmp - "$work/keelson"
+PACKAGE=${packages[0]} "$ROOT/scripts/tests/try-install.sh" deb
