@@ -26,6 +26,7 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::kv::{put_op, put_request};
 use crate::common::{Connection, RawCodec, Running, served_with, settings, soon};
 
 /// The server's wall clock in milliseconds, for tests of token expiry.
@@ -140,10 +141,6 @@ fn range(key: &'static str, end: &'static str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.into(), range_end: end.into(), ..Default::default() }
 }
 
-fn put(key: &'static str) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), ..Default::default() }
-}
-
 fn delete(key: &'static str, end: &'static str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false }
 }
@@ -240,7 +237,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";
         "Policies/PolicySet", groups::PolicySetRequest { policy: "{}".into(), dry_run: false }, NOBODY, "limits";
     }
-    let lease = |key, lease| pb::PutRequest { lease, ..put(key) };
+    let lease = |key, lease| pb::PutRequest { lease, ..put_request(key, "") };
     calls! {
         "etcdserverpb":
         "KV/Range", range("own/a", ""), &["owner", "reader"], "a key";
@@ -253,9 +250,10 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
             NOBODY, "a count that is local";
         "KV/RangeStream", range("own/a", ""), &["owner", "reader"], "a key";
         "KV/RangeStream", range("own/a", "\0"), NOBODY, "from a key on";
-        "KV/Put", put("own/a"), &["owner", "writer"], "a key";
-        "KV/Put", put("foreign/a"), NOBODY, "another's";
-        "KV/Put", pb::PutRequest { prev_kv: true, ..put("own/a") }, &["owner"], "who sees the old value reads";
+        "KV/Put", put_request("own/a", ""), &["owner", "writer"], "a key";
+        "KV/Put", put_request("foreign/a", ""), NOBODY, "another's";
+        "KV/Put", pb::PutRequest { prev_kv: true, ..put_request("own/a", "") },
+            &["owner"], "who sees the old value reads";
         "KV/Put", lease("own/l", 1), &["owner", "writer"], "on a lease with keys of theirs";
         "KV/Put", lease("own/a", 2), NOBODY, "on a lease with others' keys";
         "KV/Put", lease("own/b", 3), &["owner", "writer"], "on a lease without any";
@@ -269,18 +267,18 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "KV/Txn", txn("foreign/a", vec![]), NOBODY, "of another's";
         "KV/Txn", txn("own/a", vec![op(RequestRange(range("own/a", "")))]), &["owner", "reader"], "a range";
         "KV/Txn", txn("own/a", vec![op(RequestRange(range("own/a", "\0")))]), NOBODY, "one that will not run";
-        "KV/Txn", txn("own/a", vec![op(RequestPut(put("own/a")))]), &["owner"], "a put";
-        "KV/Txn", txn("own/a", vec![op(RequestPut(put("foreign/a")))]), NOBODY, "one that will not run";
+        "KV/Txn", txn("own/a", vec![put_op("own/a", "")]), &["owner"], "a put";
+        "KV/Txn", txn("own/a", vec![put_op("foreign/a", "")]), NOBODY, "one that will not run";
         "KV/Txn", txn("own/a", vec![op(RequestPut(lease("own/a", 2)))]), NOBODY, "on a lease with others' keys";
         "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(delete("own/x", "")))]), &["owner"], "a deletion";
         "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(delete("own/x", "\0")))]), NOBODY, "of too much";
-        "KV/Txn", pb::TxnRequest { failure: vec![op(RequestPut(put("own/a")))], ..Default::default() },
+        "KV/Txn", pb::TxnRequest { failure: vec![put_op("own/a", "")], ..Default::default() },
             &["owner", "writer"], "the other branch";
-        "KV/Txn", pb::TxnRequest { failure: vec![op(RequestPut(put("foreign/a")))], ..Default::default() },
+        "KV/Txn", pb::TxnRequest { failure: vec![put_op("foreign/a", "")], ..Default::default() },
             NOBODY, "the other branch, of another's";
-        "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("own/a", vec![op(RequestPut(put("own/a")))])))]),
+        "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("own/a", vec![put_op("own/a", "")])))]),
             &["owner"], "a transaction within";
-        "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("own/a", vec![op(RequestPut(put("foreign/a")))])))]),
+        "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("own/a", vec![put_op("foreign/a", "")])))]),
             NOBODY, "a transaction within, of another's";
         "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("foreign/a", vec![])))]), NOBODY, "a compare within";
         "KV/Compact", pb::CompactionRequest { revision: 1, physical: false }, NOBODY, "everybody's history";
@@ -362,7 +360,7 @@ fn every_method_looks_at_who_calls() {
                 let grant = pb::LeaseGrantRequest { ttl: 3600, id };
                 soon(LeaseClient::new(connection.clone()).lease_grant(grant)).await.expect("granted");
                 if let Some(key) = key {
-                    let put = pb::PutRequest { lease: id, ..put(key) };
+                    let put = pb::PutRequest { lease: id, ..put_request(key, "") };
                     soon(KvClient::new(connection.clone()).put(put)).await.expect("put");
                 }
             }
@@ -394,7 +392,8 @@ fn every_method_looks_at_who_calls() {
             }
             // Authentication is now disabled.
             assert_eq!(
-                refusal(&connection, None, "/etcdserverpb.KV/Put", put("a").encode_to_vec()).await,
+                refusal(&connection, None, "/etcdserverpb.KV/Put", put_request("a", "").encode_to_vec())
+                    .await,
                 None
             );
         },
@@ -424,7 +423,7 @@ fn logins_end_with_their_reason_and_survive_a_restart() {
             );
             let may = async |connection: &Connection, token: &str| {
                 let mut kv = KvClient::new(connection.clone());
-                soon(kv.put(by(token, put("own/a"))))
+                soon(kv.put(by(token, put_request("own/a", ""))))
                     .await
                     .map_err(|status| status.message().to_owned())
                     .map(drop)
@@ -494,7 +493,7 @@ fn a_lease_ends_whatever_becomes_of_who_granted_it() {
                 .await
                 .expect("granted");
             let mut kv = KvClient::new(connection.clone());
-            let leased = pb::PutRequest { lease: 7, ..put("own/a") };
+            let leased = pb::PutRequest { lease: 7, ..put_request("own/a", "") };
             soon(kv.put(by(&root, leased))).await.expect("put");
             let change = new_password("root", "another");
             soon(AuthClient::new(connection).user_change_password(by(&root, change))).await.expect("changed");
@@ -534,7 +533,8 @@ fn signed_tokens_are_good_until_their_user_changes() {
         let (root, owner) = (log_in(&connection, "root").await, log_in(&connection, "owner").await);
         assert_eq!(owner.split('.').count(), 3, "a signed one");
         let may = async |token: &str| {
-            let answer = soon(KvClient::new(connection.clone()).put(by(token, put("own/a")))).await;
+            let answer =
+                soon(KvClient::new(connection.clone()).put(by(token, put_request("own/a", "")))).await;
             answer.map(drop).map_err(|status| (status.code(), status.message().to_owned()))
         };
         let mut auth = AuthClient::new(connection.clone());
@@ -577,7 +577,7 @@ fn a_backup_has_the_users() {
             let server = started.expect("it starts");
             let connection = Connection::new(server.addresses()[0]).await;
             assert_eq!(
-                refusal(&connection, None, "/etcdserverpb.KV/Put", put("own/a").encode_to_vec())
+                refusal(&connection, None, "/etcdserverpb.KV/Put", put_request("own/a", "").encode_to_vec())
                     .await
                     .as_deref(),
                 Some(NO_NAME),
@@ -585,8 +585,8 @@ fn a_backup_has_the_users() {
             );
             let writer = log_in(&connection, "writer").await;
             for (key, want) in [("own/a", None), ("foreign/a", Some(DENIED))] {
-                let refused =
-                    refusal(&connection, Some(&writer), "/etcdserverpb.KV/Put", put(key).encode_to_vec());
+                let put = put_request(key, "").encode_to_vec();
+                let refused = refusal(&connection, Some(&writer), "/etcdserverpb.KV/Put", put);
                 assert_eq!(refused.await.as_deref(), want, "{key}");
             }
             server.stop();
@@ -617,7 +617,7 @@ fn an_open_watch_outlives_its_permission_and_a_new_one_is_rejected() {
                 pb::AuthUserRevokeRoleRequest { name: "reader".to_owned(), role: "reader".to_owned() };
             for (path, message) in [
                 ("/etcdserverpb.Auth/UserRevokeRole", revoke.encode_to_vec()),
-                ("/etcdserverpb.KV/Put", put("own/a").encode_to_vec()),
+                ("/etcdserverpb.KV/Put", put_request("own/a", "").encode_to_vec()),
             ] {
                 call(&connection, Some(&log_in(&connection, "root").await), path, message).await.expect(path);
             }

@@ -18,6 +18,7 @@ use server::serve::Settings;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::kv::{put, put_leased};
 use crate::common::{Connection, Running, served_with, settings, soon, until};
 
 fn now_ms() -> u64 {
@@ -230,7 +231,7 @@ fn a_revision_is_that_of_the_time_since_the_last_restore() {
     let mut before = 0;
     served(async |running| {
         for value in ["old2", "old3", "old4", "old5", "old6", "old7", "old8", "old9"] {
-            put(running.client, "own/k", value, 0).await;
+            put(&running.client, "own/k", value).await;
         }
         before = now_ms();
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -243,10 +244,10 @@ fn a_revision_is_that_of_the_time_since_the_last_restore() {
     std::thread::sleep(Duration::from_millis(5));
     served_with(small(dir.path()), dir, async |running| {
         for value in ["new4", "new5", "new6", "new7"] {
-            put(running.client, "own/k", value, 0).await;
+            put(&running.client, "own/k", value).await;
         }
         backup(running, folder.path()).await;
-        put(running.client, "own/k", "new8", 0).await;
+        put(&running.client, "own/k", "new8").await;
         let client = client(running).await;
         for (at, want, why) in [
             (At::Revision(3), Ok("old3"), "both pasts have it"),
@@ -277,7 +278,7 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
     let folder = tempfile::tempdir().expect("a directory");
     let mut moment = 0;
     served(async |running| {
-        put(running.client, "own/k", "old2", 0).await;
+        put(&running.client, "own/k", "old2").await;
         moment = now_ms();
         tokio::time::sleep(Duration::from_millis(5)).await;
         backup(running, folder.path()).await;
@@ -288,7 +289,7 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
         served_with(small(dir.path()), dir, async |running| {
             let mut revision = 2;
             for value in 0..values {
-                put(running.client, "own/k", &format!("{future}{value}"), 0).await;
+                put(&running.client, "own/k", format!("{future}{value}")).await;
                 revision += 1;
             }
             // Compact, so that this backup lacks the revisions of the first.
@@ -311,16 +312,6 @@ async fn own(running: &Running) -> Vec<(String, String, i64)> {
     found.into_iter().map(|pair| (text(&pair.key), text(&pair.value), pair.lease)).collect()
 }
 
-async fn put(address: std::net::SocketAddr, key: &str, value: &str, lease: i64) {
-    let request = pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        lease,
-        ..Default::default()
-    };
-    KvClient::new(Connection::new(address).await).put(request).await.expect("put");
-}
-
 /// Plans the restore of `own/` from the newest backup.
 async fn plan(client: &Client, folder: &Path) -> Plan {
     let (backups, own) =
@@ -335,11 +326,11 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         grant(running).await;
         let address = running.client;
         for key in ["other", "own/changed", "own/contested", "own/gone", "own/same"] {
-            put(address, key, "old", 0).await;
+            put(&address, key, "old").await;
         }
         backup(running, folder.path()).await;
         for key in ["other", "own/changed", "own/contested", "own/new"] {
-            put(address, key, "new", 7).await;
+            put_leased(&address, key, "new", 7).await;
         }
         let delete = pb::DeleteRangeRequest { key: "own/gone".into(), ..Default::default() };
         KvClient::new(Connection::new(address).await).delete_range(delete).await.expect("deleted");
@@ -352,7 +343,7 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         assert_eq!(own(running).await, before, "nothing was done");
 
         let plan = plan(&client, folder.path()).await;
-        put(address, "own/contested", "theirs", 0).await;
+        put(&address, "own/contested", "theirs").await;
         let outcome = soon(plan.apply(ExpiredKeys::Skip, &mut |_| ())).await.expect("put back");
         assert_eq!(outcome.counts, Counts { created: 1, changed: 1, deleted: 0 });
         assert_eq!(outcome.conflicts, ["own/contested"]);
@@ -393,16 +384,16 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
                 client.lease().lease_grant(pb::LeaseGrantRequest { ttl: 1234, id }).await.expect("granted");
             }
             for (key, lease) in [("alive", 7), ("expired", 8), ("late", 9), ("plain", 0), ("taken", 8)] {
-                put(address, &format!("own/{key}"), "old", lease).await;
+                put_leased(&address, format!("own/{key}"), "old", lease).await;
             }
             // The value is so large that it has a transaction of its own.
-            put(address, "own/early", &"x".repeat(1 << 20), 9).await;
+            put_leased(&address, "own/early", "x".repeat(1 << 20), 9).await;
             backup(running, folder.path()).await;
             let all =
                 pb::DeleteRangeRequest { key: "own/".into(), range_end: "own0".into(), ..Default::default() };
             client.kv().delete_range(all).await.expect("deleted");
             revoke(address, 8).await;
-            put(address, "own/taken", "new", 7).await;
+            put_leased(&address, "own/taken", "new", 7).await;
 
             let dry_run = PutBack { is_rehearsal: true, ..PutBack::default() };
             let back = put_back(&client, folder.path(), b"own/", dry_run, &mut |_| ()).await.expect("listed");
@@ -436,7 +427,7 @@ fn a_catalogue_entry_with_a_path_in_it_is_not_used() {
     let root = tempfile::tempdir().expect("a directory");
     let folder = root.path().join("backups");
     served(async |running| {
-        put(running.client, "own/k", "v", 0).await;
+        put(&running.client, "own/k", "v").await;
         backup(running, &folder).await;
     });
     let mut entry =
@@ -546,11 +537,11 @@ fn large_values_go_back_too() {
     served(async |running| {
         let old = "o".repeat(900_000);
         for key in ["own/a", "own/b", "own/c"] {
-            put(running.client, key, &old, 0).await;
+            put(&running.client, key, &old).await;
         }
         backup(running, folder.path()).await;
         for key in ["own/a", "own/b", "own/c"] {
-            put(running.client, key, "new", 0).await;
+            put(&running.client, key, "new").await;
         }
         let client = client(running).await;
         put_back(&client, folder.path(), b"own/", PutBack::default(), &mut |_| ()).await.expect("put back");
@@ -611,7 +602,7 @@ fn a_clock_that_was_ahead_never_selects_the_wrong_revision() {
         let mut times = Vec::new();
         for (value, ahead_ms) in [("before", 0), ("ahead", 172_800_000), ("wanted", 0), ("accident", 0)] {
             AHEAD_MS.store(ahead_ms, Ordering::Relaxed);
-            put(running.client, "k", value, 0).await;
+            put(&running.client, "k", value).await;
             let time_ms = now_ms();
             times.push(time_ms);
             until(async || now_ms() > time_ms).await;

@@ -6,8 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use server::pb::etcdserverpb::watch_request::RequestUnion;
 use server::pb::etcdserverpb::{
-    LeaseKeepAliveRequest, PutRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest,
-    WatchResponse,
+    LeaseKeepAliveRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -19,15 +18,8 @@ use tonic::{Code, Request, Streaming};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::kv::put_request;
 use crate::common::{Connection, Running, page, served, soon};
-
-fn put(key: &str, len: usize) -> PutRequest {
-    PutRequest {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: vec![b'v'; len].into(),
-        ..Default::default()
-    }
-}
 
 fn range(key: &str, range_end: &str) -> RangeRequest {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
@@ -77,7 +69,7 @@ fn calls_may_be_compressed_both_ways() {
         let mut watches = WatchClient::new(connection.clone()).send_compressed(Gzip).accept_compressed(Gzip);
         let mut watching = watch(&mut watches, "a").await;
         for n in 0..40 {
-            kv.put(put(&format!("k{n:02}"), 10_000)).await.expect("put");
+            kv.put(put_request(format!("k{n:02}"), "v".repeat(10_000))).await.expect("put");
         }
         assert_eq!(watching.next().await.events[0].kv.as_ref().expect("a pair").value.len(), 10_000);
         let small = kv.range(range("k00", "")).await.expect("range");
@@ -92,9 +84,9 @@ fn calls_may_be_compressed_both_ways() {
         assert_eq!(kept.message().await.expect("answered").expect("answered").ttl, 0);
 
         let mut plain = KvClient::new(connection).accept_compressed(Gzip);
-        let answer = plain.put(put("a", 1)).await.expect("put");
+        let answer = plain.put(put_request("a", "v")).await.expect("put");
         assert!(answer.metadata().get("grpc-encoding").is_none(), "nobody compressed the request");
-        let bomb = kv.put(put("a", 200 << 20)).await.expect_err("200 MiB in 200 kB");
+        let bomb = kv.put(put_request("a", "v".repeat(200 << 20))).await.expect_err("200 MiB in 200 kB");
         assert_eq!(bomb.code(), Code::ResourceExhausted);
         assert_eq!(bomb.message(), "grpc: received message after decompression larger than max 2097152");
     });
@@ -138,7 +130,7 @@ fn metadata_may_be_long() {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
         for (fields, len) in [(1, 4 << 10), (1, 64 << 10), (1, 256 << 10), (300, 20)] {
-            let mut request = Request::new(put("a", 1));
+            let mut request = Request::new(put_request("a", "v"));
             for n in 0..fields {
                 let name: tonic::metadata::MetadataKey<_> = format!("trace-{n}").parse().expect("a name");
                 request.metadata_mut().insert(name, "t".repeat(len).parse().expect("text"));
@@ -175,7 +167,7 @@ fn a_watch_outlives_bursts_of_others_on_its_connection() {
         let mut other = KvClient::new(Connection::new(running.client).await);
         for n in 0..30 {
             burst(&connection).await;
-            soon(other.put(put(&format!("k{n}"), 1))).await.expect("put");
+            soon(other.put(put_request(format!("k{n}"), "v"))).await.expect("put");
             let told = watching.next().await;
             assert_eq!(told.events[0].kv.as_ref().expect("a pair").key, format!("k{n}"));
         }
@@ -258,7 +250,7 @@ fn endless_resets_harm_nobody_else() {
         let mut puts = 0;
         while !attack.is_finished() {
             let began = tokio::time::Instant::now();
-            soon(kv.put(put("a", 100))).await.expect("put");
+            soon(kv.put(put_request("a", "v".repeat(100)))).await.expect("put");
             slowest = slowest.max(began.elapsed());
             puts += 1;
         }
@@ -283,7 +275,7 @@ fn an_interrupted_range_completes_its_message_before_the_status() {
         let mut kv = KvClient::new(Connection::new(running.client).await);
         let puts = (0..KEYS).map(|n| {
             let mut kv = kv.clone();
-            async move { kv.put(put(&format!("k{n}"), 8000)).await }
+            async move { kv.put(put_request(format!("k{n}"), "v".repeat(8000))).await }
         });
         futures_util::future::try_join_all(puts).await.expect("written");
         for code in [Code::DeadlineExceeded, Code::OutOfRange] {
@@ -301,7 +293,7 @@ fn an_interrupted_range_completes_its_message_before_the_status() {
             if code == Code::DeadlineExceeded {
                 tokio::time::sleep(TIMEOUT).await;
             } else {
-                let header = kv.put(put("a", 1)).await.expect("written").into_inner().header;
+                let header = kv.put(put_request("a", "v")).await.expect("written").into_inner().header;
                 let revision = header.expect("a header").revision;
                 kv.compact(CompactionRequest { revision, physical: true }).await.expect("compacted");
             }

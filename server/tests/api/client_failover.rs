@@ -127,7 +127,7 @@ async fn tcp_proxy(server: SocketAddr) -> (String, Arc<Mutex<VecDeque<Outage>>>)
 }
 
 /// Commits a put that has no comparison, so a repeated commit would take a second revision.
-async fn put(client: &Client) -> Result<i64, Error> {
+async fn commit_key(client: &Client) -> Result<i64, Error> {
     let mut transaction = client.begin(Isolation::Snapshot);
     transaction.put("key", "value");
     transaction.commit().await
@@ -147,14 +147,14 @@ fn reads_fail_over_and_commits_only_if_they_had_no_effect() {
             let before = reader.revision().await.expect("a revision");
             *switch.lock() = Some(fault);
             let mut transaction = reader.begin(Isolation::Snapshot);
-            let (read, written) = tokio::join!(transaction.get("key"), put(&writer));
+            let (read, written) = tokio::join!(transaction.get("key"), commit_key(&writer));
             read.expect("read at the last endpoint");
             match (fault, written) {
                 (Fault::NoLeader, Ok(_)) | (Fault::Reset | Fault::Hang, Err(Error::Unknown(_))) => {}
                 other => panic!("{other:?}"),
             }
             until(async || reader.revision().await.expect("a revision") > before).await;
-            assert_eq!(put(&writer).await.expect("it has left the proxy"), before + 2, "{fault:?}");
+            assert_eq!(commit_key(&writer).await.expect("it has left the proxy"), before + 2, "{fault:?}");
         }
     });
 }
@@ -165,7 +165,7 @@ fn a_stored_commit_is_not_reported_as_refused() {
         let (url, switch) = proxy(running.client).await;
         let client = Client::new(Channel::from_shared(url).expect("a URL").connect_lazy());
         *switch.lock() = Some(Fault::Reset);
-        let result = put(&client).await;
+        let result = commit_key(&client).await;
         assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");
         *switch.lock() = None;
         assert!(client.begin(Isolation::Snapshot).get("key").await.expect("read").is_some());
@@ -179,7 +179,7 @@ fn no_transaction_fails_with_one_of_two_endpoints_down() {
         for endpoints in [[&down, &up], [&up, &down]] {
             let client = Client::builder(endpoints).connect().await.expect("connected");
             for _ in 0..100 {
-                put(&client).await.expect("committed");
+                commit_key(&client).await.expect("committed");
             }
         }
     });
@@ -192,7 +192,7 @@ fn after_the_retry_timeout_the_error_names_each_endpoint() {
         let builder = Client::builder([&url, &down]).retry_timeout(Duration::from_millis(50));
         let client = builder.connect().await.expect("connected");
         *switch.lock() = Some(Fault::NoLeader);
-        let Err(Error::Refused(status)) = put(&client).await else { panic!("not refused") };
+        let Err(Error::Refused(status)) = commit_key(&client).await else { panic!("not refused") };
         let text = status.message();
         assert!(
             text.contains("no leader") && text.contains(&format!("{down}: Connection refused")),
@@ -211,7 +211,8 @@ fn callers_with_a_shorter_timeout_leave_a_frozen_member() {
             outages.lock().clear();
             let client = builder.clone().connect().await.expect("connected");
             outages.lock().extend([Outage::Silence; 1000]);
-            until(async || matches!(tokio::time::timeout(timeout, put(&client)).await, Ok(Ok(_)))).await;
+            until(async || matches!(tokio::time::timeout(timeout, commit_key(&client)).await, Ok(Ok(_))))
+                .await;
         }
     });
 }
@@ -240,7 +241,7 @@ fn a_commit_that_was_not_sent_or_not_processed_is_retried() {
         let before = client.revision().await.expect("a revision");
         // The last two outages hit new connections, on which the member has sent nothing.
         outages.lock().extend([Outage::GoAway, Outage::Close, Outage::Silence]);
-        assert_eq!(soon(put(&client)).await.expect("committed"), before + 1);
+        assert_eq!(soon(commit_key(&client)).await.expect("committed"), before + 1);
         assert!(outages.lock().is_empty());
     });
 }
@@ -253,7 +254,7 @@ fn no_commit_fails_during_clean_restarts() {
         let (commits, is_done) = (Cell::new(0), Cell::new(false));
         let write = async || {
             while !is_done.get() {
-                put(&client).await.expect("committed");
+                commit_key(&client).await.expect("committed");
                 commits.set(commits.get() + 1);
             }
         };

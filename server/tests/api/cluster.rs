@@ -1,14 +1,13 @@
 //! Three in-process members, started with `--initial-cluster`.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use server::auth::AuthSettings;
 use server::backup::{At, Catalogue, restore, save};
 use server::client::{Client, ClientOptions};
-use server::config::{Invocation, load};
 use server::pb::authpb::{Permission, permission::Type};
 use server::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
@@ -26,51 +25,11 @@ use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
 use crate::common::program::port;
 use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
 use crate::common::{Connection, page, soon, until};
-
-/// Ports for the clients and the peers of each member.
-fn ports() -> [[u16; 2]; 3] {
-    [(); 3].map(|()| [port(), port()])
-}
-
-fn settings(ports: &[[u16; 2]; 3], n: usize, dir: &Path, state: &str) -> Settings {
-    settings_among(ports, 3, n, dir, state, &[])
-}
-
-/// Member `n` in a cluster of the first `members`, with more flags.
-fn settings_among(
-    ports: &[[u16; 2]; 3],
-    members: usize,
-    n: usize,
-    dir: &Path,
-    state: &str,
-    flags: &[&str],
-) -> Settings {
-    let members = ports[..members].iter().enumerate();
-    let members = members.map(|(n, [_, peer])| format!("m{n}=http://127.0.0.1:{peer}"));
-    let cluster = members.collect::<Vec<_>>().join(",");
-    let [client, peer] = ports[n].map(|port| format!("http://127.0.0.1:{port}"));
-    let args = [
-        format!("--name=m{n}"),
-        format!("--data-dir={}", dir.join(format!("m{n}")).display()),
-        format!("--listen-client-urls={client}"),
-        format!("--advertise-client-urls={client}"),
-        format!("--listen-peer-urls={peer}"),
-        format!("--initial-advertise-peer-urls={peer}"),
-        format!("--initial-cluster={cluster}"),
-        format!("--initial-cluster-state={state}"),
-    ];
-    let args = args
-        .into_iter()
-        .chain(crate::common::topology::flags())
-        .chain(flags.iter().map(|flag| (*flag).to_owned()));
-    let Ok(Invocation::Serve(config)) = load(args.map(Into::into), std::iter::empty()) else {
-        panic!("these flags fit");
-    };
-    Settings { signals: false, shards_max: 2, ..Settings::from_config(&config).expect("they do") }
-}
 
 /// Starts members together: none of them is ready alone.
 fn start(settings: Vec<Settings>) -> Vec<Server> {
@@ -81,19 +40,18 @@ fn start(settings: Vec<Settings>) -> Vec<Server> {
     })
 }
 
-async fn status(port: u16) -> StatusResponse {
-    let connection = Connection::new(([127, 0, 0, 1], port).into()).await;
+async fn status(address: SocketAddr) -> StatusResponse {
+    let connection = Connection::new(address).await;
     soon(MaintenanceClient::new(connection).status(StatusRequest {})).await.expect("a status").into_inner()
 }
 
-async fn put_and_get(ports: &[[u16; 2]; 3], up: &[usize], value: &str) {
+async fn put_and_get(hosts: &Hosts, up: &[usize], value: &str) {
     for &writer in up {
-        let connection = Connection::new(([127, 0, 0, 1], ports[writer][0]).into()).await;
+        let connection = hosts.connect(writer).await;
         let value = format!("{value} by {writer}");
-        let put = PutRequest { key: "k".into(), value: value.clone().into(), ..PutRequest::default() };
-        soon(KvClient::new(connection).put(put)).await.expect("put");
+        soon(put(&connection, "k", &value)).await;
         for &reader in up {
-            let connection = Connection::new(([127, 0, 0, 1], ports[reader][0]).into()).await;
+            let connection = hosts.connect(reader).await;
             let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
             let got = soon(KvClient::new(connection).range(get)).await.expect("get").into_inner();
             assert_eq!(got.kvs[0].value, value.as_bytes(), "at {reader}");
@@ -103,22 +61,18 @@ async fn put_and_get(ports: &[[u16; 2]; 3], up: &[usize], value: &str) {
 
 #[test]
 fn three_members_serve_and_go_on_without_one() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = ports();
+    let hosts = Hosts::with_topology("");
     let mut servers: Vec<Option<Server>> =
-        start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect())
-            .into_iter()
-            .map(Some)
-            .collect();
+        start((0..3).map(|n| hosts.settings(n, 3, "")).collect()).into_iter().map(Some).collect();
     let runtime: Runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let leader = runtime.block_on(async {
-        put_and_get(&ports, &[0, 1, 2], "first").await;
-        for [client, _] in ports {
-            let (is_written, outcome) = crate::nested::over_grpc(([127, 0, 0, 1], client).into(), 127).await;
+        put_and_get(&hosts, &[0, 1, 2], "first").await;
+        for n in 0..3 {
+            let (is_written, outcome) = crate::nested::over_grpc(hosts.address(n), 127).await;
             assert!(is_written && outcome.is_ok(), "followers forward a deep transaction: {outcome:?}");
         }
-        let connection = Connection::new(([127, 0, 0, 1], ports[1][0]).into()).await;
+        let connection = hosts.connect(1).await;
         let mut client = ClusterClient::new(connection);
         let list = client.member_list(MemberListRequest { linearizable: true });
         let members = soon(list).await.expect("listed").into_inner().members;
@@ -126,17 +80,17 @@ fn three_members_serve_and_go_on_without_one() {
         names.sort_unstable();
         assert_eq!(names, ["m0", "m1", "m2"]);
 
-        let leader = status(ports[0][0]).await.leader;
+        let leader = status(hosts.address(0)).await.leader;
         let mut ids = Vec::new();
-        for [client, _] in ports {
-            ids.push(status(client).await.header.expect("a header").member_id);
+        for n in 0..3 {
+            ids.push(status(hosts.address(n)).await.header.expect("a header").member_id);
         }
         let at = ids.iter().position(|id| *id == leader).expect("one of them leads");
         let next = (at + 1) % 3;
-        let connection = Connection::new(([127, 0, 0, 1], ports[at][0]).into()).await;
+        let connection = hosts.connect(at).await;
         let request = MoveLeaderRequest { target_id: ids[next] };
         soon(MaintenanceClient::new(connection).move_leader(request)).await.expect("moved");
-        assert_eq!(status(ports[next][0]).await.leader, ids[next]);
+        assert_eq!(status(hosts.address(next)).await.leader, ids[next]);
         next
     });
 
@@ -145,15 +99,15 @@ fn three_members_serve_and_go_on_without_one() {
     gone.stop();
     gone.wait().expect("it ends well");
     let up: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
-    runtime.block_on(put_and_get(&ports, &up, "second"));
+    runtime.block_on(put_and_get(&hosts, &up, "second"));
 
     // Without its data the member cannot rejoin, whatever its `--initial-cluster-state`.
-    let data = dir.path().join(format!("m{leader}"));
-    let kept = dir.path().join("kept");
+    let data = hosts.dir(leader);
+    let kept = hosts.root().join("kept");
     std::fs::rename(&data, &kept).expect("moved away");
     for state in ["new", "existing"] {
-        let refused =
-            Server::start(settings(&ports, leader, dir.path(), state)).expect_err("it has been there");
+        let refused = Server::start(hosts.settings(leader, 3, &format!("--initial-cluster-state={state}")))
+            .expect_err("it has been there");
         for part in
             ["has already been bootstrapped", "--data-dir", "etcdctl member remove", "keelson recover"]
         {
@@ -163,8 +117,8 @@ fn three_members_serve_and_go_on_without_one() {
     }
     // With its data it rejoins, even though its flags describe a new cluster.
     std::fs::rename(&kept, &data).expect("moved back");
-    servers[leader] = start(vec![settings(&ports, leader, dir.path(), "new")]).pop();
-    runtime.block_on(put_and_get(&ports, &[0, 1, 2], "third"));
+    servers[leader] = start(vec![hosts.settings(leader, 3, "")]).pop();
+    runtime.block_on(put_and_get(&hosts, &[0, 1, 2], "third"));
     for server in servers.into_iter().flatten() {
         server.stop();
         server.wait().expect("it ends well");
@@ -173,15 +127,14 @@ fn three_members_serve_and_go_on_without_one() {
 
 #[test]
 fn every_panel_has_its_series() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = ports();
-    let member = |n| settings_among(&ports, 3, n, dir.path(), "new", &["--metrics=extensive"]);
+    let hosts = Hosts::with_topology("");
+    let member = |n| hosts.settings(n, 3, "--metrics=extensive");
     let servers = start((0..3).map(member).collect());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        let address = |n: usize| ([127, 0, 0, 1], ports[n][0]).into();
+        let address = |n: usize| hosts.address(n);
         traffic(address(0), address(0)).await;
-        put_and_get(&ports, &[0, 1, 2], "anything").await;
+        put_and_get(&hosts, &[0, 1, 2], "anything").await;
         let mut scrapes = Vec::new();
         for n in 0..3 {
             scrapes.push(Scrape::new(&page(address(n), "GET", "/metrics").await.text));
@@ -218,16 +171,15 @@ fn every_panel_has_its_series() {
 
 #[test]
 fn a_new_cluster_is_made_of_one_member_that_has_data() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = ports();
-    let settings = |n| settings_among(&ports, 3, n, dir.path(), "new", &["--force-new-cluster"]);
+    let hosts = Hosts::with_topology("");
+    let settings = |n| hosts.settings(n, 3, "--force-new-cluster");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // On empty directories the flag has no effect, and the members bootstrap as usual.
     for (started, up) in [(vec![0, 1, 2], vec!["m0", "m1", "m2"]), (vec![1], vec!["m1"])] {
         let servers = start(started.iter().copied().map(settings).collect());
         let names = runtime.block_on(async {
-            put_and_get(&ports, &started, "here").await;
-            let mut client = ClusterClient::new(Connection::new(([127, 0, 0, 1], ports[1][0]).into()).await);
+            put_and_get(&hosts, &started, "here").await;
+            let mut client = ClusterClient::new(hosts.connect(1).await);
             let list = client.member_list(MemberListRequest { linearizable: true });
             let members = soon(list).await.expect("listed").into_inner().members;
             let mut names: Vec<_> = members.into_iter().map(|member| member.name).collect();
@@ -242,26 +194,21 @@ fn a_new_cluster_is_made_of_one_member_that_has_data() {
 
 #[test]
 fn members_come_and_go_by_etcds_commands() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = ports();
+    let hosts = Hosts::with_topology("");
     // With the check, each change would have to wait until the cluster has been healthy for 5 s.
     let settings = |members, n, state| {
-        settings_among(&ports, members, n, dir.path(), state, &["--strict-reconfig-check=false"])
+        hosts.settings(n, members, &format!("--initial-cluster-state={state} --strict-reconfig-check=false"))
     };
     let mut servers = start(vec![settings(1, 0, "new")]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let cluster =
-        async |n: usize| ClusterClient::new(Connection::new(([127, 0, 0, 1], ports[n][0]).into()).await);
-    let add = |n: usize, is_learner| MemberAddRequest {
-        peer_ur_ls: vec![format!("http://127.0.0.1:{}", ports[n][1])],
-        is_learner,
-    };
+    let cluster = async |n: usize| ClusterClient::new(hosts.connect(n).await);
+    let add = |n: usize, is_learner| MemberAddRequest { peer_ur_ls: vec![hosts.peer_url(n)], is_learner };
     let refused = Server::start(settings(2, 1, "existing")).expect_err("nobody knows it");
     assert!(refused.to_string().contains("member count is unequal"), "{refused}");
 
     // Add a voter.
     let added = runtime.block_on(async {
-        put_and_get(&ports, &[0], "alone").await;
+        put_and_get(&hosts, &[0], "alone").await;
         let added = soon(cluster(0).await.member_add(add(1, false))).await.expect("added").into_inner();
         // The extra URL gives the duplicate a different id, even within the same second.
         let mut again = add(1, false);
@@ -272,14 +219,14 @@ fn members_come_and_go_by_etcds_commands() {
             (Code::FailedPrecondition, "etcdserver: Peer URLs already exists")
         );
         // The new member has not started, and the quorum does not need it yet.
-        put_and_get(&ports, &[0], "still alone").await;
+        put_and_get(&hosts, &[0], "still alone").await;
         added
     });
     let new = added.member.expect("the new one");
     assert!(new.id != 0 && new.name.is_empty() && !new.is_learner, "{new:?}");
     assert_eq!(added.members.len(), 2);
     servers.extend(start(vec![settings(2, 1, "existing")]));
-    runtime.block_on(put_and_get(&ports, &[0, 1], "two"));
+    runtime.block_on(put_and_get(&hosts, &[0, 1], "two"));
 
     // Add a learner, which serves few requests until it is promoted.
     let learner = runtime.block_on(async {
@@ -288,8 +235,8 @@ fn members_come_and_go_by_etcds_commands() {
     });
     servers.extend(start(vec![settings(3, 2, "existing")]));
     runtime.block_on(async {
-        let connect = async || Connection::new(([127, 0, 0, 1], ports[2][0]).into()).await;
-        assert!(status(ports[2][0]).await.is_learner);
+        let connect = async || hosts.connect(2).await;
+        assert!(status(hosts.address(2)).await.is_learner);
         let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
         let here = RangeRequest { serializable: true, ..get.clone() };
         let got = soon(KvClient::new(connect().await).range(here)).await.expect("what it has").into_inner();
@@ -320,14 +267,14 @@ fn members_come_and_go_by_etcds_commands() {
         };
         let members = soon(promoted).await.expect("promoted").into_inner().members;
         assert!(members.iter().all(|member| !member.is_learner && !member.name.is_empty()), "{members:?}");
-        put_and_get(&ports, &[0, 1, 2], "three").await;
+        put_and_get(&hosts, &[0, 1, 2], "three").await;
         // Remove the first member, which then shuts down.
-        let first = status(ports[0][0]).await.header.expect("a header").member_id;
+        let first = status(hosts.address(0)).await.header.expect("a header").member_id;
         let members = soon(cluster(1).await.member_remove(MemberRemoveRequest { id: first })).await;
         assert_eq!(members.expect("removed").into_inner().members.len(), 2);
     });
     servers.remove(0).wait().expect("it ends well, by itself");
-    runtime.block_on(put_and_get(&ports, &[1, 2], "two again"));
+    runtime.block_on(put_and_get(&hosts, &[1, 2], "two again"));
     drop(runtime);
     for server in servers {
         server.stop();
@@ -343,16 +290,15 @@ fn with_leader<T>(message: T) -> tonic::Request<T> {
 
 #[test]
 fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = ports();
-    let mut servers = start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect());
+    let hosts = Hosts::with_topology("");
+    let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let connect = async |n: usize| Connection::new(([127, 0, 0, 1], ports[n][0]).into()).await;
+    let connect = async |n: usize| hosts.connect(n).await;
 
     // A transaction with a put and a failing range must have no effect on any member.
     runtime.block_on(async {
-        put_and_get(&ports, &[0, 1, 2], "first").await;
-        let newest = status(ports[0][0]).await.header.expect("a header").revision;
+        put_and_get(&hosts, &[0, 1, 2], "first").await;
+        let newest = status(hosts.address(0)).await.header.expect("a header").revision;
         soon(
             KvClient::new(connect(0).await)
                 .compact(CompactionRequest { revision: newest - 1, physical: false }),
@@ -420,13 +366,12 @@ fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
 
 #[test]
 fn users_are_the_same_at_every_member() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = ports();
+    let hosts = Hosts::with_topology("");
     let auth = AuthSettings { bcrypt_cost: 4, ..AuthSettings::default() };
-    let settings = |n| Settings { auth: auth.clone(), ..settings(&ports, n, dir.path(), "new") };
+    let settings = |n| Settings { auth: auth.clone(), ..hosts.settings(n, 3, "") };
     let servers = start((0..3).map(settings).collect());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let connect = async |n: usize| Connection::new(([127, 0, 0, 1], ports[n][0]).into()).await;
+    let connect = async |n: usize| hosts.connect(n).await;
     runtime.block_on(async {
         let mut members = Vec::new();
         for n in 0..3 {
@@ -505,8 +450,7 @@ fn by<T>(token: Option<&str>, message: T) -> tonic::Request<T> {
 
 #[test]
 fn members_found_a_cluster_only_with_the_same_data() {
-    let (dir, folder) =
-        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let folder = tempfile::tempdir().expect("a directory");
     crate::common::served(async |running| {
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
         let endpoints = vec![running.client.to_string()];
@@ -514,13 +458,14 @@ fn members_found_a_cluster_only_with_the_same_data() {
         let client = Client::connect(&client).await.expect("connected");
         soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect("saved");
     });
-    let ports = ports();
-    let member = |n| settings_among(&ports, 2, n, dir.path(), "new", &[]);
+    let hosts = Hosts::with_topology("");
+    let member = |n| hosts.settings(n, 2, "");
     let make = |n| restore(folder.path(), At::Newest, &member(n), &mut |_| ()).expect("restored");
     make(0);
     std::thread::scope(|scope| {
-        let first = scope.spawn(|| Server::start(member(0)));
-        let peer = ([127, 0, 0, 1], ports[0][1]).into();
+        let settings = member(0);
+        let first = scope.spawn(|| Server::start(settings));
+        let peer = hosts.peer_address(0);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(until(async || tokio::net::TcpStream::connect(peer).await.is_ok()));
         runtime.block_on(soon(page(peer, "GET", "/members")));
@@ -537,22 +482,21 @@ fn members_found_a_cluster_only_with_the_same_data() {
 
 #[test]
 fn a_command_asks_a_member_that_has_a_leader() {
-    let (dir, other) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-    let (ports, free) = (ports(), self::ports());
-    let mut servers = start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect());
-    servers.extend(start(vec![settings_among(&free, 1, 0, other.path(), "new", &[])]));
+    let (hosts, free) = (Hosts::with_topology(""), Hosts::with_topology(""));
+    let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
+    servers.extend(start(vec![free.settings(0, 1, "")]));
     for gone in servers.drain(1..3) {
         gone.stop();
         gone.wait().expect("it ends well");
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        until(async || status(ports[0][0]).await.leader == 0).await;
-        let at = |ports: &[[u16; 2]; 3]| format!("127.0.0.1:{}", ports[0][0]);
+        until(async || status(hosts.address(0)).await.leader == 0).await;
+        let at = |hosts: &Hosts| hosts.address(0).to_string();
         for (endpoints, want, why) in [
-            (vec![at(&ports), at(&free)], at(&free), "the first one is cut off"),
-            (vec![at(&ports)], at(&ports), "nobody else was named"),
-            (vec![format!("127.0.0.1:{}", port()), at(&ports)], at(&ports), "the other is down"),
+            (vec![at(&hosts), at(&free)], at(&free), "the first one is cut off"),
+            (vec![at(&hosts)], at(&hosts), "nobody else was named"),
+            (vec![format!("127.0.0.1:{}", port()), at(&hosts)], at(&hosts), "the other is down"),
         ] {
             let options = ClientOptions { endpoints, ..ClientOptions::default() };
             assert_eq!(soon(Client::connect(&options)).await.expect("connected").endpoint(), want, "{why}");
@@ -564,31 +508,30 @@ fn a_command_asks_a_member_that_has_a_leader() {
 
 #[test]
 fn what_the_last_member_has_is_saved_without_the_others() {
-    let (dir, folder) =
-        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-    let (ports, free) = (ports(), self::ports());
-    let mut servers = start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect());
+    let folder = tempfile::tempdir().expect("a directory");
+    let (hosts, free) = (Hosts::with_topology(""), Hosts::with_topology(""));
+    let mut servers = start((0..3).map(|n| hosts.settings(n, 3, "")).collect());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(put_and_get(&ports, &[0], "last"));
+    runtime.block_on(put_and_get(&hosts, &[0], "last"));
     let last = servers.remove(0);
     for gone in servers {
         gone.stop();
         gone.wait().expect("it ends well");
     }
     runtime.block_on(async {
-        until(async || status(ports[0][0]).await.leader == 0).await;
-        let endpoints = vec![format!("127.0.0.1:{}", ports[0][0])];
+        until(async || status(hosts.address(0)).await.leader == 0).await;
+        let endpoints = vec![hosts.address(0).to_string()];
         let client = Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
         soon(save(&client.expect("connected"), &mut catalogue, None, &mut |_| ())).await.expect("saved");
     });
     last.stop();
     last.wait().expect("it ends well");
-    let alone = || settings_among(&free, 1, 0, folder.path(), "new", &[]);
+    let alone = || free.settings(0, 1, "");
     restore(folder.path(), At::Newest, &alone(), &mut |_| ()).expect("restored");
     let restored = start(vec![alone()]).remove(0);
     runtime.block_on(async {
-        let mut kv = KvClient::new(Connection::new(([127, 0, 0, 1], free[0][0]).into()).await);
+        let mut kv = KvClient::new(free.connect(0).await);
         let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
         let got = soon(kv.range(get)).await.expect("get").into_inner();
         assert_eq!(got.kvs[0].value, "last by 0".as_bytes());

@@ -18,13 +18,10 @@ use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::kv::{put_op, put_request};
 use crate::common::{Connection, LARGEST, RawCodec, Running, page, served, served_with, settings, soon};
 
 type Kv = KvClient<Connection>;
-
-fn put(key: &'static str, value: &'static str) -> pb::PutRequest {
-    pb::PutRequest { key: Bytes::from(key), value: Bytes::from(value), ..Default::default() }
-}
 
 fn get(key: &'static str) -> pb::RangeRequest {
     pb::RangeRequest { key: Bytes::from(key), ..Default::default() }
@@ -49,12 +46,12 @@ fn keys_are_written_read_and_deleted() {
     served(async |running| {
         let mut kv = Kv::new(Connection::new(running.client).await);
 
-        let written = kv.put(put("a", "1")).await.expect("written").into_inner();
+        let written = kv.put(put_request("a", "1")).await.expect("written").into_inner();
         let header = written.header.expect("a header");
         assert_eq!((header.cluster_id, header.member_id, header.revision), (0xc1, 0xd2, 2));
         assert!(header.raft_term > 0, "a leader has a term");
-        kv.put(put("b", "2")).await.expect("written");
-        let again = pb::PutRequest { prev_kv: true, ..put("a", "3") };
+        kv.put(put_request("b", "2")).await.expect("written");
+        let again = pb::PutRequest { prev_kv: true, ..put_request("a", "3") };
         let before = kv.put(again).await.expect("written").into_inner().prev_kv.expect("it was there");
         assert_eq!((&before.value[..], before.mod_revision, before.version), (&b"1"[..], 2, 1));
 
@@ -84,10 +81,7 @@ fn a_transaction_takes_one_branch_at_one_revision() {
         };
         let create = pb::TxnRequest {
             compare: vec![absent],
-            success: vec![
-                op(request_op::Request::RequestPut(put("k", "1"))),
-                op(request_op::Request::RequestRange(get("k"))),
-            ],
+            success: vec![put_op("k", "1"), op(request_op::Request::RequestRange(get("k")))],
             failure: vec![op(request_op::Request::RequestRange(get("k")))],
         };
         let first = kv.txn(create.clone()).await.expect("done").into_inner();
@@ -112,7 +106,7 @@ fn refusals_have_etcds_codes_and_texts() {
         let connection = Connection::new(running.client).await;
         let mut kv = Kv::new(connection.clone());
         for _ in 0..4 {
-            kv.put(put("k", "v")).await.expect("written");
+            kv.put(put_request("k", "v")).await.expect("written");
         }
         let compact = |revision| pb::CompactionRequest { revision, physical: true };
         kv.compact(compact(4)).await.expect("compacted");
@@ -122,14 +116,11 @@ fn refusals_have_etcds_codes_and_texts() {
             success: vec![op(request_op::Request::RequestRange(get("k"))); 129],
             ..Default::default()
         };
-        let twice = pb::TxnRequest {
-            success: vec![op(request_op::Request::RequestPut(put("k", "v"))); 2],
-            ..Default::default()
-        };
-        let large = pb::PutRequest { value: Bytes::from(vec![0; 1_572_864]), ..put("k", "") };
+        let twice = pb::TxnRequest { success: vec![put_op("k", "v"); 2], ..Default::default() };
+        let large = put_request("k", vec![0; 1_572_864]);
         for (got, code, text, why) in [
             (
-                kv.put(put("", "v")).await.err(),
+                kv.put(put_request("", "v")).await.err(),
                 Code::InvalidArgument,
                 "etcdserver: key is not provided",
                 "no key",
@@ -159,13 +150,13 @@ fn refusals_have_etcds_codes_and_texts() {
                 "twice",
             ),
             (
-                kv.put(pb::PutRequest { ignore_value: true, ..put("k", "v") }).await.err(),
+                kv.put(pb::PutRequest { ignore_value: true, ..put_request("k", "v") }).await.err(),
                 Code::InvalidArgument,
                 "etcdserver: value is provided",
                 "kept and given",
             ),
             (
-                kv.put(pb::PutRequest { lease: 77, ..put("k", "v") }).await.err(),
+                kv.put(pb::PutRequest { lease: 77, ..put_request("k", "v") }).await.err(),
                 Code::NotFound,
                 "etcdserver: requested lease not found",
                 "no such lease",
@@ -316,7 +307,7 @@ fn what_is_no_request_is_refused_by_grpc_itself() {
             assert!(got.message().starts_with(&text), "{why}: {got}");
         }
         let mut kv = Kv::new(Connection::new(running.client).await);
-        kv.put(put("a", "1")).await.expect("it serves on");
+        kv.put(put_request("a", "1")).await.expect("it serves on");
     });
 }
 
@@ -407,7 +398,7 @@ impl Watching {
 fn a_watch_tells_what_was_and_what_comes() {
     served(async |running| {
         let mut kv = Kv::new(Connection::new(running.client).await);
-        kv.put(put("a", "1")).await.expect("written");
+        kv.put(put_request("a", "1")).await.expect("written");
         let mut watching = Watching::new(running).await;
         let all = Bytes::from_static(&[0]);
         let from_two = pb::WatchCreateRequest {
@@ -424,7 +415,7 @@ fn a_watch_tells_what_was_and_what_comes() {
 
         let past = watching.next().await.expect("an answer");
         assert_eq!(past.events.len(), 1, "what was");
-        kv.put(put("a", "2")).await.expect("written");
+        kv.put(put_request("a", "2")).await.expect("written");
         let all_a = pb::DeleteRangeRequest { key: Bytes::from("a"), ..Default::default() };
         kv.delete_range(all_a).await.expect("deleted");
         let mut events = Vec::new();
@@ -460,7 +451,7 @@ fn a_stream_that_is_half_closed_goes_on_telling() {
         assert!(watching.next().await.expect("an answer").created);
         let (closed, _) = mpsc::unbounded_channel();
         watching.requests = closed;
-        kv.put(put("a", "1")).await.expect("written");
+        kv.put(put_request("a", "1")).await.expect("written");
         assert_eq!(watching.next().await.expect("an answer").events.len(), 1);
     });
 }
@@ -483,7 +474,7 @@ fn what_was_answered_is_there_after_a_restart() {
     served(async |running| {
         let mut kv = Kv::new(Connection::new(running.client).await);
         for value in ["1", "2", "3"] {
-            kv.put(put("a", value)).await.expect("written");
+            kv.put(put_request("a", value)).await.expect("written");
         }
         let port = running.client.port();
         running.restart().await;
@@ -492,7 +483,7 @@ fn what_was_answered_is_there_after_a_restart() {
         let read = kv.range(get("a")).await.expect("read").into_inner();
         assert_eq!((value(&read), read.kvs[0].version, revision(read.header)), (&b"3"[..], 3, 4));
         assert_eq!(
-            revision(kv.put(put("b", "1")).await.expect("written").into_inner().header),
+            revision(kv.put(put_request("b", "1")).await.expect("written").into_inner().header),
             5,
             "no revision is lost"
         );
@@ -517,7 +508,7 @@ fn keys_go_with_their_lease() {
             (again.code(), again.message()),
             (Code::FailedPrecondition, "etcdserver: lease already exists")
         );
-        kv.put(pb::PutRequest { lease: 7, ..put("a", "1") }).await.expect("written");
+        kv.put(pb::PutRequest { lease: 7, ..put_request("a", "1") }).await.expect("written");
 
         let asked = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
         let left = leases.lease_time_to_live(asked).await.expect("known").into_inner();
@@ -601,7 +592,7 @@ fn a_member_tells_of_itself() {
         }
         assert_eq!(raised, [pb::AlarmMember { member_id: 0xd2, alarm: 1 }]);
         let mut kv = Kv::new(connection);
-        let refused = kv.put(put("a", "1")).await.expect_err("no space");
+        let refused = kv.put(put_request("a", "1")).await.expect_err("no space");
         assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
         let status = maintenance.status(pb::StatusRequest {}).await.expect("known").into_inner();
         assert_eq!(status.errors, ["memberID:210 alarm:NOSPACE"]);
@@ -618,7 +609,7 @@ fn a_member_tells_of_itself() {
         );
         let clear = pb::AlarmRequest { action: 2, ..raise };
         assert_eq!(maintenance.alarm(clear).await.expect("cleared").into_inner().alarms, raised);
-        kv.put(put("a", "1")).await.expect("there is space again");
+        kv.put(put_request("a", "1")).await.expect("there is space again");
 
         let defragmented =
             maintenance.defragment(pb::DefragmentRequest {}).await.expect("at once").into_inner();
@@ -646,8 +637,8 @@ fn many_watchers_are_told_the_same() {
         for _ in 1..=20 {
             assert!(soon(answers.message()).await.expect("well").expect("an answer").created);
         }
-        kv.put(put("a", "old")).await.expect("written");
-        kv.put(put("a", "new")).await.expect("written");
+        kv.put(put_request("a", "old")).await.expect("written");
+        kv.put(put_request("a", "new")).await.expect("written");
         let mut told = Vec::new();
         for _ in 0..40 {
             let answer = soon(answers.message()).await.expect("well").expect("an answer");

@@ -15,13 +15,8 @@ use crate::common::bolt::{PAGE_BYTES, number, saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::kv::{put, put_leased};
 use crate::common::{Connection, served, served_with, settings, soon};
-
-async fn put(connection: &Connection, key: &str, lease: i64) -> i64 {
-    let value = key.repeat(100).into();
-    let put = pb::PutRequest { key: key.to_owned().into(), value, lease, ..Default::default() };
-    KvClient::new(connection.clone()).put(put).await.unwrap().into_inner().header.unwrap().revision
-}
 
 /// A snapshot with `k02` to `k50`, each put at the revision in its name and compacted at 20, and what clients
 /// saw in that store.
@@ -32,7 +27,8 @@ fn example() -> (Vec<u8>, Vec<String>) {
         let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
         LeaseClient::new(connection.clone()).lease_grant(grant).await.unwrap();
         for revision in 2..=50 {
-            put(&connection, &format!("k{revision:02}"), if revision == 45 { 7 } else { 0 }).await;
+            let key = format!("k{revision:02}");
+            put_leased(&connection, &key, key.repeat(100), if revision == 45 { 7 } else { 0 }).await;
         }
         let compact = pb::CompactionRequest { revision: 20, physical: true };
         KvClient::new(connection.clone()).compact(compact).await.unwrap();
@@ -189,7 +185,7 @@ fn a_bump_raises_the_revision_and_compacts_the_history() {
         let bumped = 50 + bump;
         let dir = import(&snapshot, false, bump.cast_unsigned()).expect("imported");
         served_with(settings(dir.path()), dir, async |running| {
-            assert_eq!(put(&Connection::new(running.client).await, "new", 0).await, bumped + 1);
+            assert_eq!(put(&running.client, "new", "new".repeat(100)).await, bumped + 1);
             running.restart().await;
             let connection = Connection::new(running.client).await;
             let pairs = all(&connection, bumped).await.unwrap().kvs;

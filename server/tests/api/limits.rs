@@ -18,11 +18,8 @@ use tonic::Status;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::kv::{put_op, put_request};
 use crate::common::{Connection, served, served_with, settings, soon};
-
-fn put() -> PutRequest {
-    PutRequest { key: Bytes::from("a"), ..PutRequest::default() }
-}
 
 #[test]
 fn streams_beyond_the_limit_wait() {
@@ -32,7 +29,7 @@ fn streams_beyond_the_limit_wait() {
     served_with(settings, dir, async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
-        kv.put(put()).await.expect("one at a time");
+        kv.put(put_request("a", "")).await.expect("one at a time");
         let mut watches = Vec::new();
         for _ in 0..2 {
             let (requests, queue) = mpsc::channel::<WatchRequest>(1);
@@ -40,7 +37,7 @@ fn streams_beyond_the_limit_wait() {
             let answers = soon(client.watch(ReceiverStream::new(queue))).await.expect("begun").into_inner();
             watches.push((requests, answers));
         }
-        let mut third = std::pin::pin!(kv.put(put()));
+        let mut third = std::pin::pin!(kv.put(put_request("a", "")));
         tokio::time::timeout(Duration::from_millis(300), third.as_mut()).await.expect_err("there is no room");
         drop(watches.pop());
         soon(third).await.expect("now there is");
@@ -58,8 +55,8 @@ fn a_request_is_as_large_as_in_etcds_log() {
             (1_572_865, Err("etcdserver: request is too large"), "one byte more"),
         ] {
             // A value of that length has a tag and a length of three bytes.
-            let value = Bytes::from(vec![b'v'; len - AROUND - 4 - put().encoded_len()]);
-            let put = PutRequest { value, ..put() };
+            let value = Bytes::from(vec![b'v'; len - AROUND - 4 - put_request("a", "").encoded_len()]);
+            let put = put_request("a", value);
             assert_eq!(put.encoded_len() + AROUND, len);
             let got = kv.put(put.clone()).await;
             assert_eq!(got.as_ref().map(drop).map_err(Status::message), want, "{why}");
@@ -68,7 +65,7 @@ fn a_request_is_as_large_as_in_etcds_log() {
             let read = TxnRequest { success: vec![read], ..TxnRequest::default() };
             kv.txn(read).await.expect("what only reads is not logged");
         }
-        let unsound = PutRequest { value: Bytes::from(vec![b'v'; 1_600_000]), ignore_value: true, ..put() };
+        let unsound = PutRequest { ignore_value: true, ..put_request("a", "v".repeat(1_600_000)) };
         let refused = kv.put(unsound).await.expect_err("two faults");
         assert_eq!(refused.message(), "etcdserver: value is provided");
     });
@@ -96,7 +93,7 @@ fn limits_that_are_raised_are_raised_everywhere() {
         let mut told = soon(client.watch(ReceiverStream::new(queue))).await.expect("begun").into_inner();
         assert!(soon(told.message()).await.expect("created").expect("created").created);
 
-        let large = |len: usize| PutRequest { value: Bytes::from(vec![b'v'; len]), ..put() };
+        let large = |len: usize| put_request("a", vec![b'v'; len]);
         kv.put(large(6 << 20)).await.expect("6 MiB");
         let event = soon(told.message()).await.expect("told").expect("told").events.remove(0);
         assert_eq!(event.kv.expect("a pair").value.len(), 6 << 20);
@@ -106,8 +103,7 @@ fn limits_that_are_raised_are_raised_everywhere() {
         assert_eq!(refused.message(), "grpc: received message larger than max (9437192 vs. 8912896)");
 
         let puts = |count: usize| {
-            let one = |n| PutRequest { key: Bytes::from(format!("k{n}")), ..Default::default() };
-            let one = |n| RequestOp { request: Some(request_op::Request::RequestPut(one(n))) };
+            let one = |n| put_op(format!("k{n}"), "");
             TxnRequest { success: (0..count).map(one).collect(), ..Default::default() }
         };
         let refused = kv.txn(puts(4001)).await.expect_err("one more");
@@ -152,7 +148,7 @@ fn who_does_not_answer_is_left() {
         let came = all_of(&mut silent).await;
         assert!(came.windows(5).any(|frame| frame == [0, 0, 8, 6, 0]), "it was pinged first: {came:?}");
         tokio::time::sleep(Duration::from_millis(600)).await;
-        KvClient::new(connection).put(put()).await.expect("one that answers is kept");
+        KvClient::new(connection).put(put_request("a", "")).await.expect("one that answers is kept");
     });
 }
 
@@ -171,7 +167,7 @@ fn who_pings_too_often_is_sent_away() {
         assert!(came.ends_with(goaway), "{came:?}");
         let pongs = came.windows(5).filter(|frame| *frame == [0, 0, 8, 6, 1]).count();
         assert_eq!(pongs, 4, "all were answered: {came:?}");
-        KvClient::new(connection).put(put()).await.expect("nobody else minds");
+        KvClient::new(connection).put(put_request("a", "")).await.expect("nobody else minds");
     });
 }
 

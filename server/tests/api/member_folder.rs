@@ -56,7 +56,7 @@ struct Header {
     auth_revision: u64,
 }
 
-fn put(key: &str, lease: i64) -> Request {
+fn put_entry(key: &str, lease: i64) -> Request {
     let put = pb::PutRequest { key: key.to_owned().into(), value: "v".into(), lease, ..Default::default() };
     Request { put: Some(put), ..Request::default() }
 }
@@ -83,7 +83,7 @@ fn database() -> (Database, Vec<u8>) {
         let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
         LeaseClient::new(connection.clone()).lease_grant(grant).await.expect("granted");
         for n in 0..50 {
-            let request = put(&format!("k{:02}", n % 13), if n % 5 == 0 { 7 } else { 0 });
+            let request = put_entry(&format!("k{:02}", n % 13), if n % 5 == 0 { 7 } else { 0 });
             kv.put(request.put.expect("a put")).await.expect("put");
         }
         copy = saved(connection).await;
@@ -133,28 +133,28 @@ fn requests() -> Vec<Request> {
             target_union: Some(pb::compare::TargetUnion::Version(version)),
             ..Default::default()
         }],
-        success: vec![op(pb::request_op::Request::RequestPut(put("won", 0).put.expect("a put")))],
+        success: vec![op(pb::request_op::Request::RequestPut(put_entry("won", 0).put.expect("a put")))],
         failure: vec![
             op(pb::request_op::Request::RequestDeleteRange(delete("k03", "k05"))),
-            op(pb::request_op::Request::RequestPut(put("lost", 8).put.expect("a put"))),
+            op(pb::request_op::Request::RequestPut(put_entry("lost", 8).put.expect("a put"))),
         ],
     };
     vec![
-        put("new", 0),
-        put("k05", 7),
+        put_entry("new", 0),
+        put_entry("k05", 7),
         Request { delete: Some(delete("k10", "k12")), ..Request::default() },
         Request { delete: Some(delete("absent", "")), ..Request::default() },
         Request { grant: Some(pb::LeaseGrantRequest { ttl: 500, id: 8 }), ..Request::default() },
         Request { txn: Some(txn(4)), ..Request::default() },
         Request { txn: Some(txn(99)), ..Request::default() },
-        put("on no lease", 9),
+        put_entry("on no lease", 9),
         Request {
             compact: Some(pb::CompactionRequest { revision: 40, physical: true }),
             ..Request::default()
         },
         Request { revoke: Some(pb::LeaseRevokeRequest { id: 7 }), ..Request::default() },
-        put("k05", 7),
-        put("last", 8),
+        put_entry("k05", 7),
+        put_entry("last", 8),
     ]
 }
 
@@ -232,7 +232,7 @@ fn users_may_do_in_the_log_what_etcd_let_them() {
     let revoke = || Request { revoke: Some(pb::LeaseRevokeRequest { id: 7 }), ..Request::default() };
     let requests = [
         enable(),
-        put("a0 nobody is root yet", 0),
+        put_entry("a0 nobody is root yet", 0),
         user("root"),
         grant("root", "root"),
         user("bob"),
@@ -241,20 +241,20 @@ fn users_may_do_in_the_log_what_etcd_let_them() {
         grant("bob", "r"),
         enable(),
         // The auth revision is 7.
-        put("a! nobody", 0),
-        by("bob", 7, put("a1 bob", 0)),
-        by("bob", 7, put("c! bob may not", 0)),
-        by("bob", 7, put("a! bob may not touch what the lease holds", 7)),
+        put_entry("a! nobody", 0),
+        by("bob", 7, put_entry("a1 bob", 0)),
+        by("bob", 7, put_entry("c! bob may not", 0)),
+        by("bob", 7, put_entry("a! bob may not touch what the lease holds", 7)),
         by("bob", 7, revoke()),
         by("bob", 7, disable()),
         by("bob", 7, user("eve")),
-        by("root", 7, put("c2 root", 7)),
+        by("root", 7, put_entry("c2 root", 7)),
         by("root", 2, user("eve")),
-        by("root", 7, put("a! root, before eve came", 0)),
-        by("bob", 8, put("a3 bob", 0)),
+        by("root", 7, put_entry("a! root, before eve came", 0)),
+        by("bob", 8, put_entry("a3 bob", 0)),
         disable(),
         by("root", 8, disable()),
-        put("c4 anybody", 0),
+        put_entry("c4 anybody", 0),
     ];
     let folder = tempfile::tempdir().expect("a directory");
     database.with_log(folder.path(), &encoded(&requests), requests.len());
@@ -284,7 +284,7 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
     refused("member/snap/db is missing");
 
     let unheard_of = Request { unheard_of: Some(pb::AuthEnableRequest {}), ..Request::default() };
-    database.with_log(etcd, &encoded(&[put("a", 0), unheard_of]), 2);
+    database.with_log(etcd, &encoded(&[put_entry("a", 0), unheard_of]), 2);
     refused("is a request of an unknown type. To apply it");
     database.with_log(etcd, &[b"\x12\x03PUT\x1a\x04/1/a".to_vec()], 1);
     refused("is an etcd v2 API request");
@@ -292,7 +292,7 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
     let add_voter = [0x10, 0, 0x18, 9];
     let mut log = WalFile::after(0);
     log.entry(database.term, database.index, b"x").entry_of(1, database.term, database.index + 1, &add_voter);
-    log.entry(database.term, database.index + 2, &put("a", 0).encode_to_vec());
+    log.entry(database.term, database.index + 2, &put_entry("a", 0).encode_to_vec());
     log.state(database.term, database.index + 1);
     database.write(etcd, &log);
     refused("is not known to be committed");
@@ -302,7 +302,8 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
     import(etcd, dir.path()).expect("it is agreed on");
 
     let full = pb::AlarmRequest { action: 1, member_id: 1, alarm: pb::AlarmType::Corrupt as i32 };
-    database.with_log(etcd, &encoded(&[Request { alarm: Some(full), ..Request::default() }, put("a", 0)]), 2);
+    let alarm = Request { alarm: Some(full), ..Request::default() };
+    database.with_log(etcd, &encoded(&[alarm, put_entry("a", 0)]), 2);
     refused("blocked by a CORRUPT alarm");
 
     database.with_log(etcd, &[], 0);

@@ -20,6 +20,7 @@ use crate::common::bolt::{saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::kv::{put, put_leased, put_op};
 use crate::common::{Connection, Running, served, served_with, settings, soon};
 
 fn source(running: &Running) -> ClientOptions {
@@ -27,12 +28,6 @@ fn source(running: &Running) -> ClientOptions {
     let endpoints =
         vec![format!("http://127.0.0.1:{}", crate::common::program::port()), running.client.to_string()];
     ClientOptions { endpoints, ..ClientOptions::default() }
-}
-
-async fn put(kv: &mut KvClient<Connection>, key: String, len: usize, lease: i64) -> i64 {
-    let request =
-        pb::PutRequest { key: key.into(), value: vec![b'v'; len].into(), lease, ..Default::default() };
-    kv.put(request).await.expect("put").into_inner().header.expect("a header").revision
 }
 
 async fn delete(kv: &mut KvClient<Connection>, key: &'static str, range_end: &'static str) {
@@ -47,7 +42,7 @@ async fn live(connection: &Connection) {
     let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
     LeaseClient::new(connection.clone()).lease_grant(grant).await.expect("granted");
     for n in 0..60usize {
-        put(&mut kv, format!("k{:02}", n % 13), n * 9, if n % 5 == 0 { 7 } else { 0 }).await;
+        put_leased(&kv, format!("k{:02}", n % 13), "v".repeat(n * 9), if n % 5 == 0 { 7 } else { 0 }).await;
     }
     delete(&mut kv, "k03", "k05").await;
     kv.compact(pb::CompactionRequest { revision: 25, physical: true }).await.expect("compact");
@@ -68,7 +63,7 @@ fn a_store_moves_while_it_is_written_to() {
             async move {
                 let (mut count, mut last) = (0, 0);
                 while !is_over.load(Ordering::Relaxed) || count < 100 {
-                    last = put(&mut kv, format!("w{:02}", count % 31), count % 700, 7).await;
+                    last = put_leased(&kv, format!("w{:02}", count % 31), "v".repeat(count % 700), 7).await;
                     if count % 10 == 9 {
                         delete(&mut kv, "w05", "w09").await;
                     }
@@ -100,7 +95,7 @@ fn a_store_moves_while_it_is_written_to() {
     served_with(new, target, async |running| {
         let connection = Connection::new(running.client).await;
         assert_eq!(seen(connection.clone()).await, before);
-        assert_eq!(put(&mut KvClient::new(connection), "new".to_owned(), 1, 0).await, revision + 1);
+        assert_eq!(put(&connection, "new", "v").await, revision + 1);
     });
 }
 
@@ -198,7 +193,7 @@ fn a_hand_over_that_fails_lets_the_source_take_puts_again() {
         let hand_over = HandOver { until_in_step: false, stops_writes: true };
         let failed = soon(migrate::run(&source, &settings(target.path()), hand_over, asked, &mut told)).await;
         assert!(matches!(failed, Err(MigrateError::Users)), "{failed:?}");
-        put(&mut KvClient::new(connection), "after".to_owned(), 1, 0).await;
+        put(&connection, "after", "v").await;
     });
 }
 
@@ -221,8 +216,7 @@ fn a_copy_outlasts_a_compaction() {
             if matches!(progress, Progress::Copying(..)) && compacted == 0 {
                 meanwhile(&source, async |client| {
                     for _ in 0..5 {
-                        let put = pb::PutRequest { key: "late".into(), ..Default::default() };
-                        client.kv().put(put).await.expect("put");
+                        put(&client, "late", "").await;
                     }
                     compacted = client.revision().await.expect("a revision");
                     let compact = pb::CompactionRequest { revision: compacted, physical: true };
@@ -263,10 +257,10 @@ fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
     let new = settings(target.path());
     served(async |running| {
         let connection = Connection::new(running.client).await;
-        let (mut kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection));
+        let (kv, mut leases) = (KvClient::new(connection.clone()), LeaseClient::new(connection));
         for id in 1..=100 {
             leases.lease_grant(pb::LeaseGrantRequest { id, ttl: 1000 }).await.expect("granted");
-            put(&mut kv, format!("lock{id}"), 1, id).await;
+            put_leased(&kv, format!("lock{id}"), "v", id).await;
         }
         let source = source(running);
         let mut told = |progress| {
@@ -332,19 +326,20 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         let mut leases = LeaseClient::new(connection.clone());
         leases.lease_grant(pb::LeaseGrantRequest { ttl: 500, id: 8 }).await.expect("granted");
         for n in 0..40usize {
-            put(&mut kv, format!("m{:02}", n % 17), n * 9, if n % 3 == 0 { 8 } else { 7 }).await;
+            put_leased(&kv, format!("m{:02}", n % 17), "v".repeat(n * 9), if n % 3 == 0 { 8 } else { 7 })
+                .await;
         }
         // A range deletion and a lease revocation, each of more keys than the target allows operations.
         delete(&mut kv, "m02", "m09").await;
         leases.lease_revoke(pb::LeaseRevokeRequest { id: 8 }).await.expect("revoked");
         let op = |request| pb::RequestOp { request: Some(request) };
         let txn = vec![
-            op(Request::RequestPut(pb::PutRequest { key: "z".into(), ..Default::default() })),
+            put_op("z", ""),
             op(Request::RequestDeleteRange(pb::DeleteRangeRequest {
                 key: "k00".into(),
                 ..Default::default()
             })),
-            op(Request::RequestPut(pb::PutRequest { key: "a".into(), ..Default::default() })),
+            put_op("a", ""),
         ];
         kv.txn(pb::TxnRequest { success: txn, ..Default::default() }).await.expect("done");
         kv.compact(pb::CompactionRequest { revision: 45, physical: true }).await.expect("compacted");
@@ -361,10 +356,10 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         let left = LeaseClient::new(there.clone()).lease_leases(all).await.expect("told").into_inner().leases;
         assert_eq!(left.iter().map(|lease| lease.id).collect::<Vec<_>>(), [7]);
 
-        put(&mut KvClient::new(there), "stray".to_owned(), 1, 0).await;
+        put(&there, "stray", "v").await;
         let ahead = soon(mirror::run(&source, &target, 3, std::future::pending(), &mut |_| ())).await;
         assert!(matches!(ahead, Err(MirrorError::Ahead { .. })), "{ahead:?}");
-        put(&mut kv, "other".to_owned(), 1, 0).await;
+        put(&kv, "other", "v").await;
         let strayed = soon(mirror::run(&source, &target, 3, std::future::pending(), &mut |_| ())).await;
         assert!(matches!(strayed, Err(MirrorError::NoCopy { .. })), "{strayed:?}");
         drop(stop);
@@ -379,17 +374,17 @@ fn two_revisions_are_compared_key_by_key() {
         let mut kv = KvClient::new(connection.clone());
         // More keys than fit in one page.
         for n in 0..1200 {
-            put(&mut kv, format!("a{n:04}"), 1, 0).await;
+            put(&kv, format!("a{n:04}"), "v").await;
         }
         let mut from = 0;
         for key in ["b/gone", "b/new again", "b/same", "b/written"] {
-            from = put(&mut kv, key.to_owned(), 1, 0).await;
+            from = put(&kv, key, "v").await;
         }
         delete(&mut kv, "b/gone", "").await;
         delete(&mut kv, "b/new again", "").await;
         delete(&mut kv, "a0000", "a1150").await;
         for key in ["b/new", "b/new again", "b/written", "c"] {
-            put(&mut kv, key.to_owned(), 1, 0).await;
+            put(&kv, key, "v").await;
         }
         let client = Client::connect(&source(running)).await.expect("connected");
         let to = client.revision().await.expect("told");
@@ -426,9 +421,9 @@ fn a_watch_that_nobody_reads_holds_nothing_else_up() {
         let asked = futures_util::stream::once(std::future::ready(create));
         let mut unread = client.watch().watch(asked).await.expect("watched").into_inner();
         unread.message().await.expect("created");
-        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let kv = KvClient::new(Connection::new(running.client).await);
         for _ in 0..8 {
-            put(&mut kv, "k".to_owned(), 1 << 20, 0).await;
+            put(&kv, "k", "v".repeat(1 << 20)).await;
         }
         assert_eq!(soon(client.revision()).await.expect("told"), 9);
         drop(unread);

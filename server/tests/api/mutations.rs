@@ -34,7 +34,7 @@ const END_HEADERS: u8 = 4;
 
 #[test]
 fn mutated_connections_harm_nobody_else() {
-    let put = put().encode_to_vec();
+    let put = sample_put().encode_to_vec();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&put).expect("memory takes it");
     let gzip = prefixed(1, &gzip.finish().expect("memory takes it"));
@@ -76,7 +76,7 @@ fn mutated_messages_harm_nobody_else() {
     });
 }
 
-fn put() -> pb::PutRequest {
+fn sample_put() -> pb::PutRequest {
     pb::PutRequest { key: "a".into(), value: "1".into(), prev_kv: true, ..Default::default() }
 }
 
@@ -99,7 +99,7 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
     let compare =
         vec![pb::Compare { result: 1, target: 2, key: key.clone(), target_union, ..Default::default() }];
     let op = |request| pb::RequestOp { request: Some(request) };
-    let inner = pb::TxnRequest { success: vec![op(Request::RequestPut(put()))], ..Default::default() };
+    let inner = pb::TxnRequest { success: vec![op(Request::RequestPut(sample_put()))], ..Default::default() };
     let (success, failure) =
         (vec![op(Request::RequestTxn(inner))], vec![op(Request::RequestRange(range.clone()))]);
     let create = pb::WatchCreateRequest {
@@ -114,7 +114,7 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
     let watch =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
     vec![
-        ("KV/Put", put().encode_to_vec()),
+        ("KV/Put", sample_put().encode_to_vec()),
         ("KV/Range", range.encode_to_vec()),
         ("KV/Txn", pb::TxnRequest { compare, success, failure }.encode_to_vec()),
         ("Watch/Watch", watch.encode_to_vec()),
@@ -232,7 +232,7 @@ impl Member {
         });
         let port = runtime.block_on(port).expect("it starts");
         let member = Member { runtime, port, _stop: pole, _dir: dir };
-        assert!(member.check(&call("KV/Put", &put().encode_to_vec())), "revision 2 is there");
+        assert!(member.check(&call("KV/Put", &sample_put().encode_to_vec())), "revision 2 is there");
         member
     }
 

@@ -10,6 +10,7 @@ use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::kv::put_request;
 use crate::common::{Connection, served, served_with, settings, soon};
 
 #[test]
@@ -17,11 +18,7 @@ fn a_copy_is_whole_and_of_one_moment() {
     served(async |running| {
         let connection = Connection::new(running.client).await;
         let mut kv = KvClient::new(connection.clone());
-        let put = |n: usize, len| pb::PutRequest {
-            key: format!("k{:03}", n % 300).into(),
-            value: vec![b'v'; len].into(),
-            ..Default::default()
-        };
+        let put = |n: usize, len| put_request(format!("k{:03}", n % 300), "v".repeat(len));
         for n in 0..900 {
             kv.put(put(n, n * 3)).await.expect("put");
         }

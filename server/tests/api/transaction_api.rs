@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::soon;
-use crate::transactions::{all, at_every_url, empty, everywhere, pairs, put};
+use crate::transactions::{all, at_every_url, commit_pairs, empty, everywhere, pairs};
 
 /// Puts `keys`, in as many transactions as it takes.
 pub(crate) async fn fill(client: &Client, keys: impl Iterator<Item = String>) {
@@ -204,7 +204,7 @@ fn a_range_deletion_conflicts_with_changes_in_it() {
             ("-b2", false, "both delete a key that this one has not seen"),
             ("+d", false, "outside"),
         ] {
-            put(&client, &[("b1", "0"), ("b2", "0")]).await;
+            commit_pairs(&client, &[("b1", "0"), ("b2", "0")]).await;
             let mut transaction = client.begin(Isolation::Snapshot);
             transaction.get("b1").await.expect("read");
             transaction.delete_range("b".."d");

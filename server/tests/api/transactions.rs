@@ -52,7 +52,7 @@ pub(crate) async fn empty(url: String) -> Client {
 }
 
 /// Puts all pairs in one transaction.
-pub(crate) async fn put(client: &Client, pairs: &[(&'static str, &'static str)]) {
+pub(crate) async fn commit_pairs(client: &Client, pairs: &[(&'static str, &'static str)]) {
     let mut transaction = client.begin(Isolation::Snapshot);
     for (key, value) in pairs {
         transaction.put(*key, *value);
@@ -71,11 +71,11 @@ pub(crate) fn pairs(pairs: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, B
 #[test]
 fn it_reads_one_moment_and_its_own_changes() {
     everywhere(async |client| {
-        put(&client, &[("a1", "old"), ("b1", "old"), ("c1", "old")]).await;
+        commit_pairs(&client, &[("a1", "old"), ("b1", "old"), ("c1", "old")]).await;
         let mut transaction = client.begin(Isolation::Snapshot);
         assert_eq!(transaction.revision(), None);
         assert_eq!(transaction.get("a1").await.expect("read").as_deref(), Some(&b"old"[..]));
-        put(&client, &[("b1", "new"), ("d1", "new")]).await;
+        commit_pairs(&client, &[("b1", "new"), ("d1", "new")]).await;
         assert_eq!(transaction.get("b1").await.expect("read").as_deref(), Some(&b"old"[..]));
         assert_eq!(transaction.get("d1").await.expect("read"), None);
         transaction.put("c2", "mine");
@@ -96,7 +96,7 @@ fn the_first_committer_wins() {
     everywhere(async |client| {
         for isolation in [Isolation::Snapshot, Isolation::Serializable] {
             for has_read in [false, true] {
-                put(&client, &[("a1", "0"), ("b1", "0"), ("c1", "0")]).await;
+                commit_pairs(&client, &[("a1", "0"), ("b1", "0"), ("c1", "0")]).await;
                 let (mut first, mut second) = (client.begin(isolation), client.begin(isolation));
                 for transaction in [&mut first, &mut second] {
                     transaction.get("a1").await.expect("read");
@@ -121,7 +121,7 @@ fn the_first_committer_wins() {
 fn write_skew_is_allowed_or_refused_as_chosen() {
     everywhere(async |client| {
         for (isolation, may_both_leave) in [(Isolation::Snapshot, true), (Isolation::Serializable, false)] {
-            put(&client, &[("a1", "on call"), ("b1", "on call")]).await;
+            commit_pairs(&client, &[("a1", "on call"), ("b1", "on call")]).await;
             let (mut first, mut second) = (client.begin(isolation), client.begin(isolation));
             for transaction in [&mut first, &mut second] {
                 assert_eq!(transaction.prefix("").await.expect("read").len(), 2);
@@ -141,7 +141,7 @@ fn what_came_into_a_range_or_left_it_is_noticed() {
     everywhere(async |client| {
         for (isolation, is_refused) in [(Isolation::Snapshot, false), (Isolation::Serializable, true)] {
             for gone in [false, true] {
-                put(&client, &[("b1", "0"), ("b2", "0")]).await;
+                commit_pairs(&client, &[("b1", "0"), ("b2", "0")]).await;
                 let mut transaction = client.begin(isolation);
                 let count = transaction.prefix("b").await.expect("read").len();
                 transaction.put("c1", count.to_string());
@@ -170,9 +170,9 @@ fn no_update_is_lost_and_the_sum_stays() {
         text.map_or(0, |text| str::from_utf8(&text).expect("text").parse().expect("a number"))
     };
     everywhere(async |client| {
-        put(&client, &ACCOUNTS.map(|account| (account, "100"))).await;
+        commit_pairs(&client, &ACCOUNTS.map(|account| (account, "100"))).await;
         for isolation in [Isolation::Snapshot, Isolation::Serializable] {
-            put(&client, &[("count", "0")]).await;
+            commit_pairs(&client, &[("count", "0")]).await;
             let one = async |first: usize| {
                 for turn in 0..25 {
                     let (from, to) =
@@ -205,14 +205,15 @@ fn the_deletion_of_a_key_that_is_written_but_not_read_conflicts() {
         for isolation in [Isolation::Snapshot, Isolation::Serializable] {
             for existed in [true, false] {
                 if existed {
-                    put(&client, &[("b1", "0")]).await;
+                    commit_pairs(&client, &[("b1", "0")]).await;
                 }
                 let mut transaction = client.begin(isolation);
                 transaction.get("a1").await.expect("read");
                 transaction.put("b1", "late");
                 transaction.put("c1", "late");
                 if !existed {
-                    put(&client, &[("b1", "created and deleted again, which counts as unchanged")]).await;
+                    commit_pairs(&client, &[("b1", "created and deleted again, which counts as unchanged")])
+                        .await;
                 }
                 let mut other = client.begin(isolation);
                 other.delete("b1");
@@ -233,7 +234,7 @@ fn it_reads_at_a_given_revision() {
         let client = empty(url.clone()).await;
         let first = client.revision().await.expect("a revision");
         for (key, revision) in ["a1", "b1", "c1", "d1"].into_iter().zip(first + 1..) {
-            put(&client, &[(key, "0")]).await;
+            commit_pairs(&client, &[(key, "0")]).await;
             assert_eq!(client.revision().await.expect("a revision"), revision);
         }
         let at = |offset| client.begin_at(Isolation::Snapshot, first + offset).expect("a valid revision");

@@ -5,7 +5,8 @@
 
 pub mod authority;
 pub mod bolt;
-pub mod members;
+pub mod hosts;
+pub mod kv;
 mod ports;
 pub mod program;
 pub mod scrape;
@@ -17,7 +18,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use hyper::body::Incoming;
@@ -293,6 +294,19 @@ pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
         }
     })
     .await;
+}
+
+/// Retries `attempt` for a minute, to outlast elections and repairs.
+pub async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    const DEADLINE: Duration = Duration::from_secs(60);
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        if let Ok(Some(done)) = tokio::time::timeout(DEADLINE, attempt()).await {
+            return done;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// This process's resident memory. The allocator's free memory is released first, because it varies by 80 MiB

@@ -14,6 +14,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 pub use super::ports::port;
 
+/// What a member logs once it serves.
+pub const READY: &str = "ready to serve client requests";
 /// How long a member may take to start, to log a line or to end.
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -47,7 +49,7 @@ impl Running {
     /// Starts the process and waits for its ready line. The returned log still begins at the first line.
     pub fn ready(command: &mut Command) -> (Running, Lines) {
         let (running, lines) = Running::begin(command);
-        lines.unread.replace(lines.through("ready to serve client requests"));
+        lines.unread.replace(lines.through(READY));
         (running, lines)
     }
 

@@ -4,7 +4,7 @@
 //! | value | effect |
 //! | --- | --- |
 //! | unset | one raft group |
-//! | `groups` | members of `settings`, `program::member` and `Members` have three groups, unless the test sets its own |
+//! | `groups` | members of `settings`, `program::member` and `Hosts::with_topology` have three groups, unless the test sets its own |
 //! | `sets` | the member of `served` is one of six in two sets, unless its directory already has a store |
 
 use std::path::Path;

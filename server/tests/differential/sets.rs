@@ -8,7 +8,7 @@ use server::pb::keelsonpb::{RangeMoveRequest, SetListRequest};
 
 use crate::common::clients::keelsonpb::groups_client::GroupsClient;
 use crate::common::clients::keelsonpb::sets_client::SetsClient;
-use crate::common::members::Members;
+use crate::common::hosts::Hosts;
 use crate::common::{Connection, soon};
 use crate::peer::Peer;
 use crate::step::{Outcome, Step};
@@ -39,9 +39,9 @@ async fn replay_all(count: usize, steps_max: usize) {
     for (number, (name, mut steps)) in recordings.into_iter().take(count).enumerate() {
         steps.truncate(steps_max);
         let flags = format!("--replication-factor=3 --raft-boundaries={}", BOUNDARIES.join(","));
-        let members = Members::found(6, 6, &flags);
+        let members = Hosts::with_topology(&flags).found(6);
         // The gateways are of both sets in turn.
-        replay(&name, steps, members.client(number * 3 % 6 + number / 2 % 3), members.client(1)).await;
+        replay(&name, steps, members.address(number * 3 % 6 + number / 2 % 3), members.address(1)).await;
     }
 }
 

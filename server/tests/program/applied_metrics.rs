@@ -1,24 +1,24 @@
 //! Every member counts the work that it applies, whichever member received the request.
 
 use server::client::{Client, ClientOptions};
-use server::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
+use server::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest};
 
-use crate::common::members::Members;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put_leased;
 use crate::common::scrape::Scrape;
 use crate::common::{page, soon, until};
 
 #[tokio::test]
 async fn every_member_counts_writes_leases_and_compactions() {
-    let members = Members::found(3, 3, "");
-    let options = ClientOptions { endpoints: vec![members.client(0).to_string()], ..Default::default() };
+    let members = Hosts::with_topology("").found(3);
+    let options = ClientOptions { endpoints: vec![members.address(0).to_string()], ..Default::default() };
     let client = soon(Client::connect(&options)).await.expect("connected");
     soon(client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 600 })).await.expect("granted");
-    let put = PutRequest { key: "a".into(), lease: 7, ..Default::default() };
-    soon(client.kv().put(put)).await.expect("written");
+    soon(put_leased(&client, "a", "", 7)).await;
     soon(client.lease().lease_revoke(LeaseRevokeRequest { id: 7 })).await.expect("revoked");
     soon(client.kv().compact(CompactionRequest { revision: 3, physical: false })).await.expect("compacted");
     for n in 0..3 {
-        let scrape = async || Scrape::new(&page(members.client(n), "GET", "/metrics").await.text);
+        let scrape = async || Scrape::new(&page(members.address(n), "GET", "/metrics").await.text);
         until(async || scrape().await.value("etcd_debugging_mvcc_db_compaction_last") > 1.7e9).await;
         for (name, want) in [
             ("etcd_mvcc_put_total", 1.0),

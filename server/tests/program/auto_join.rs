@@ -1,13 +1,11 @@
 //! `--auto-join` with real processes: founding, scaling up, lost data directories and recovery.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use server::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, MemberListRequest,
-    PutRequest, RangeRequest,
+    RangeRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -16,11 +14,13 @@ use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
+use crate::common::program::{Lines, READY, Running, keelson, port};
 use crate::common::scrape::Scrape;
-use crate::common::{Connection, page, soon, until};
+use crate::common::{page, soon, until};
+use crate::peer_tls::peer_files;
 
-const READY: &str = "ready to serve client requests";
 /// With `--raft-groups=3` and these boundaries, one key for each group.
 const KEYS: [&str; 3] = ["a", "k", "u"];
 
@@ -28,87 +28,47 @@ type Process = (Running, Lines);
 
 /// Up to six members, named m0 to m5.
 struct Cluster {
-    dir: tempfile::TempDir,
-    /// Client, peer and metrics port of each member.
-    ports: [[u16; 3]; 6],
-    scheme: &'static str,
+    hosts: Hosts,
+    metrics_ports: [u16; 6],
     /// How many members `--initial-cluster` lists.
     listed: usize,
-    flags: Vec<String>,
 }
 
 impl Cluster {
     fn new(flags: &str) -> Cluster {
-        Cluster {
-            dir: tempfile::tempdir().expect("a directory"),
-            ports: [(); 6].map(|()| [port(), port(), port()]),
-            scheme: "http",
-            listed: 3,
-            flags: flags.split_whitespace().map(str::to_owned).collect(),
-        }
+        let hosts = Hosts::new(&format!("--auto-join --bcrypt-cost=4 --log-segment-bytes=1MiB {flags}"));
+        Cluster { hosts, metrics_ports: [(); 6].map(|()| port()), listed: 3 }
     }
 
     fn with_peer_tls(mut self) -> Cluster {
-        let (authority, ca) = (Authority::new("peers"), self.dir.path().join("ca.crt"));
-        std::fs::write(&ca, &authority.pem).expect("written");
-        let (certificate, key) = authority.issue("peer", "127.0.0.1", |_| {}).write(self.dir.path(), "peer");
-        self.flags.extend([
-            "--peer-client-cert-auth".to_owned(),
-            format!("--peer-trusted-ca-file={}", ca.display()),
-            format!("--peer-cert-file={}", certificate.display()),
-            format!("--peer-key-file={}", key.display()),
-        ]);
-        Cluster { scheme: "https", ..self }
-    }
-
-    fn data_dir(&self, n: usize) -> PathBuf {
-        self.dir.path().join(format!("m{n}"))
+        let authority = Authority::new("peers");
+        std::fs::write(self.hosts.root().join("ca.crt"), &authority.pem).expect("written");
+        let tls = peer_files(&self.hosts, "peer", &authority.issue("peer", "127.0.0.1", |_| {}));
+        self.hosts.shared_flags += &format!(" {tls}");
+        self.hosts.peer_scheme = "https";
+        self
     }
 
     fn start(&self, n: usize, more: &str) -> Process {
-        let peer = |n: usize| format!("{}://127.0.0.1:{}", self.scheme, self.ports[n][1]);
-        let listed: Vec<_> = (0..self.listed).map(|n| format!("m{n}={}", peer(n))).collect();
-        let [client, _, metrics] = self.ports[n];
-        let mut args = vec![
-            "--auto-join".to_owned(),
-            "--bcrypt-cost=4".to_owned(),
-            "--log-segment-bytes=1MiB".to_owned(),
-            format!("--name=m{n}"),
-            format!("--data-dir={}", self.data_dir(n).display()),
-            format!("--listen-client-urls=http://127.0.0.1:{client}"),
-            format!("--advertise-client-urls=http://127.0.0.1:{client}"),
-            format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"),
-            format!("--listen-peer-urls={}", peer(n)),
-            format!("--initial-advertise-peer-urls={}", peer(n)),
-            format!("--initial-cluster={}", listed.join(",")),
-        ];
-        args.extend(self.flags.iter().cloned().chain(more.split_whitespace().map(str::to_owned)));
-        Running::begin(&mut keelson(&args))
+        let more = format!("--listen-metrics-urls=http://127.0.0.1:{} {more}", self.metrics_ports[n]);
+        self.hosts.begin(n, self.listed, &more)
     }
 
     /// Kills member `n` and deletes its data.
     fn lose(&self, n: usize, process: Process) {
         drop(process);
-        std::fs::remove_dir_all(self.data_dir(n)).expect("removed");
-    }
-
-    fn address(&self, n: usize, kind: usize) -> SocketAddr {
-        ([127, 0, 0, 1], self.ports[n][kind]).into()
+        std::fs::remove_dir_all(self.hosts.dir(n)).expect("removed");
     }
 
     /// The status of a probe; `None` before the port is open, or if the connection is closed as the store
     /// takes the port over.
     async fn probe(&self, n: usize, path: &str) -> Option<u16> {
-        let mut stream = TcpStream::connect(self.address(n, 2)).await.ok()?;
+        let mut stream = TcpStream::connect(("127.0.0.1", self.metrics_ports[n])).await.ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut response = String::new();
         stream.read_to_string(&mut response).await.ok()?;
         response.split(' ').nth(1)?.parse().ok()
-    }
-
-    async fn connect(&self, n: usize) -> Connection {
-        Connection::new(self.address(n, 0)).await
     }
 
     /// Waits until member `n` votes in every group.
@@ -129,7 +89,8 @@ impl Cluster {
             self.until_ready(n).await;
         }
         let list = MemberListRequest { linearizable: true };
-        let list = soon(ClusterClient::new(self.connect(0).await).member_list(list)).await.expect("listed");
+        let list =
+            soon(ClusterClient::new(self.hosts.connect(0).await).member_list(list)).await.expect("listed");
         let members = list.into_inner().members;
         assert_eq!(
             members.iter().map(|member| member.is_learner).collect::<Vec<_>>(),
@@ -139,15 +100,15 @@ impl Cluster {
     }
 
     async fn write(&self, n: usize) {
-        let mut kv = KvClient::new(self.connect(n).await);
+        let connection = self.hosts.connect(n).await;
         for key in KEYS {
-            soon(kv.put(PutRequest { key: key.into(), ..PutRequest::default() })).await.expect("written");
+            soon(put(&connection, key, "")).await;
         }
     }
 
     async fn count(&self, n: usize) -> Result<i64, tonic::Status> {
         let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..RangeRequest::default() };
-        Ok(soon(KvClient::new(self.connect(n).await).range(all)).await?.into_inner().count)
+        Ok(soon(KvClient::new(self.hosts.connect(n).await).range(all)).await?.into_inner().count)
     }
 
     async fn assert_all_have_the_keys(&self) {
@@ -174,7 +135,7 @@ async fn a_lost_member_is_replaced_under_a_new_id_with_tls_groups_and_authentica
     assert_eq!((before["m1"], before["m2"]), (after["m1"], after["m2"]));
     cluster.assert_all_have_the_keys().await;
 
-    let (mut auth, root) = (AuthClient::new(cluster.connect(1).await), || "root".to_owned());
+    let (mut auth, root) = (AuthClient::new(cluster.hosts.connect(1).await), || "root".to_owned());
     let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
     soon(auth.user_add(user)).await.expect("added");
     soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
@@ -248,7 +209,7 @@ async fn a_second_process_with_the_same_flags_does_not_replace_a_running_member(
     let elsewhere = format!(
         "--data-dir={} --listen-peer-urls=http://127.0.0.1:{} --listen-client-urls=http://127.0.0.1:{} \
          --listen-metrics-urls=http://127.0.0.1:{}",
-        cluster.data_dir(2).display(),
+        cluster.hosts.dir(2).display(),
         port(),
         port(),
         port()
@@ -264,7 +225,7 @@ fn data_without_an_identity_is_not_reported_as_empty() {
     let member = cluster.start(0, "");
     member.1.find(READY);
     member.0.end("TERM");
-    std::fs::remove_file(cluster.data_dir(0).join("IDENTITY")).expect("removed");
+    std::fs::remove_file(cluster.hosts.dir(0).join("IDENTITY")).expect("removed");
     Cluster { listed: 3, ..cluster }.start(0, "").1.find("has data but no IDENTITY");
 }
 
@@ -277,7 +238,7 @@ async fn two_sets_are_founded_and_lost_members_rejoin_their_own() {
     let mut move_keys = keelson(&[]);
     move_keys
         .args(["ranges", "move", "a", "--to=2", "--wait"])
-        .arg(format!("--endpoints={}", cluster.address(0, 0)));
+        .arg(format!("--endpoints={}", cluster.hosts.address(0)));
     // The move fails until the second set has its group.
     until(async || move_keys.output().expect("it runs").status.success()).await;
 
@@ -288,7 +249,7 @@ async fn two_sets_are_founded_and_lost_members_rejoin_their_own() {
     for n in 0..6 {
         let name = format!("m{n}");
         assert_eq!(before[&name] != after[&name], [1, 3].contains(&n), "whether {name} is new");
-        let metrics = Scrape::new(&page(cluster.address(n, 0), "GET", "/metrics").await.text);
+        let metrics = Scrape::new(&page(cluster.hosts.address(n), "GET", "/metrics").await.text);
         assert_eq!(metrics.value("keelson_set_id"), f64::from(n >= 3), "{name}");
     }
     cluster.assert_all_have_the_keys().await;

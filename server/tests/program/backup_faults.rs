@@ -10,10 +10,11 @@ use std::process::Command;
 use server::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
+use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::surroundings::with_open_files;
 use crate::common::{page, served_with, settings, soon, until};
-use crate::encrypted_backups::{Place, connect, hash, put};
+use crate::encrypted_backups::{Place, connect, hash};
 
 /// Starts a single member on `data` in `place`.
 fn start(place: &Place, flags: &[&str]) -> (Running, SocketAddr) {
@@ -49,14 +50,14 @@ async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
         let (_member, address) = start(&place, &["--log-tail-bytes=1024"]);
         let client = connect(address).await;
         let backup = format!("backup --endpoints {address} --to {to} {public}");
-        put(&client, "/secrets/first", "v".to_owned()).await;
+        soon(put(&client, "/secrets/first", "v")).await;
         if is_needed {
             expect(place.run(&backup), Ok("to 2,"));
         }
         for marker in ["COMPACTED", "RETAINED"] {
-            put(&client, "/secrets/k", marker.to_owned() + &"v".repeat(marker.len() * 20)).await;
+            soon(put(&client, "/secrets/k", marker.to_owned() + &"v".repeat(marker.len() * 20))).await;
         }
-        put(&client, "/secrets/other", "v".repeat(100_000)).await;
+        soon(put(&client, "/secrets/other", "v".repeat(100_000))).await;
         soon(client.kv().compact(pb::CompactionRequest { revision: 5, physical: false })).await.unwrap();
         if !is_needed {
             rot(&place, "COMPACTED");
@@ -99,7 +100,7 @@ fn falsify_checksum(place: &Place, key: &str) {
 async fn a_wrong_checksum_of_a_value_fails_the_check_like_the_restore() {
     let place = Place::new();
     let (member, address) = start(&place, &[]);
-    put(&connect(address).await, "/secrets/k", "v".repeat(200)).await;
+    soon(put(&connect(address).await, "/secrets/k", "v".repeat(200))).await;
     // This also flushes the index.
     expect(place.run(&format!("backup --endpoints {address} --to good")), Ok("to 2,"));
     expect(place.run("check good"), Ok("all intact"));
@@ -144,7 +145,7 @@ fn a_corrupt_copy_by_26ac069_is_named_and_replaced() {
 async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     let place = Place::new();
     let (member, address) = start(&place, &[]);
-    put(&connect(address).await, "k", "old".into()).await;
+    soon(put(&connect(address).await, "k", "old")).await;
     member.end("TERM");
     assert!(
         Command::new("cp")
@@ -156,7 +157,7 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
     );
     let backup = |address| place.run(&format!("backup --endpoints {address} --to bk --keep 1"));
     let (member, address) = start(&place, &[]);
-    put(&connect(address).await, "k", "new".into()).await;
+    soon(put(&connect(address).await, "k", "new")).await;
     expect(backup(address), Ok("to 3,"));
     member.end("TERM");
     std::fs::remove_dir_all(place.path("data")).unwrap();
@@ -183,7 +184,7 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
 async fn backups_keep_two_continuations_of_one_directory_apart() {
     let place = Place::new();
     let (member, address) = start(&place, &[]);
-    put(&connect(address).await, "/secrets/k", "COMMON".repeat(200)).await;
+    soon(put(&connect(address).await, "/secrets/k", "COMMON".repeat(200))).await;
     member.end("TERM");
     let copy = place.files("data");
     let mut segments = Vec::new();
@@ -195,7 +196,7 @@ async fn backups_keep_two_continuations_of_one_directory_apart() {
             std::fs::write(place.path("data").join(name), bytes).unwrap();
         }
         let (_member, address) = start(&place, &[]);
-        put(&connect(address).await, "/secrets/k", marker.repeat(200)).await;
+        soon(put(&connect(address).await, "/secrets/k", marker.repeat(200))).await;
         expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("to 3,"));
         expect(place.run(&format!("restore --from bk --data-dir {marker}")), Ok("up to revision 3"));
         let has = |bytes: &[u8], text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
@@ -233,7 +234,7 @@ async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
     };
     let original = start_empty(&[]);
     for _ in 0..2 {
-        put(&connect(address).await, "k", "real".into()).await;
+        soon(put(&connect(address).await, "k", "real")).await;
         backup("", Ok("copied"));
     }
     drop(original);
@@ -247,7 +248,7 @@ async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
     let emptied = start_empty(&[]);
     backup("--keep 2", Err(EMPTIED));
     for _ in 0..3 {
-        put(&connect(address).await, "k", "overtakes".into()).await;
+        soon(put(&connect(address).await, "k", "overtakes")).await;
     }
     for flags in ["", "--keep 1", "--keep-for 1ns", "--clean"] {
         backup(flags, Err(EMPTIED));
@@ -294,15 +295,15 @@ async fn the_printed_restore_point_gives_other_members_the_same_cluster() {
     let (_member, address) = start(&place, &[]);
     let client = connect(address).await;
     let backup = || expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("copied"));
-    put(&client, "k", "first".into()).await;
-    put(&client, "k", "good".into()).await;
+    soon(put(&client, "k", "first")).await;
+    soon(put(&client, "k", "good")).await;
     let before_role = now();
     backup();
     soon(client.auth().role_add(pb::AuthRoleAddRequest { name: "new".into() })).await.unwrap();
     let while_quiet = now();
     backup();
     let before_accident = now();
-    put(&client, "k", "accident".into()).await;
+    soon(put(&client, "k", "accident")).await;
     backup();
     soon(client.kv().compact(pb::CompactionRequest { revision: 2, physical: false })).await.unwrap();
     backup();
@@ -334,13 +335,13 @@ async fn backups_cover_the_time_after_a_compaction_at_the_newest_revision() {
     let (_member, address) = start(&place, &[]);
     let client = connect(address).await;
     let backup = || expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("copied"));
-    put(&client, "k", "good".into()).await;
+    soon(put(&client, "k", "good")).await;
     soon(client.kv().compact(pb::CompactionRequest { revision: 2, physical: false })).await.unwrap();
     backup();
     let while_quiet = now();
     backup();
     let before_accident = now();
-    put(&client, "k", "accident".into()).await;
+    soon(put(&client, "k", "accident")).await;
     backup();
     for (dir, time) in [("x", while_quiet), ("y", before_accident)] {
         expect(
@@ -363,7 +364,7 @@ fn the_tools_read_more_files_than_they_may_open() {
     served_with(small, dir, async |running| {
         let client = connect(running.client).await;
         for n in 0..80 {
-            put(&client, &format!("k{n}"), "v".repeat(3000)).await;
+            soon(put(&client, format!("k{n}"), "v".repeat(3000))).await;
         }
         for to in ["plain", "plain", "clean --clean", "enc --recipients-file a.pub"] {
             limited(&format!("backup --endpoints {} --to {to}", running.client));
@@ -388,7 +389,7 @@ async fn backups_do_not_grow_the_directory_whose_size_is_reported() {
     let (_member, address) = start(&place, &[&format!("--listen-status-urls=http://{status}")]);
     let client = connect(address).await;
     for n in 0..60 {
-        put(&client, &format!("k{n}"), "v".into()).await;
+        soon(put(&client, format!("k{n}"), "v")).await;
         expect(place.run(&format!("backup --endpoints {address} --to bk --keep 1")), Ok("copied"));
     }
     let files =

@@ -17,6 +17,8 @@ use server::pb::etcdserverpb as pb;
 
 use crate::commands::{mock, run};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
 use crate::common::program::keelson;
 use crate::common::{Connection, served, soon};
 use crate::encrypted_backups::{contains, keygen};
@@ -80,11 +82,6 @@ async fn object(
     [("etag", "1")].into_response()
 }
 
-async fn put(connection: &Connection, key: &'static str) {
-    let put = pb::PutRequest { key: key.into(), value: vec![b'v'; 500].into(), ..Default::default() };
-    soon(KvClient::new(connection.clone()).put(put)).await.unwrap();
-}
-
 #[track_caller]
 pub(crate) fn expect((succeeded, text): (bool, String), want: Result<&str, &str>) {
     assert!(succeeded == want.is_ok() && text.contains(want.unwrap_or_else(|want| want)), "{want:?}: {text}");
@@ -117,7 +114,7 @@ fn backups_go_to_s3_and_come_back() {
         expect(with_key("wrong", &backup), Err("InvalidAccessKeyId"));
         expect(with_key("", &backup), Err("no AWS credentials found"));
         for (key, want) in [("a", "to 2,"), ("b", "to 3,"), ("c", "old backups removed: 1\n")] {
-            put(&connection, key).await;
+            soon(put(&connection, key, "v".repeat(500))).await;
             expect(keelson(&backup), Ok(want));
         }
         assert_eq!((named(".backup").len(), named("LOCK").len(), named("notes").len()), (2, 0, 1));
@@ -203,14 +200,14 @@ fn a_backup_reads_neither_each_entry_nor_each_shared_file_in_s3() {
             let backup = format!("backup --keep 100 --endpoints {} --to s3://bucket/{to}", running.client);
             let backup: Vec<_> = backup.split(' ').collect();
             objects.lock().clear();
-            put(&connection, "a").await;
+            soon(put(&connection, "a", "v".repeat(500))).await;
             expect(run(&backup, &variables), Ok("removed: 0"));
             let entry = objects.lock().clone().into_iter().find(|(name, _)| name.ends_with(".backup"));
             let (name, entry) = entry.unwrap();
             objects.lock().extend((1..100).map(|n| (format!("{name}.{n}.backup"), entry.clone())));
             let mut sent = Vec::new();
             for _ in 0..2 {
-                put(&connection, "b").await;
+                soon(put(&connection, "b", "v".repeat(500))).await;
                 expect(run(&backup, &variables), Ok("removed: 1"));
                 sent = requests.try_iter().collect();
             }
@@ -251,7 +248,7 @@ fn check_reads_every_backup_in_a_directory() {
     let path = dir.path().to_str().unwrap();
     served(async |running| {
         for key in ["a", "b"] {
-            put(&Connection::new(running.client).await, key).await;
+            soon(put(&running.client, key, "v".repeat(500))).await;
             expect(
                 run(&["backup", "--to", path, "--endpoints", &running.client.to_string()], &[]),
                 Ok("copied"),
@@ -326,8 +323,8 @@ fn an_s3_prefix_with_a_comment_is_rejected_unless_it_has_backups() {
         ("AWS_SECRET_ACCESS_KEY", "made-up"),
         ("AWS_EC2_METADATA_DISABLED", "true"),
     ];
-    let members = crate::common::members::Members::found(1, 1, "");
-    let endpoints = format!("--endpoints={}", members.client(0));
+    let members = Hosts::with_topology("").found(1);
+    let endpoints = format!("--endpoints={}", members.address(0));
     let backup = |to| run(&["backup", &endpoints, "--to", to], &variables);
     expect(backup("s3://bucket/main # offsite"), Err("comment"));
     assert!(objects.lock().is_empty());

@@ -13,7 +13,7 @@ use server::pb::etcdserverpb as pb;
 
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::program::{Lines, Running, port};
+use crate::common::hosts::Hosts;
 use crate::common::{Connection, soon, until};
 
 const ACCOUNTS: usize = 8;
@@ -21,57 +21,40 @@ const ACCOUNTS: usize = 8;
 /// loser pauses before its retry. So a teller that never waited could keep the others from committing.
 const LEAD_MAX: usize = 3;
 const PASSWORD: &str = "correct horse";
-const READY: &str = "ready to serve client requests";
+const FLAGS: &str = "--bcrypt-cost=4 --cert-file=member.crt --key-file=member.key \
+                     --trusted-ca-file=ca.crt --client-cert-auth";
 
 struct Cluster {
-    running: Vec<Option<(Running, Lines)>>,
-    /// Each member's client port and peer port.
-    ports: Vec<[u16; 2]>,
+    hosts: Hosts,
+    count: usize,
     ca: Authority,
-    dir: tempfile::TempDir,
 }
 
 impl Cluster {
     fn new(count: usize) -> Cluster {
-        let (dir, ca) = (tempfile::tempdir().expect("a directory"), Authority::new("ca"));
-        let pair = ca.issue("member", "127.0.0.1", |_| ());
-        for (name, pem) in [("ca.crt", &ca.pem), ("member.crt", &pair.certificate), ("member.key", &pair.key)]
-        {
-            std::fs::write(dir.path().join(name), pem).expect("written");
-        }
-        let mut cluster =
-            Cluster { running: Vec::new(), ports: (0..count).map(|_| [port(), port()]).collect(), ca, dir };
-        cluster.running = (0..count).map(|n| Some(cluster.start(n))).collect();
-        cluster.running.iter().flatten().for_each(|(_, lines)| _ = lines.find(READY));
+        let (mut hosts, ca) = (Hosts::new(FLAGS), Authority::new("ca"));
+        hosts.client_scheme = "https";
+        std::fs::write(hosts.root().join("ca.crt"), &ca.pem).expect("written");
+        ca.issue("member", "127.0.0.1", |_| ()).write(hosts.root(), "member");
+        let mut cluster = Cluster { hosts, count, ca };
+        cluster.start(&Vec::from_iter(0..count));
         cluster
     }
 
-    fn start(&self, n: usize) -> (Running, Lines) {
-        let peers: Vec<_> = self
-            .ports
-            .iter()
-            .enumerate()
-            .map(|(n, [_, peer])| format!("m{n}=http://127.0.0.1:{peer}"))
-            .collect();
-        let ([client, peer], peers) = (self.ports[n], peers.join(","));
-        let flags = format!(
-            "--name=m{n} --data-dir=m{n} --initial-cluster={peers} --bcrypt-cost=4 \
-             --listen-client-urls=https://127.0.0.1:{client} --advertise-client-urls=https://127.0.0.1:{client} \
-             --listen-peer-urls=http://127.0.0.1:{peer} --initial-advertise-peer-urls=http://127.0.0.1:{peer} \
-             --cert-file=member.crt --key-file=member.key --trusted-ca-file=ca.crt --client-cert-auth"
-        );
-        let mut command =
-            Command::new(std::env::var_os("SERVER_BINARY").unwrap_or(env!("CARGO_BIN_EXE_keelson").into()));
-        Running::begin(
-            command.args(flags.split(' ')).current_dir(&self.dir).env_clear().stderr(Stdio::piped()),
-        )
+    fn start(&mut self, members: &[usize]) {
+        let binary = std::env::var_os("SERVER_BINARY").unwrap_or(env!("CARGO_BIN_EXE_keelson").into());
+        for &n in members {
+            let mut command = Command::new(&binary);
+            command.args(self.hosts.command(n, self.count, "").get_args()).current_dir(self.hosts.root());
+            self.hosts.spawn_command(n, command.env_clear().stderr(Stdio::piped()));
+        }
+        self.hosts.until_serving(members);
     }
 
     /// A client that tries member `first` before the others. Its certificate names no existing user.
     fn client(&self, first: usize) -> ClientBuilder {
-        let ports = self.ports.iter().cycle().skip(first).take(self.ports.len());
         let pair = self.ca.issue("nobody", "127.0.0.1", |_| ());
-        Client::builder(ports.map(|[port, _]| format!("https://127.0.0.1:{port}")))
+        Client::builder((0..self.count).map(|n| self.hosts.client_url((first + n) % self.count)))
             .ca_certificate(&*self.ca.pem)
             .client_certificate(pair.certificate, pair.key)
             .login("teller", PASSWORD)
@@ -81,7 +64,7 @@ impl Cluster {
     async fn enable_auth(&self) -> AuthClient<Connection> {
         let tls = self.ca.client(Some(&self.ca.issue("root", "127.0.0.1", |_| ())));
         let mut auth = AuthClient::new(
-            Connection::over(tls.connect(self.ports[0][0], "h2").await.expect("connected")).await,
+            Connection::over(tls.connect(self.hosts.address(0).port(), "h2").await.expect("connected")).await,
         );
         for name in ["root", "teller"] {
             let user =
@@ -165,11 +148,9 @@ async fn transfers_keep_their_sum_while_members_are_killed() {
     // Kill each member once, so the leader is among them.
     for n in 0..3 {
         progress().await;
-        cluster.running[n] = None;
+        cluster.hosts.kill(n);
         progress().await;
-        let restarted = cluster.start(n);
-        restarted.1.find(READY);
-        cluster.running[n] = Some(restarted);
+        cluster.start(&[n]);
     }
     progress().await;
     stop.store(true, Ordering::Relaxed);

@@ -6,20 +6,18 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use server::pb::etcdserverpb::{MemberAddRequest, PutRequest};
+use server::pb::etcdserverpb::MemberAddRequest;
 
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::program::{Running, keelson, member, port};
+use crate::common::hosts::Hosts;
+use crate::common::kv::try_put;
+use crate::common::program::{READY, Running, keelson, member, port};
 use crate::common::scrape::Scrape;
 use crate::common::surroundings::{Proxy, with_open_files};
-use crate::common::{Connection, page, soon, until};
+use crate::common::{page, soon, until};
 
-const READY: &str = "ready to serve client requests";
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -34,98 +32,87 @@ fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// A member that listens on the two ports and advertises the URL `own`.
-fn node(dir: &Path, name: &str, [client, peer]: [u16; 2], own: &str, cluster: &str) -> Command {
-    let mut command = keelson(&member(&dir.join(name), client, peer));
-    command.args(["--name", name, "--initial-advertise-peer-urls", own, "--initial-cluster", cluster]);
-    command
+fn advertising(own: &str, cluster: &str) -> String {
+    format!("--initial-advertise-peer-urls={own} --initial-cluster={cluster}")
 }
 
-async fn put(connection: &Connection) -> bool {
-    KvClient::new(connection.clone()).put(PutRequest { key: "k".into(), ..Default::default() }).await.is_ok()
-}
-
-async fn add_learner(client: u16, url: &str) {
+async fn add_learner(hosts: &Hosts, url: &str) {
     let request = MemberAddRequest { peer_ur_ls: vec![url.to_owned()], is_learner: true };
-    soon(ClusterClient::new(Connection::new(at(client)).await).member_add(request)).await.unwrap();
+    soon(ClusterClient::new(hosts.connect(0).await).member_add(request)).await.unwrap();
 }
 
 #[tokio::test]
 async fn floods_on_all_ports_leave_descriptors_for_storage_peers_and_probes() {
-    let (dir, [a, b, [http, metrics]]) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| [port(), port()]));
-    let (cluster, socket) = (format!("a={},b={}", url(a[1]), url(b[1])), dir.path().join("socket"));
-    let mut flooded = node(dir.path(), "a", a, &url(a[1]), &cluster);
+    let (mut hosts, http, metrics) = (Hosts::with_topology(""), port(), port());
+    let (mut flooded, socket) = (hosts.command(0, 2, ""), hosts.root().join("socket"));
     flooded.args(["--listen-client-http-urls", &url(http)]);
     flooded.arg(format!("--listen-metrics-urls={},unix://{}", url(metrics), socket.display()));
-    let (_flooded, lines) = Running::begin(&mut with_open_files(&flooded, 160));
-    let mut other = node(dir.path(), "b", b, &url(b[1]), &cluster);
-    let running = Running::ready(&mut other);
-    let established = Connection::new(at(a[0])).await;
-    until(async || put(&established).await).await;
-    drop(running);
+    let (_flooded, lines) = Running::begin(with_open_files(&flooded, 160).current_dir(hosts.root()));
+    hosts.start(1, 2, "");
+    let established = hosts.connect(0).await;
+    until(async || try_put(&established, "k", "").await.is_ok()).await;
+    hosts.kill(1);
 
     let flood = |port| (0..120).map(|_| TcpStream::connect(at(port)).unwrap()).collect::<Vec<_>>();
-    let floods = [a[0], a[1], http, metrics].map(flood);
+    let floods = [hosts.address(0).port(), hosts.peer_address(0).port(), http, metrics].map(flood);
     let _local: Vec<_> = (0..120).map(|_| UnixStream::connect(&socket).unwrap()).collect();
     for mut stream in floods.iter().flatten() {
         // After a request the connections do not time out. Some are closed already.
         let _ = stream.write_all(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n");
     }
     lines.find("too many connections");
-    let _running = Running::ready(&mut other);
-    until(async || put(&established).await).await;
+    hosts.start(1, 2, "");
+    until(async || try_put(&established, "k", "").await.is_ok()).await;
     let open = Scrape::new(&soon(page(at(metrics), "GET", "/metrics")).await.text).value("process_open_fds");
     assert!(open <= 150.0, "{open} descriptors leave less than half of the headroom");
 }
 
 #[tokio::test]
 async fn a_member_joins_although_connecting_takes_longer_than_the_election_timeout() {
-    let (dir, [a, b]) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| [port(), port()]));
-    let proxies = [a[1], b[1]].map(Proxy::to);
+    let mut hosts = Hosts::with_topology("");
+    let proxies = [0, 1].map(|n| Proxy::to(hosts.peer_address(n).port()));
     proxies[0].set_connect_delay(Duration::from_millis(1100));
     let [via_a, via_b] = proxies.each_ref().map(|proxy| url(proxy.address().port()));
-    let _a = Running::ready(&mut node(dir.path(), "a", a, &via_a, &format!("a={via_a}")));
-    add_learner(a[0], &via_b).await;
-    let mut joiner = node(dir.path(), "b", b, &via_b, &format!("a={via_a},b={via_b}"));
-    Running::ready(joiner.arg("--initial-cluster-state=existing"));
+    hosts.start(0, 0, &advertising(&via_a, &format!("m0={via_a}")));
+    add_learner(&hosts, &via_b).await;
+    let flags = advertising(&via_b, &format!("m0={via_a},m1={via_b}"));
+    hosts.start(1, 0, &format!("{flags} --initial-cluster-state=existing"));
 }
 
 /// `127.1` is a name to Keelson, which the system resolves without DNS.
 #[tokio::test]
 async fn one_peer_address_may_be_spelled_in_several_ways() {
-    let (dir, [a, b]) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| [port(), port()]));
-    let [named_a, named_b] = [a[1], b[1]].map(|port| format!("http://127.1:{port}"));
-    let founder = Running::ready(&mut node(dir.path(), "a", a, &named_a, &format!("a={}", url(a[1]))));
-    add_learner(a[0], &url(b[1])).await;
-    let named = format!("a={named_a},b={named_b}");
-    let joiner =
-        Running::ready(node(dir.path(), "b", b, &named_b, &named).arg("--initial-cluster-state=existing"));
+    let mut hosts = Hosts::with_topology("");
+    let names = [0, 1].map(|n| format!("http://127.1:{}", hosts.peer_address(n).port()));
+    let named = |n: usize| advertising(&names[n], &format!("m0={},m1={}", names[0], names[1]));
+    hosts.start(0, 1, &format!("--initial-advertise-peer-urls={}", names[0]));
+    add_learner(&hosts, &hosts.peer_url(1)).await;
+    hosts.start(1, 0, &format!("{} --initial-cluster-state=existing", named(1)));
 
     // Restore with the numeric address, and start with the name.
-    let run = |args: &str| {
-        let output = keelson(&[]).args(args.split(' ')).current_dir(dir.path()).output().unwrap();
+    let run = |hosts: &Hosts, args: &str| {
+        let output = hosts.keelson(args).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
-    run(&format!("backup --endpoints={} --to=backups", url(a[0])));
-    drop((founder, joiner));
-    let started = [("a", a, &named_a), ("b", b, &named_b)].map(|(name, ports, own)| {
-        let cluster =
-            format!("--initial-advertise-peer-urls={own} --initial-cluster=a={},b={}", url(a[1]), url(b[1]));
-        let cluster = [vec![cluster], crate::common::topology::flags()].concat().join(" ");
-        run(&format!("restore --from=backups --data-dir=restored/{name}/data --name={name} {cluster}"));
-        Running::begin(&mut node(&dir.path().join("restored"), name, ports, own, &named))
-    });
-    started[0].1.find(READY);
+    run(&hosts, &format!("backup --endpoints={} --to=backups", hosts.client_url(0)));
+    (0..2).for_each(|n| hosts.kill(n));
+    for (n, own) in names.iter().enumerate() {
+        let member = format!("--data-dir=restored/m{n} --name=m{n} --initial-advertise-peer-urls={own}");
+        let cluster = hosts.initial_cluster(&[0, 1]);
+        run(&hosts, &format!("restore --from=backups {member} {cluster} {}", hosts.shared_flags));
+        hosts.spawn(n, 0, &format!("--data-dir=restored/m{n} {}", named(n)));
+    }
+    hosts.logs(0, READY);
 }
 
 #[tokio::test]
 async fn a_proxy_gets_the_host_and_is_named_if_it_drops_the_upgrade() {
-    let (dir, a, proxy) = (tempfile::tempdir().unwrap(), [port(), port()], port());
+    let (hosts, proxy) = (Hosts::with_topology(""), port());
     let listener = TcpListener::bind(at(proxy)).unwrap();
     listener.set_nonblocking(true).unwrap();
     let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-    let cluster = format!("a={},b=http://127.1:{proxy}", url(a[1]));
-    let (_a, lines) = Running::begin(&mut node(dir.path(), "a", a, &url(a[1]), &cluster));
+    let cluster = format!("{},b=http://127.1:{proxy}", hosts.initial_cluster(&[0]));
+    let (_a, lines) = hosts.begin(0, 0, &cluster);
     // The peer behind the proxy starts late.
     for status in [502, 502, 426, 426] {
         let mut stream = soon(listener.accept()).await.unwrap().0.into_std().unwrap();

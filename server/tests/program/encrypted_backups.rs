@@ -14,6 +14,7 @@ use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb as pb;
 
 use crate::backups::expect;
+use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{served, served_with, settings, soon, until};
 
@@ -88,16 +89,6 @@ pub(crate) async fn connect(address: SocketAddr) -> Client {
         .unwrap()
 }
 
-pub(crate) async fn put(client: &Client, key: &str, value: String) {
-    soon(client.kv().put(pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.into(),
-        ..Default::default()
-    }))
-    .await
-    .unwrap();
-}
-
 /// The hash, and its revision.
 pub(crate) async fn hash(client: &Client) -> (u32, i64) {
     let response =
@@ -112,10 +103,10 @@ fn encrypted_backups_are_incremental_and_reveal_nothing() {
         let (client, endpoints) = (connect(running.client).await, format!("--endpoints {}", running.client));
         let backup = |flags: &str| place.run(&format!("backup --to enc {endpoints} {flags}"));
         let size = || place.files("enc").values().map(Vec::len).sum::<usize>();
-        put(&client, "/secrets/HIDDEN-1", "HIDDEN".repeat(40_000)).await;
+        soon(put(&client, "/secrets/HIDDEN-1", "HIDDEN".repeat(40_000))).await;
         expect(backup("--recipients-file a.pub --recipients-file b.pub"), Ok("to 2, encrypted"));
         let first = size();
-        put(&client, "/secrets/HIDDEN-2", "HIDDEN".into()).await;
+        soon(put(&client, "/secrets/HIDDEN-2", "HIDDEN")).await;
         expect(backup("--recipients-file b.pub --recipients-file a.pub"), Ok("to 3, encrypted"));
         assert!(first > 240_000 && size() < first + 100_000, "{first} bytes, then {}", size());
         for (name, bytes) in place.files("enc") {
@@ -131,7 +122,7 @@ fn encrypted_backups_are_incremental_and_reveal_nothing() {
             place.run("diff --from enc --identity b --rev 2.."),
             Ok("HIDDEN-2 @3 version 1\n1 created, 0 changed"),
         );
-        put(&client, "/secrets/HIDDEN-2", "accident".into()).await;
+        soon(put(&client, "/secrets/HIDDEN-2", "accident")).await;
         expect(
             place.run(&format!("restore --from enc --identity a --prefix / {endpoints}")),
             Ok("1 reverted"),
@@ -151,7 +142,7 @@ fn encrypted_backups_are_incremental_and_reveal_nothing() {
 fn mistakes_and_corruption_are_named_and_write_nothing() {
     let place = Place::new();
     served(async |running| {
-        put(&connect(running.client).await, "/secrets/k", "v".repeat(1000)).await;
+        soon(put(&connect(running.client).await, "/secrets/k", "v".repeat(1000))).await;
         let backup = |flags: &str| place.run(&format!("backup --endpoints {} {flags}", running.client));
         let restore = |flags: &str| place.run(&format!("restore --data-dir new {flags}"));
         for _ in 0..2 {
@@ -211,7 +202,7 @@ fn an_interrupted_backup_leaves_its_files_to_the_next_and_a_corrupt_member_adds_
     settings.engine.log.tail_bytes = 0;
     served_with(settings, dir, async |running| {
         let client = connect(running.client).await;
-        put(&client, "/secrets/k", "v".repeat(200_000)).await;
+        soon(put(&client, "/secrets/k", "v".repeat(200_000))).await;
         let (mut catalogue, mut how) = (Catalogue::open(&place.path("enc")).unwrap(), SaveOptions::default());
         how.recipients = Some(Recipients::load(&[], &[place.path("a.pub")]).unwrap());
         how.rate = Some(10_000);
@@ -258,11 +249,11 @@ fn a_clean_backup_has_only_retained_data() {
         let fields: String = (0..60).map(|n| format!("field{n}: default value of this field\n")).collect();
         for n in 0..160 {
             let (app, password) = if n % 4 == 0 { ("deleted-app", PASSWORD) } else { ("web", "RETAINED") };
-            put(
+            soon(put(
                 &client,
-                &format!("/registry/pods/{app}/{n}"),
+                format!("/registry/pods/{app}/{n}"),
                 format!("name: {n}\npassword: {password}\n{fields}"),
-            )
+            ))
             .await;
         }
         let delete = pb::DeleteRangeRequest {
@@ -272,7 +263,7 @@ fn a_clean_backup_has_only_retained_data() {
         };
         soon(client.kv().delete_range(delete)).await.unwrap();
         for value in ["old", "new"] {
-            put(&client, "k", value.into()).await;
+            soon(put(&client, "k", value)).await;
         }
         soon(client.kv().compact(pb::CompactionRequest { revision: 163, physical: true })).await.unwrap();
         hash(&client).await

@@ -11,9 +11,9 @@ use crate::backups::expect;
 use crate::commands::{mock, run};
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::members::Members;
-use crate::common::{Connection, soon, until};
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
+use crate::common::{soon, until};
 
 const READS: [&str; 10] = [
     "du",
@@ -34,20 +34,15 @@ fn at(endpoints: &str, command: &str) -> (bool, String) {
 }
 
 /// A cluster of `voters` with two versions of `/app/a`, and then a learner.
-async fn with_learner(voters: usize) -> Members {
-    let mut members = Members::found(voters, voters + 1, "");
-    let connection = Connection::new(members.client(0)).await;
+async fn with_learner(voters: usize) -> Hosts {
+    let mut members = Hosts::with_topology("").found(voters);
+    let connection = members.connect(0).await;
     for value in ["1", "2"] {
-        let put = pb::PutRequest { key: "/app/a".into(), value: value.into(), ..Default::default() };
-        soon(KvClient::new(connection.clone()).put(put)).await.expect("written");
+        soon(put(&connection, "/app/a", value)).await;
     }
-    let url = members.peer_url(voters);
-    let add = pb::MemberAddRequest { peer_ur_ls: vec![url.clone()], is_learner: true };
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![members.peer_url(voters)], is_learner: true };
     until(async || ClusterClient::new(connection.clone()).member_add(add.clone()).await.is_ok()).await;
-    let cluster = Vec::from_iter((0..=voters).map(|n| format!("m{n}={}", members.peer_url(n)))).join(",");
-    members.start(&[format!(
-        "--name=m{voters} --initial-advertise-peer-urls={url} --initial-cluster={cluster} --initial-cluster-state=existing"
-    )]);
+    members.start(voters, voters + 1, "--initial-cluster-state=existing");
     members
 }
 
@@ -55,7 +50,7 @@ async fn with_learner(voters: usize) -> Members {
 async fn every_subcommand_skips_a_learner() {
     let (members, dir) = (with_learner(1).await, tempfile::tempdir().unwrap());
     let (learner, both) =
-        (members.client(1).to_string(), format!("{},{}", members.client(1), members.client(0)));
+        (members.address(1).to_string(), format!("{},{}", members.address(1), members.address(0)));
     let backup = format!("backup --to {}", dir.path().display());
     let others = [&backup, "restore --prefix /app/ --at 2 --dry-run", "policy reset", "ranges pause"];
     for command in READS.into_iter().chain(others) {
@@ -65,14 +60,14 @@ async fn every_subcommand_skips_a_learner() {
     expect(at(&format!("{learner},127.0.0.1:1"), "du"), Err("is a learner"));
 
     // With authentication, the learner shows itself only at the login.
-    let mut auth = AuthClient::new(Connection::new(members.client(0)).await);
+    let mut auth = AuthClient::new(members.connect(0).await);
     let root = || "root".to_owned();
     let user = pb::AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
     soon(auth.user_add(user)).await.unwrap();
     soon(auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: root(), role: root() })).await.unwrap();
     soon(auth.auth_enable(pb::AuthEnableRequest {})).await.unwrap();
     let status = async || {
-        let connection = Connection::new(members.client(1)).await;
+        let connection = members.connect(1).await;
         server::client::rpc::etcdserverpb::maintenance_client::MaintenanceClient::new(connection)
             .status(pb::StatusRequest {})
             .await
@@ -85,15 +80,16 @@ async fn every_subcommand_skips_a_learner() {
 #[tokio::test]
 async fn a_voter_without_a_quorum_is_backed_up_rather_than_a_learner() {
     let (members, dir) = (with_learner(2).await, tempfile::tempdir().unwrap());
-    members.process(1).0.signal("KILL");
-    let endpoints = [2, 1, 0].map(|n| members.client(n).to_string()).join(",");
+    members.signal(1, "KILL");
+    let endpoints = [2, 1, 0].map(|n| members.address(n).to_string()).join(",");
     expect(at(&endpoints, &format!("backup --to {}", dir.path().display())), Ok("had no quorum"));
 }
 
 #[tokio::test]
 async fn a_stalled_endpoint_is_passed_over_before_its_connection_times_out() {
-    let (members, stalled) = (Members::found(1, 1, ""), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    let endpoints = vec![stalled.local_addr().unwrap().to_string(), members.client(0).to_string()];
+    let (members, stalled) =
+        (Hosts::with_topology("").found(1), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let endpoints = vec![stalled.local_addr().unwrap().to_string(), members.address(0).to_string()];
     let options = ClientOptions { endpoints, ..ClientOptions::default() };
     let client = tokio::time::timeout(Duration::from_secs(14), Client::connect(&options)).await;
     assert_eq!(client.expect("the handshake's timeout is 15 s").unwrap().endpoint(), options.endpoints[1]);
@@ -107,7 +103,7 @@ async fn a_read_goes_on_to_the_next_endpoint_but_a_change_is_sent_once() {
         [("content-type", "application/grpc"), ("grpc-status", code), ("grpc-message", "stopping")]
     }));
     let (members, dir) = (with_learner(1).await, tempfile::tempdir().unwrap());
-    let endpoints = format!("127.0.0.1:{failing},{},{}", members.client(1), members.client(0));
+    let endpoints = format!("127.0.0.1:{failing},{},{}", members.address(1), members.address(0));
     let backup = format!("backup --to {}", dir.path().display());
     for command in READS.into_iter().chain([&backup, "restore --prefix /app/ --at 2 --dry-run"]) {
         expect(at(&endpoints, command), Ok(""));

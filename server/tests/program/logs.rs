@@ -11,6 +11,7 @@ use serde_json::Value;
 use server::pb::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::kv::{put_op, put_request};
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{Connection, page, soon, until};
 use crate::restore::block_on;
@@ -22,10 +23,6 @@ fn with_client(client: u16, test: impl AsyncFnOnce(KvClient<Connection>)) {
         let address = ([127, 0, 0, 1], client).into();
         test(KvClient::new(Connection::new(address).await)).await;
     });
-}
-
-fn put(key: &'static str, len: usize) -> PutRequest {
-    PutRequest { key: Bytes::from(key), value: Bytes::from(vec![b'v'; len]), ..PutRequest::default() }
 }
 
 fn parsed(line: &str) -> Value {
@@ -99,7 +96,7 @@ fn a_member_serves_once_it_logs_a_line_that_launchers_wait_for() {
         let (running, lines) = Running::begin(&mut keelson(&args));
         lines.find(text);
         with_client(client, async |mut kv| {
-            kv.put(put("a", 1)).await.expect(text);
+            kv.put(put_request("a", "v")).await.expect(text);
         });
         running.end("TERM");
     }
@@ -113,20 +110,17 @@ fn slow_requests_are_told_of() {
     let (running, lines) = Running::ready(&mut keelson(&args));
     let op = |request| RequestOp { request: Some(request) };
     with_client(client, async |mut kv| {
-        kv.put(put("a", 3)).await.expect("written");
+        kv.put(put_request("a", "v".repeat(3))).await.expect("written");
         let all =
             RangeRequest { key: Bytes::from("a"), range_end: Bytes::from("b"), ..RangeRequest::default() };
         kv.range(all.clone()).await.expect("read");
         let reads =
             TxnRequest { failure: vec![op(request_op::Request::RequestRange(all))], ..TxnRequest::default() };
         kv.txn(reads).await.expect("read");
-        let writes = TxnRequest {
-            success: vec![op(request_op::Request::RequestPut(put("a", 5)))],
-            ..TxnRequest::default()
-        };
+        let writes = TxnRequest { success: vec![put_op("a", "v".repeat(5))], ..TxnRequest::default() };
         kv.txn(writes).await.expect("written");
-        kv.put(put("large", 100_000)).await.expect("written");
-        kv.put(put("", 1)).await.expect_err("no key");
+        kv.put(put_request("large", "v".repeat(100_000))).await.expect("written");
+        kv.put(put_request("", "v")).await.expect_err("no key");
         kv.range(RangeRequest { key: Bytes::from("large"), ..RangeRequest::default() }).await.expect("read");
     });
     for (prefix, request, response, method, why) in [
@@ -274,7 +268,7 @@ fn a_member_serves_and_stops_while_its_log_is_not_read() {
             !page(address, "GET", "/metrics").await.text.contains("keelson_log_lines_dropped_total 0\n")
         })
         .await;
-        soon(kv.put(put("k", 1))).await.expect("a write");
+        soon(kv.put(put_request("k", "v"))).await.expect("a write");
         assert_eq!(page(address, "GET", "/livez").await.status, 200);
     });
     running.end("TERM");

@@ -12,15 +12,15 @@ use raft::{GrantedLease, Identity, Import, ImportedChange, Origin};
 use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb::PutRequest;
 
-use crate::common::members::Members;
+use crate::common::hosts::Hosts;
 use crate::common::program::{Running, keelson};
 use crate::common::surroundings::Proxy;
 use crate::common::until;
 
 #[tokio::test]
 async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
-    let (source, dir) = (Members::found(1, 1, ""), tempfile::tempdir().expect("a directory"));
-    let link = Proxy::to(source.client(0).port());
+    let (source, dir) = (Hosts::with_topology("").found(1), tempfile::tempdir().expect("a directory"));
+    let link = Proxy::to(source.address(0).port());
     link.set_latency(Duration::from_millis(300));
     let flags = [format!("--from={}", link.address()), format!("--data-dir={}", dir.path().display())];
     let (process, lines) = Running::begin(keelson(&["migrate".to_owned()]).args(flags));
@@ -33,10 +33,11 @@ async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
 
 #[tokio::test]
 async fn a_write_while_the_store_is_finished_fails_the_migration() {
-    let (source, dir) = (Members::found(1, 1, ""), tempfile::tempdir().expect("a directory"));
-    let options = ClientOptions { endpoints: vec![source.client(0).to_string()], ..ClientOptions::default() };
+    let (source, dir) = (Hosts::with_topology("").found(1), tempfile::tempdir().expect("a directory"));
+    let options =
+        ClientOptions { endpoints: vec![source.address(0).to_string()], ..ClientOptions::default() };
     let (client, link) =
-        (Client::connect(&options).await.expect("connected"), Proxy::to(source.client(0).port()));
+        (Client::connect(&options).await.expect("connected"), Proxy::to(source.address(0).port()));
     let flags = [
         "migrate".to_owned(),
         format!("--from={}", link.address()),

@@ -12,7 +12,8 @@ use server::pb::etcdserverpb::request_op::Request;
 use server::pb::mvccpb::KeyValue;
 use tokio::net::TcpStream;
 
-use crate::common::members::Members;
+use crate::common::hosts::Hosts;
+use crate::common::kv::{put, put_leased, put_request};
 use crate::common::page;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::surroundings::Proxy;
@@ -67,7 +68,7 @@ impl Mirror {
     /// Writes to the target until the mirror has exited for that reason.
     async fn exits_under_writes(self, target: &Client) {
         until(async || {
-            put(target, "stray", 0).await;
+            put(target, "stray", "v").await;
             TcpStream::connect(self.metrics).await.is_err()
         })
         .await;
@@ -103,22 +104,6 @@ async fn connect(address: SocketAddr) -> Client {
     Client::connect(&options).await.expect("connected")
 }
 
-fn put_request(key: &str, len: usize, lease: i64) -> pb::PutRequest {
-    pb::PutRequest { key: key.to_owned().into(), value: vec![b'v'; len].into(), lease, ..Default::default() }
-}
-
-async fn put(client: &Client, key: &str, lease: i64) -> i64 {
-    client
-        .kv()
-        .put(put_request(key, 1, lease))
-        .await
-        .expect("put")
-        .into_inner()
-        .header
-        .expect("a header")
-        .revision
-}
-
 async fn grant(client: &Client, id: i64, ttl: i64) {
     client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await.expect("granted");
 }
@@ -126,7 +111,7 @@ async fn grant(client: &Client, id: i64, ttl: i64) {
 /// Grants a lease with the key `lock`, and keeps it alive for as long as the member runs.
 async fn hold_lock(client: &Client, id: i64, ttl: i64) {
     grant(client, id, ttl).await;
-    put(client, "lock", id).await;
+    put_leased(client, "lock", "v", id).await;
     let renewals = stream::repeat(pb::LeaseKeepAliveRequest { id }).then(async |renewal| {
         tokio::time::sleep(Duration::from_millis(200)).await;
         renewal
@@ -149,17 +134,17 @@ async fn content(address: SocketAddr) -> (i64, Vec<KeyValue>, Vec<i64>) {
 
 #[tokio::test]
 async fn the_mirror_outlasts_the_restart_of_each_member() {
-    let mut clusters = [Members::found(3, 3, ""), Members::found(3, 3, "")];
-    let [source, target] = [0, 1].map(|side| [0, 1, 2].map(|n| clusters[side].client(n)));
+    let mut clusters = [Hosts::with_topology("").found(3), Hosts::with_topology("").found(3)];
+    let [source, target] = [0, 1].map(|side| [0, 1, 2].map(|n| clusters[side].address(n)));
     let mirror = Mirror::start(&source, &target);
     grant(&connect(source[0]).await, 7, 600).await;
     for (side, n) in [(0, 0), (1, 0), (0, 1), (1, 1), (0, 2), (1, 2)] {
         let client = connect(source[(n + 1) % 3]).await;
         // The member stops while these puts are on their way to the target.
         stream::iter(0..50)
-            .for_each_concurrent(None, async |key| _ = put(&client, &format!("k{key}"), 7).await)
+            .for_each_concurrent(None, async |key| _ = put_leased(&client, format!("k{key}"), "v", 7).await)
             .await;
-        clusters[side].restart(n);
+        clusters[side].restart(n, 3);
         mirror.reaches(connect(source[n]).await.revision().await.expect("a revision")).await;
     }
     for cluster in ["source", "target"] {
@@ -176,21 +161,21 @@ async fn a_burst_and_many_leases_starve_neither_writes_nor_a_short_lease() {
     // With groups, a guard on another group's key makes a cross-group transaction. Those commit one at a
     // time, so a smaller burst makes a longer backlog.
     let puts = if topology() == Topology::Groups { 1000 } else { 4000 };
-    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
-    let (client, standby) = (connect(source.client(0)).await, connect(target.client(0)).await);
+    let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
+    let (client, standby) = (connect(source.address(0)).await, connect(target.address(0)).await);
     for client in [&client, &standby] {
         stream::iter(100..5100).for_each_concurrent(256, |id| grant(client, id, 3600)).await;
     }
-    let link = Proxy::to(target.client(0).port());
+    let link = Proxy::to(target.address(0).port());
     link.set_latency(ROUND_TRIP / 2);
-    let mirror = Mirror::start(&[source.client(0)], &[link.address()]);
+    let mirror = Mirror::start(&[source.address(0)], &[link.address()]);
     hold_lock(&client, 7, 8).await;
     stream::iter(0..puts)
-        .for_each_concurrent(256, async |n| _ = put(&client, &format!("k{}", n % 999), 0).await)
+        .for_each_concurrent(256, async |n| _ = put(&client, format!("k{}", n % 999), "v").await)
         .await;
     mirror.reaches(client.revision().await.expect("a revision")).await;
     mirror.cut_over();
-    assert_eq!(content(target.client(0)).await, content(source.client(0)).await);
+    assert_eq!(content(target.address(0)).await, content(source.address(0)).await);
 }
 
 #[tokio::test]
@@ -198,13 +183,13 @@ async fn many_revisions_share_a_round_trip() {
     const PUTS: u32 = 400;
     // The round trip is so long that a busy host does not matter.
     const ROUND_TRIP: Duration = Duration::from_millis(500);
-    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
-    let (client, link) = (connect(source.client(0)).await, Proxy::to(target.client(0).port()));
-    let mirror = Mirror::start(&[source.client(0)], &[link.address()]);
+    let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
+    let (client, link) = (connect(source.address(0)).await, Proxy::to(target.address(0).port()));
+    let mirror = Mirror::start(&[source.address(0)], &[link.address()]);
     link.set_latency(ROUND_TRIP / 2);
     let started = Instant::now();
     stream::iter(0..PUTS)
-        .for_each_concurrent(64, async |n| _ = put(&client, &format!("k{}", n % 9), 0).await)
+        .for_each_concurrent(64, async |n| _ = put(&client, format!("k{}", n % 9), "v").await)
         .await;
     mirror.reaches(client.revision().await.expect("a revision")).await;
     assert!(started.elapsed() < ROUND_TRIP * PUTS / 5, "{:?}", started.elapsed());
@@ -212,31 +197,31 @@ async fn many_revisions_share_a_round_trip() {
 
 #[tokio::test]
 async fn a_write_whose_response_is_lost_is_applied_once() {
-    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
-    let (client, standby) = (connect(source.client(0)).await, connect(target.client(0)).await);
-    let link = Proxy::to(target.client(0).port());
-    let mirror = Mirror::start(&[source.client(0)], &[link.address(), target.client(0)]);
+    let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
+    let (client, standby) = (connect(source.address(0)).await, connect(target.address(0)).await);
+    let link = Proxy::to(target.address(0).port());
+    let mirror = Mirror::start(&[source.address(0)], &[link.address(), target.address(0)]);
     link.set_latency(Duration::from_secs(2));
-    let revision = put(&client, "k", 0).await;
+    let revision = put(&client, "k", "v").await;
     until(async || standby.revision().await.expect("a revision") == revision).await;
     drop(link);
-    mirror.reaches(put(&client, "k", 0).await).await;
+    mirror.reaches(put(&client, "k", "v").await).await;
     mirror.cut_over();
-    assert_eq!(content(target.client(0)).await, content(source.client(0)).await);
+    assert_eq!(content(target.address(0)).await, content(source.address(0)).await);
 }
 
 #[tokio::test]
 async fn revisions_at_the_limits_of_a_request_are_mirrored() {
     let flags = "--max-request-bytes=100000";
-    let (source, target) = (Members::found(1, 1, flags), Members::found(1, 1, flags));
+    let (source, target) = (Hosts::with_topology(flags).found(1), Hosts::with_topology(flags).found(1));
     let (mirror, client) =
-        (Mirror::start(&[source.client(0)], &[target.client(0)]), connect(source.client(0)).await);
+        (Mirror::start(&[source.address(0)], &[target.address(0)]), connect(source.address(0)).await);
     let (key, mut len) = ("long".repeat(20), 100_000);
-    while client.kv().put(put_request(&key, len, 0)).await.is_err() {
+    while client.kv().put(put_request(&key, "v".repeat(len))).await.is_err() {
         len -= 10;
     }
     stream::iter(0..400)
-        .for_each_concurrent(None, async |n| _ = put(&client, &format!("k{n:03}"), 0).await)
+        .for_each_concurrent(None, async |n| _ = put(&client, format!("k{n:03}"), "v").await)
         .await;
     let delete = |key: &'static str, end: &'static str| {
         Request::RequestDeleteRange(pb::DeleteRangeRequest {
@@ -250,40 +235,40 @@ async fn revisions_at_the_limits_of_a_request_are_mirrored() {
         delete("k000", "k099x"),
         delete("k100", "k150"),
         delete("k200", "k399"),
-        Request::RequestPut(put_request("k099y", 1, 0)),
+        Request::RequestPut(put_request("k099y", "v")),
     ];
     let success = ops.map(|op| pb::RequestOp { request: Some(op) }).into();
     client.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.expect("committed");
     mirror.cut_over();
-    assert_eq!(content(target.client(0)).await, content(source.client(0)).await);
+    assert_eq!(content(target.address(0)).await, content(source.address(0)).await);
 }
 
 #[tokio::test]
 async fn the_write_of_another_client_ends_an_idle_mirror() {
-    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
-    let mirror = Mirror::start(&[source.client(0)], &[target.client(0)]);
-    put(&connect(target.client(0)).await, "stray", 0).await;
+    let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
+    let mirror = Mirror::start(&[source.address(0)], &[target.address(0)]);
+    put(&connect(target.address(0)).await, "stray", "v").await;
     mirror.lines.find("another client writes to the target");
 }
 
 #[tokio::test]
 async fn a_standby_keeps_its_leases_after_the_source_is_lost_until_it_is_promoted() {
     const TTL: i64 = 5;
-    let (source, target) = (Members::found(1, 1, ""), Members::found(1, 1, ""));
+    let (source, target) = (Hosts::with_topology("").found(1), Hosts::with_topology("").found(1));
     let (mirror, client) =
-        (Mirror::start(&[source.client(0)], &[target.client(0)]), connect(source.client(0)).await);
+        (Mirror::start(&[source.address(0)], &[target.address(0)]), connect(source.address(0)).await);
     hold_lock(&client, 7, TTL).await;
-    let revision = put(&client, "k", 0).await;
+    let revision = put(&client, "k", "v").await;
     mirror.reaches(revision).await;
-    let before = content(source.client(0)).await;
-    source.process(0).0.signal("KILL");
+    let before = content(source.address(0)).await;
+    source.signal(0, "KILL");
     until(async || mirror.metric("lag_seconds").await > 2.0 * TTL as f64).await;
     mirror.lines.find("the target is behind");
-    assert_eq!(content(target.client(0)).await, before);
+    assert_eq!(content(target.address(0)).await, before);
 
     mirror.process.end("TERM");
     mirror.lines.find(&format!("with the target at revision {revision}"));
-    let standby = connect(target.client(0)).await;
-    assert!(put(&standby, "promoted", 0).await > revision);
-    until(async || content(target.client(0)).await.1.iter().all(|pair| pair.key != "lock")).await;
+    let standby = connect(target.address(0)).await;
+    assert!(put(&standby, "promoted", "v").await > revision);
+    until(async || content(target.address(0)).await.1.iter().all(|pair| pair.key != "lock")).await;
 }

@@ -13,9 +13,9 @@ use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest};
 use tonic::{Code, Status};
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::keelsonpb::policies_client::PoliciesClient;
+use crate::common::kv::try_put;
 use crate::common::program::{Lines, Running, keelson, member, port};
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, page, soon};
@@ -79,9 +79,7 @@ impl Member {
     }
 
     async fn put(&self, key: &str, value_bytes: usize) -> Result<(), Status> {
-        let (key, value) = (key.to_owned().into(), vec![b'v'; value_bytes].into());
-        let mut kv = KvClient::new(Connection::new(self.address).await);
-        soon(kv.put(pb::PutRequest { key, value, ..Default::default() })).await.map(drop)
+        soon(try_put(&self.address, key, "v".repeat(value_bytes))).await.map(drop)
     }
 
     async fn metrics(&self) -> Scrape {

@@ -1,55 +1,25 @@
 //! Three processes that are stopped or killed, of which one comes back alone.
 
-use std::path::Path;
-
 use server::pb::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
-    RangeRequest, SnapshotRequest,
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, RangeRequest,
+    SnapshotRequest,
 };
 use tonic::Code;
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
+use crate::common::program::READY;
 use crate::common::{Connection, page, soon};
-
-const READY: &str = "ready to serve client requests";
-
-/// Starts member `n`; `ports` are those for clients and for peers of each member.
-fn start(dir: &Path, ports: &[[u16; 2]; 3], n: usize) -> (Running, Lines) {
-    // A late raise of the version would be an entry that tells the survivor what is committed.
-    start_with(dir, ports, n, &["--max-cluster-version=2"])
-}
-
-/// Like `start`, with the given flags.
-fn start_with(dir: &Path, ports: &[[u16; 2]; 3], n: usize, flags: &[&str]) -> (Running, Lines) {
-    let url = |port: u16| format!("http://127.0.0.1:{port}");
-    let cluster: Vec<_> =
-        ports.iter().enumerate().map(|(n, [_, peer])| format!("m{n}={}", url(*peer))).collect();
-    let [client, peer] = ports[n].map(url);
-    let mut command = keelson(&[
-        format!("--name=m{n}"),
-        format!("--data-dir={}", dir.join(format!("m{n}")).display()),
-        format!("--listen-client-urls={client}"),
-        format!("--advertise-client-urls={client}"),
-        format!("--listen-peer-urls={peer}"),
-        format!("--initial-advertise-peer-urls={peer}"),
-        format!("--initial-cluster={}", cluster.join(",")),
-        "--bcrypt-cost=4".to_owned(),
-    ]);
-    Running::begin(command.args(flags))
-}
 
 #[tokio::test]
 async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = [(); 3].map(|()| [port(), port()]);
-    let address = ([127, 0, 0, 1], ports[0][0]).into();
-    let members = [0, 1, 2].map(|n| start(dir.path(), &ports, n));
-    members.iter().for_each(|(_, lines)| drop(lines.find(READY)));
-    let put = PutRequest { key: "k".into(), value: "secret".into(), ..PutRequest::default() };
-    soon(KvClient::new(Connection::new(address).await).put(put)).await.expect("written");
+    // A late raise of the version would be an entry that tells the survivor what is committed.
+    let mut hosts = Hosts::new("--bcrypt-cost=4 --max-cluster-version=2").found(3);
+    let address = hosts.address(0);
+    soon(put(&address, "k", "secret")).await;
     let (mut auth, root) = (AuthClient::new(Connection::new(address).await), || "root".to_owned());
     let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
     soon(auth.user_add(user)).await.expect("added");
@@ -58,9 +28,10 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
         .await
         .expect("granted");
     soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
-    drop((members, auth));
+    (0..3).for_each(|n| hosts.kill(n));
+    drop(auth);
     // A power cut can lose this file, since it is written without a sync.
-    let _ = std::fs::remove_file(dir.path().join("m0/COMMITTED"));
+    let _ = std::fs::remove_file(hosts.root().join("m0/COMMITTED"));
 
     let anonymous = async || {
         let get = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
@@ -70,8 +41,8 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
         assert_eq!((read.code(), read.message()), (snapshot.code(), snapshot.message()));
         read
     };
-    let survivor = start(dir.path(), &ports, 0);
-    survivor.1.find(READY);
+    hosts.spawn(0, 3, "");
+    hosts.logs(0, READY);
     let rejected = anonymous().await;
     assert_eq!(rejected.code(), Code::Unavailable, "{rejected}");
     assert!(rejected.message().contains("keelson recover"), "{rejected}");
@@ -81,38 +52,33 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
     }
     assert_eq!(page(address, "GET", "/livez").await.text, "ok\n", "a restart would not help");
 
-    let others = [1, 2].map(|n| start(dir.path(), &ports, n));
-    survivor.1.find("leader confirmed the end of the log");
+    (1..3).for_each(|n| hosts.spawn(n, 3, ""));
+    hosts.logs(0, "leader confirmed the end of the log");
     assert_eq!(anonymous().await.message(), "etcdserver: user name is empty");
-    others.iter().for_each(|(_, lines)| drop(lines.find(READY)));
-    for (running, lines) in others.into_iter().chain([survivor]) {
-        running.end("TERM");
-        let errors: Vec<_> =
-            lines.rest().into_iter().filter(|line| line.contains(r#""level":"error""#)).collect();
+    hosts.until_serving(&[1, 2]);
+    for n in [1, 2, 0] {
+        let log = hosts.stop(n);
+        let errors: Vec<_> = log.lines().filter(|line| line.contains(r#""level":"error""#)).collect();
         assert_eq!(errors, [""; 0], "a clean stop is no error");
     }
 }
 
 #[tokio::test]
 async fn a_new_cluster_with_three_groups_is_forced_and_says_where_it_goes_on() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = [(); 3].map(|()| [port(), port()]);
-    let address = ([127, 0, 0, 1], ports[0][0]).into();
+    let mut hosts = Hosts::new("--bcrypt-cost=4");
+    let address = hosts.address(0);
     let write_to_each_group = async || {
-        let (mut kv, mut revision) = (KvClient::new(Connection::new(address).await), 0);
+        let (connection, mut revision) = (Connection::new(address).await, 0);
         for key in ["a", "b", "c"] {
-            let written = soon(kv.put(PutRequest { key: key.into(), ..PutRequest::default() })).await;
-            revision = written.expect("written").into_inner().header.expect("a header").revision;
+            revision = soon(put(&connection, key, "")).await;
         }
         revision
     };
-    let groups = ["--raft-groups=3", "--raft-boundaries=b,c,d"];
-    let members = [0, 1, 2].map(|n| start_with(dir.path(), &ports, n, &groups));
-    members.iter().for_each(|(_, lines)| drop(lines.find(READY)));
+    hosts.start_together(&[0, 1, 2], 3, "--raft-groups=3 --raft-boundaries=b,c,d");
     assert_eq!(write_to_each_group().await, 4);
-    drop(members);
+    (0..3).for_each(|n| hosts.kill(n));
 
-    let (_running, lines) = start_with(dir.path(), &ports, 0, &["--force-new-cluster"]);
+    let (_running, lines) = hosts.begin(0, 3, "--force-new-cluster");
     for group in 0..3 {
         let line = lines.find("forcing a new cluster:");
         assert!(line.contains(&format!(r#""group":{group}"#)), "{line}");

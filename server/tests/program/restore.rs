@@ -11,12 +11,12 @@ use server::pb::etcdserverpb as pb;
 use crate::common::bolt::{items, number, saved};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::program::{Running, keelson, port};
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
+use crate::common::program::{READY, Running, keelson, port};
 use crate::common::surroundings::SlowSyncs;
 use crate::common::wal::{WalFile, name};
 use crate::common::{Connection, page, served, soon};
-
-const READY: &str = "ready to serve client requests";
 
 fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
@@ -32,52 +32,16 @@ fn start(dir: &Path, args: &str) -> Running {
     Running::ready(keelson(&words(args)).current_dir(dir)).0
 }
 
-/// A member's name, which is also its data directory, and its ports.
-struct Node {
-    name: &'static str,
-    client: u16,
-    peer: u16,
+/// Flags that describe no cluster.
+fn listening(hosts: &Hosts, n: usize) -> String {
+    format!("--name=m{n} {}", hosts.local_flags(n))
 }
 
-impl Node {
-    fn new(name: &'static str) -> Node {
-        Node { name, client: port(), peer: port() }
-    }
-
-    /// Flags that describe no cluster.
-    fn listening(&self) -> String {
-        let Node { name, client, peer } = self;
-        format!(
-            "--name={name} --data-dir={name} --listen-client-urls=http://127.0.0.1:{client} \
-             --advertise-client-urls=http://127.0.0.1:{client} --listen-peer-urls=http://127.0.0.1:{peer}"
-        )
-    }
-
-    fn among(&self, nodes: &[Node]) -> String {
-        let pairs: Vec<_> = nodes.iter().map(|node| format!("{}={}", node.name, node.peer_url())).collect();
-        let (listening, own) = (self.listening(), self.peer_url());
-        format!("{listening} --initial-advertise-peer-urls={own} --initial-cluster={}", pairs.join(","))
-    }
-
-    fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.peer)
-    }
-
-    async fn connect(&self) -> Connection {
-        Connection::new(([127, 0, 0, 1], self.client).into()).await
-    }
-
-    /// The header of a read of all keys, and their number.
-    async fn count(&self) -> (pb::ResponseHeader, i64) {
-        let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-        let response = soon(KvClient::new(self.connect().await).range(all)).await.unwrap().into_inner();
-        (response.header.unwrap(), response.count)
-    }
-}
-
-pub(super) async fn put(connection: Connection, key: &'static str) -> i64 {
-    let put = pb::PutRequest { key: key.into(), value: vec![b'v'; 500].into(), ..Default::default() };
-    soon(KvClient::new(connection).put(put)).await.unwrap().into_inner().header.unwrap().revision
+/// The header of a read of all keys, and their number.
+async fn count_keys(hosts: &Hosts, n: usize) -> (pb::ResponseHeader, i64) {
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let response = soon(KvClient::new(hosts.connect(n).await).range(all)).await.unwrap().into_inner();
+    (response.header.unwrap(), response.count)
 }
 
 /// A directory with `backup` and `snapshot`, both of a store with one key at revision 2.
@@ -85,7 +49,7 @@ pub(super) fn sources() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     served(async |running| {
         let connection = Connection::new(running.client).await;
-        put(connection.clone(), "old").await;
+        soon(put(&connection, "old", "v".repeat(500))).await;
         std::fs::write(dir.path().join("snapshot"), saved(connection).await).unwrap();
         run(dir.path(), &format!("backup --to backup --endpoints {}", running.client)).unwrap();
     });
@@ -99,30 +63,32 @@ pub(super) async fn block_on(test: impl Future<Output = ()>) {
 
 #[test]
 fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
-    let sources = sources();
-    let (dir, nodes) = (sources.path(), ["a", "b", "c"].map(Node::new));
-    for Node { name, .. } in &nodes {
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
+    for name in ["m0", "m1", "m2"] {
         run(dir, &format!("restore --from backup --bump-revision 1000 --mark-compacted --data-dir {name}"))
             .unwrap();
     }
-    let error =
-        run(dir, &format!("{} --initial-cluster-state=existing", nodes[0].among(&nodes))).unwrap_err();
+    let error = run(dir, &hosts.flags(0, 3, "--initial-cluster-state=existing")).unwrap_err();
     assert!(error.contains("--initial-cluster-state=new"), "{error}");
-    let error = run(dir, &format!("{} --raft-groups=3", nodes[0].among(&nodes))).unwrap_err();
+    let error = run(dir, &hosts.flags(0, 3, "--raft-groups=3")).unwrap_err();
     assert!(error.contains("restored or imported for --raft-groups=1"), "{error}");
     block_on(async {
         // The second time each member is given a cluster of itself alone, which a restart ignores.
         for (round, key) in [(0, "first"), (1, "second")] {
             let begun = [0, 1, 2].map(|n| {
-                let args = nodes[n].among(if round == 0 { &nodes } else { &nodes[n..=n] });
-                Running::begin(keelson(&words(&args)).current_dir(dir))
+                if round == 0 {
+                    hosts.begin(n, 3, "")
+                } else {
+                    hosts.begin(n, 0, &hosts.initial_cluster(&[n]))
+                }
             });
             begun.iter().for_each(|(_, lines)| _ = lines.find(READY));
-            assert_eq!(put(nodes[0].connect().await, key).await, 1003 + round);
+            assert_eq!(soon(put(&hosts.connect(0).await, key, "v".repeat(500))).await, 1003 + round);
             let mut ids = std::collections::BTreeSet::new();
-            for node in &nodes {
-                let (header, count) = node.count().await;
-                assert_eq!(count, 2 + round, "at {}", node.name);
+            for n in 0..3 {
+                let (header, count) = count_keys(&hosts, n).await;
+                assert_eq!(count, 2 + round, "at m{n}");
                 ids.insert(header.member_id);
             }
             assert_eq!(ids.len(), 3);
@@ -132,19 +98,19 @@ fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
 
 #[test]
 fn a_member_that_is_alone_despite_its_flags_warns() {
-    let sources = sources();
-    let (dir, nodes) = (sources.path(), ["a", "b", "c"].map(Node::new));
-    run(dir, "restore --from backup --data-dir a").unwrap();
-    start(dir, &nodes[0].listening()).end("TERM");
-    let (_running, lines) = Running::begin(keelson(&words(&nodes[0].among(&nodes))).current_dir(dir));
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
+    run(dir, "restore --from backup --data-dir m0").unwrap();
+    start(dir, &listening(&hosts, 0)).end("TERM");
+    let (_running, lines) = hosts.begin(0, 3, "");
     lines.find("this member is a single-member cluster");
 }
 
 #[test]
 fn data_imported_for_three_members_does_not_start_as_another_cluster() {
-    let sources = sources();
-    let (dir, nodes) = (sources.path(), ["a", "b", "c"].map(Node::new));
-    let import = format!("import --from snapshot --skip-hash-check=true {}", nodes[0].among(&nodes));
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
+    let import = format!("import --from snapshot --skip-hash-check=true {}", hosts.flags(0, 3, ""));
     for half in ["--bump-revision=5", "--mark-compacted", "--mark-compacted=false --bump-revision=5"] {
         assert!(
             run(dir, &format!("{import} {half}")).unwrap_err().contains("must be given together"),
@@ -165,9 +131,9 @@ fn data_imported_for_three_members_does_not_start_as_another_cluster() {
         assert!(error.contains(want), "{args}: {error}");
     }
     run(dir, &import).unwrap();
-    for args in [nodes[0].among(&nodes[..1]), format!("{} --data-dir=a", nodes[1].among(&nodes))] {
+    for args in [hosts.flags(0, 1, ""), hosts.flags(1, 3, "--data-dir=m0")] {
         let error = run(dir, &args).unwrap_err();
-        assert!(error.contains("the data was restored or imported for --name=a "), "{error}");
+        assert!(error.contains("the data was restored or imported for --name=m0 "), "{error}");
     }
 }
 
@@ -211,13 +177,13 @@ pub(super) fn write_etcd_files(dir: &Path, database: Vec<u8>, log: &WalFile) -> 
 
 #[test]
 fn etcds_directory_is_imported_once_and_left_unchanged() {
-    let sources = sources();
-    let (dir, node) = (sources.path(), Node::new("a"));
-    let files = etcd_directory(&dir.join("snapshot"), &dir.join("a"));
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
+    let files = etcd_directory(&dir.join("snapshot"), &dir.join("m0"));
     let content = || files.each_ref().map(|file| std::fs::read(file).unwrap());
     let before = content();
-    let (plain, importing) = (node.listening(), format!("{} --import-etcd-data", node.listening()));
-    let store = dir.join("a/keelson-store");
+    let (plain, importing) = (listening(&hosts, 0), format!("{} --import-etcd-data", listening(&hosts, 0)));
+    let store = dir.join("m0/keelson-store");
     assert!(run(dir, &plain).unwrap_err().contains("--import-etcd-data"));
     assert!(!store.exists());
 
@@ -229,19 +195,19 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
     assert!(run(dir, &plain).unwrap_err().contains("--import-etcd-data"));
     block_on(async {
         let running = start(dir, &importing);
-        let (header, count) = node.count().await;
+        let (header, count) = count_keys(&hosts, 0).await;
         assert_eq!((header.member_id, header.cluster_id >> 32, count), (0xd2, 7, 2));
-        put(node.connect().await, "new").await;
+        soon(put(&hosts.connect(0).await, "new", "v".repeat(500))).await;
         drop(running);
         for args in [&importing, &plain] {
             let running = start(dir, args);
-            assert_eq!(node.count().await.1, 3, "{args}");
+            assert_eq!(count_keys(&hosts, 0).await.1, 3, "{args}");
             running.end("TERM");
         }
         assert!(content() == before);
-        run(dir, "check a").unwrap();
-        assert!(run(dir, "import --from a --data-dir b").unwrap_err().contains("lack all later writes"));
-        assert!(run(dir, "restore --from backup --data-dir a").unwrap_err().contains("move both away"));
+        run(dir, "check m0").unwrap();
+        assert!(run(dir, "import --from m0 --data-dir b").unwrap_err().contains("lack all later writes"));
+        assert!(run(dir, "restore --from backup --data-dir m0").unwrap_err().contains("move both away"));
 
         // The same snapshot is restored again.
         #[expect(clippy::disallowed_methods, reason = "a file of etcd")]
@@ -250,122 +216,121 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
         for args in [&importing, &plain] {
             assert!(run(dir, args).unwrap_err().contains("has changed since it was imported"));
         }
-        std::fs::remove_dir_all(dir.join("a/member")).unwrap();
+        std::fs::remove_dir_all(dir.join("m0/member")).unwrap();
         let _running = start(dir, &plain);
-        assert_eq!(node.count().await.1, 3, "etcd's files are no longer needed");
+        assert_eq!(count_keys(&hosts, 0).await.1, 3, "etcd's files are no longer needed");
     });
 }
 
 #[test]
 fn an_import_passes_liveness_probes_and_leaves_no_guard_until_it_has_ended() {
-    let sources = sources();
-    let (dir, node, metrics) = (sources.path(), Node::new("a"), port());
-    etcd_directory(&dir.join("snapshot"), &dir.join("a"));
-    let mut command =
-        keelson(&words(&format!("{} --listen-metrics-urls=http://127.0.0.1:{metrics}", node.listening())));
+    let hosts = Hosts::in_dir(sources(), "");
+    let (dir, metrics) = (hosts.root(), port());
+    etcd_directory(&dir.join("snapshot"), &dir.join("m0"));
+    let mut command = hosts.keelson(&listening(&hosts, 0));
+    command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"));
     let disk = SlowSyncs::new(Duration::from_secs(3_600));
-    let (_running, lines) =
-        Running::begin(disk.apply(command.current_dir(dir).env("ETCD_IMPORT_ETCD_DATA", "true")));
+    let (_running, lines) = Running::begin(disk.apply(command.env("ETCD_IMPORT_ETCD_DATA", "true")));
     block_on(async {
-        crate::common::until(async || dir.join("a/keelson-store").exists()).await;
+        crate::common::until(async || dir.join("m0/keelson-store").exists()).await;
         for (port, path, want) in [
             (metrics, "/livez", 200),
             (metrics, "/readyz", 503),
-            (node.client, "/livez", 200),
-            (node.peer, "/", 503),
+            (hosts.address(0).port(), "/livez", 200),
+            (hosts.peer_address(0).port(), "/", 503),
         ] {
             assert_eq!(soon(page(([127, 0, 0, 1], port).into(), "GET", path)).await.status, want, "{path}");
         }
-        assert!(!dir.join("a/proxy").exists(), "etcd may still return");
+        assert!(!dir.join("m0/proxy").exists(), "etcd may still return");
         disk.set_delay(Duration::ZERO);
         lines.find(READY);
-        assert_eq!(node.count().await.1, 2);
-        assert!(dir.join("a/proxy").is_file() && !dir.join("a/keelson-store/proxy").exists());
+        assert_eq!(count_keys(&hosts, 0).await.1, 2);
+        assert!(dir.join("m0/proxy").is_file() && !dir.join("m0/keelson-store/proxy").exists());
     });
 }
 
 #[test]
 fn a_served_directory_has_a_guard_against_etcd_that_blocks_no_restore() {
-    let sources = sources();
-    let (dir, node) = (sources.path(), Node::new("a"));
-    let guard = dir.join("a/proxy");
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
+    let guard = dir.join("m0/proxy");
     // The second start finds the guard as a full disk leaves it, and the third finds none, as after an upgrade.
     for round in 0..3 {
-        start(dir, &node.listening()).end("TERM");
+        start(dir, &listening(&hosts, 0)).end("TERM");
         assert!(std::fs::read_to_string(&guard).unwrap().contains("keeps etcd from starting"));
-        assert!(!dir.join("a/member").exists(), "kubeadm's rollback would overwrite the store");
+        assert!(!dir.join("m0/member").exists(), "kubeadm's rollback would overwrite the store");
         if round == 0 { std::fs::write(&guard, "") } else { std::fs::remove_file(&guard) }.unwrap();
     }
     for (command, flag, keys) in
-        [("restore --from backup --data-dir a", "", 1), ("", "--import-etcd-data", 2)]
+        [("restore --from backup --data-dir m0", "", 1), ("", "--import-etcd-data", 2)]
     {
-        std::fs::remove_dir_all(dir.join("a")).unwrap();
-        std::fs::create_dir(dir.join("a")).unwrap();
+        std::fs::remove_dir_all(dir.join("m0")).unwrap();
+        std::fs::create_dir(dir.join("m0")).unwrap();
         std::fs::write(&guard, "left by a wipe").unwrap();
         if command.is_empty() {
-            etcd_directory(&dir.join("snapshot"), &dir.join("a"));
+            etcd_directory(&dir.join("snapshot"), &dir.join("m0"));
         } else {
             run(dir, command).unwrap();
         }
-        let _running = start(dir, &format!("{} {flag}", node.listening()));
-        block_on(async { assert_eq!(node.count().await.1, keys) });
+        let _running = start(dir, &format!("{} {flag}", listening(&hosts, 0)));
+        block_on(async { assert_eq!(count_keys(&hosts, 0).await.1, keys) });
     }
 }
 
 #[test]
 fn etcds_default_directory_is_imported_and_used_from_then_on() {
-    let sources = sources();
-    let (dir, node) = (sources.path(), Node::new("a"));
-    etcd_directory(&dir.join("snapshot"), &dir.join("a.etcd"));
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
+    etcd_directory(&dir.join("snapshot"), &dir.join("m0.etcd"));
     for flag in ["--import-etcd-data", ""] {
-        let _running = start(dir, &node.listening().replace("--data-dir=a", flag));
-        block_on(async { assert_eq!(node.count().await.1, 2, "{flag}") });
+        let _running = start(dir, &listening(&hosts, 0).replace("--data-dir=m0", flag));
+        block_on(async { assert_eq!(count_keys(&hosts, 0).await.1, 2, "{flag}") });
     }
-    assert!(!dir.join("a.keelson").exists());
+    assert!(!dir.join("m0.keelson").exists());
 }
 
 #[test]
 fn etcds_wal_is_imported_from_its_own_directory() {
-    let sources = sources();
-    let (dir, node) = (sources.path(), Node::new("a"));
-    etcd_directory(&dir.join("snapshot"), &dir.join("a"));
-    std::fs::rename(dir.join("a/member/wal"), dir.join("fast")).unwrap();
-    let importing = format!("{} --import-etcd-data", node.listening());
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
+    etcd_directory(&dir.join("snapshot"), &dir.join("m0"));
+    std::fs::rename(dir.join("m0/member/wal"), dir.join("fast")).unwrap();
+    let importing = format!("{} --import-etcd-data", listening(&hosts, 0));
     assert!(run(dir, &importing).unwrap_err().contains("set --wal-dir"));
     let _running = start(dir, &format!("{importing} --wal-dir=fast"));
-    block_on(async { assert_eq!(node.count().await.1, 2) });
+    block_on(async { assert_eq!(count_keys(&hosts, 0).await.1, 2) });
 }
 
 #[test]
 fn the_import_command_creates_raft_groups() {
-    let sources = sources();
-    let dir = sources.path();
+    let hosts = Hosts::in_dir(sources(), "");
+    let dir = hosts.root();
     etcd_directory(&dir.join("snapshot"), &dir.join("etcd"));
-    for (source, node) in [("snapshot", Node::new("a")), ("etcd", Node::new("b"))] {
-        let flags = format!("{} --raft-groups=3 --raft-boundaries=m,p", node.listening());
+    for (n, source) in [(0, "snapshot"), (1, "etcd")] {
+        let flags = format!("{} --raft-groups=3 --raft-boundaries=m,p", listening(&hosts, n));
         run(dir, &format!("import --from {source} {flags}")).unwrap();
         let _running = start(dir, &flags);
-        run(dir, &format!("ranges move m --to 2 --endpoints 127.0.0.1:{}", node.client)).unwrap();
+        run(dir, &format!("ranges move m --to 2 --endpoints {}", hosts.address(n))).unwrap();
     }
 }
 
 #[test]
 fn a_launchers_files_survive_founding_and_joining() {
-    let root = tempfile::tempdir().unwrap();
-    let (dir, nodes) = (root.path(), ["a", "b"].map(Node::new));
-    for Node { name, .. } in &nodes {
+    let hosts = Hosts::new("");
+    let dir = hosts.root();
+    for name in ["m0", "m1"] {
         std::fs::create_dir_all(dir.join(name).join("lost+found")).unwrap();
         std::fs::write(dir.join(name).join("new_member_envs"), "kept").unwrap();
     }
     block_on(async {
-        let _founder = start(dir, &nodes[0].among(&nodes[..1]));
-        put(nodes[0].connect().await, "key").await;
-        let add = pb::MemberAddRequest { peer_ur_ls: vec![nodes[1].peer_url()], is_learner: false };
-        soon(ClusterClient::new(nodes[0].connect().await).member_add(add)).await.unwrap();
-        let _joiner = start(dir, &format!("{} --initial-cluster-state=existing", nodes[1].among(&nodes)));
-        assert_eq!(nodes[1].count().await.1, 1);
+        let _founder = start(dir, &hosts.flags(0, 1, ""));
+        soon(put(&hosts.connect(0).await, "key", "v".repeat(500))).await;
+        let add = pb::MemberAddRequest { peer_ur_ls: vec![hosts.peer_url(1)], is_learner: false };
+        soon(ClusterClient::new(hosts.connect(0).await).member_add(add)).await.unwrap();
+        let _joiner = start(dir, &hosts.flags(1, 2, "--initial-cluster-state=existing"));
+        assert_eq!(count_keys(&hosts, 1).await.1, 1);
     });
-    for Node { name, .. } in &nodes {
+    for name in ["m0", "m1"] {
         assert_eq!(std::fs::read_to_string(dir.join(name).join("new_member_envs")).unwrap(), "kept");
     }
 }

@@ -5,14 +5,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::members::Members;
-use crate::common::{Connection, soon, until};
+use crate::common::hosts::Hosts;
+use crate::common::{soon, until};
 
-async fn leader_of(members: &Members) -> usize {
+async fn leader_of(members: &Hosts) -> usize {
     let mut leader = None;
     until(async || {
         for n in 0..3 {
-            let mut client = MaintenanceClient::new(Connection::new(members.client(n)).await);
+            let mut client = MaintenanceClient::new(members.connect(n).await);
             let status = client.status(StatusRequest {}).await.expect("a status").into_inner();
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 leader = Some(n);
@@ -29,14 +29,14 @@ async fn leader_of(members: &Members) -> usize {
 async fn a_stopping_leader_finishes_a_write_through_its_successor() {
     const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
     const BODY: &str = r#"{"key":"YQ=="}"#;
-    let mut members = Members::found(3, 3, "--election-timeout=3000");
+    let mut members = Hosts::with_topology("--election-timeout=3000").found(3);
     let leader = leader_of(&members).await;
     for follower in (0..3).filter(|n| *n != leader) {
-        members.restart(follower);
+        members.restart(follower, 3);
     }
 
     // The interim response shows that the request has begun.
-    let mut stream = TcpStream::connect(members.client(leader)).await.unwrap();
+    let mut stream = TcpStream::connect(members.address(leader)).await.unwrap();
     let head = format!(
         "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
         BODY.len()
@@ -46,9 +46,8 @@ async fn a_stopping_leader_finishes_a_write_through_its_successor() {
     soon(stream.read_exact(&mut interim)).await.unwrap();
     assert_eq!(interim, CONTINUE);
 
-    let (process, log) = members.process(leader);
-    process.signal("TERM");
-    log.find("transferred leadership");
+    members.signal(leader, "TERM");
+    members.logs(leader, "transferred leadership");
     stream.write_all(BODY.as_bytes()).await.unwrap();
     let mut response = String::new();
     soon(stream.read_to_string(&mut response)).await.unwrap();

@@ -9,13 +9,15 @@ use std::path::Path;
 use serde_json::{Value, json};
 use server::pb::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest,
-    DefragmentRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
+    DefragmentRequest, DeleteRangeRequest, LeaseGrantRequest, RangeRequest,
 };
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::hosts::Hosts;
+use crate::common::kv::{put, put_leased};
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{Connection, soon};
 
@@ -59,16 +61,6 @@ async fn keys(client: u16) -> Result<Keys, tonic::Status> {
         .collect())
 }
 
-async fn put(kv: &mut KvClient<Connection>, key: &str, value: &str, lease: i64) -> i64 {
-    let put = PutRequest {
-        key: key.to_owned().into(),
-        value: value.repeat(20).into(),
-        lease,
-        ..PutRequest::default()
-    };
-    soon(kv.put(put)).await.expect("written").into_inner().header.expect("a header").revision
-}
-
 /// Runs `keelson salvage`. Returns its exit code, and stdout or else stderr.
 fn salvage(from: &Path, target: &[String], flags: &[&str]) -> (Option<i32>, String) {
     let output =
@@ -90,26 +82,26 @@ impl Store {
             .expect("granted");
         let role = AuthRoleAddRequest { name: "reader".into() };
         soon(AuthClient::new(connect().await).role_add(role)).await.expect("added");
-        put(&mut kv, "leased", "v", 7).await;
-        put(&mut kv, "plain\n", "superseded", 0).await;
-        put(&mut kv, "plain\n", "flushed-value", 0).await;
+        soon(put_leased(&kv, "leased", "v".repeat(20), 7)).await;
+        soon(put(&kv, "plain\n", "superseded".repeat(20))).await;
+        soon(put(&kv, "plain\n", "flushed-value".repeat(20))).await;
         // Write enough for a flush and a dictionary.
         let shared = String::from_iter((0..40u64).map(|n| (n * n * 7919 % 100_003).to_string()));
         for n in 0..600 {
-            put(&mut kv, &format!("/bulk/a/{n:0100}"), &format!("{shared}{n}"), 0).await;
+            soon(put(&kv, format!("/bulk/a/{n:0100}"), format!("{shared}{n}").repeat(20))).await;
         }
-        let revision = put(&mut kv, "deleted", "v", 0).await;
+        let revision = soon(put(&kv, "deleted", "v".repeat(20))).await;
         if compacts {
             soon(kv.compact(CompactionRequest { revision, physical: true })).await.expect("compacted");
             soon(MaintenanceClient::new(connect().await).defragment(DefragmentRequest {}))
                 .await
                 .expect("done");
         }
-        put(&mut kv, "plain-tail", "superseded", 0).await;
-        put(&mut kv, "plain-tail", "logged-value", 0).await;
+        soon(put(&kv, "plain-tail", "superseded".repeat(20))).await;
+        soon(put(&kv, "plain-tail", "logged-value".repeat(20))).await;
         let delete = DeleteRangeRequest { key: "deleted".into(), ..DeleteRangeRequest::default() };
         soon(kv.delete_range(delete)).await.expect("deleted");
-        put(&mut kv, "z", "after the gap", 0).await;
+        soon(put(&kv, "z", "after the gap".repeat(20))).await;
         let keys = keys(client).await.expect("read");
         drop(running);
         Store { files: files(&dir.path().join("data")), keys }
@@ -152,8 +144,7 @@ impl Store {
             let is_newest = self.keys.get(key).is_some_and(|newest| newest.0 == *value);
             assert!(is_newest || is_stale(&report, key), "{key} is stale, but not reported");
         }
-        let mut kv = KvClient::new(Connection::new(address(client)).await);
-        assert!(put(&mut kv, "new", "v", 0).await > 1_000_000_000);
+        assert!(soon(put(&address(client), "new", "v".repeat(20))).await > 1_000_000_000);
         (report, served)
     }
 }
@@ -299,26 +290,17 @@ async fn authentication_is_kept_or_its_loss_is_reported() {
 
 #[tokio::test]
 async fn a_member_of_one_replica_set_yields_the_keys_of_that_set() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = [(); 6].map(|()| [port(), port()]);
-    let peers = Vec::from_iter((0..6).map(|n| format!("{n}=http://127.0.0.1:{}", ports[n][1])));
-    let cluster = format!("--initial-cluster={}", peers.join(","));
-    let members: [_; 6] = std::array::from_fn(|n| {
-        let mut flags = member(&dir.path().join(n.to_string()), ports[n][0], ports[n][1]);
-        flags.retain(|flag| !flag.starts_with("--initial-cluster"));
-        flags.extend([cluster.clone(), format!("--name={n}")]);
-        Running::begin(keelson(&flags).args(FLAGS).args(["--replication-factor=3", "--raft-boundaries=m"]))
-    });
-    members.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
-    let mut kv = KvClient::new(Connection::new(address(ports[0][0])).await);
-    put(&mut kv, "a", "v", 0).await;
-    put(&mut kv, "z", "v", 0).await;
+    let flags = format!("{} --replication-factor=3 --raft-boundaries=m", FLAGS.join(" "));
+    let mut hosts = Hosts::with_topology(&flags).found(6);
+    let kv = KvClient::new(hosts.connect(0).await);
+    soon(put(&kv, "a", "v".repeat(20))).await;
+    soon(put(&kv, "z", "v".repeat(20))).await;
     // A linearizable read brings a member up to date.
-    keys(ports[0][0]).await.expect("read");
-    let (keys, mut all) = (keys(ports[5][0]).await.expect("read"), Keys::new());
-    drop(members);
-    for name in ["0/data", "5/data"] {
-        let store = Store { files: files(&dir.path().join(name)), keys: keys.clone() };
+    keys(hosts.address(0).port()).await.expect("read");
+    let (keys, mut all) = (keys(hosts.address(5).port()).await.expect("read"), Keys::new());
+    (0..6).for_each(|n| hosts.kill(n));
+    for n in [0, 5] {
+        let store = Store { files: files(&hosts.dir(n)), keys: keys.clone() };
         let (report, served) = store.salvage(&[]).await;
         assert!(report["replica_set"].is_u64() && report["other_sets"] != json!([]), "{report}");
         assert_eq!((served.len(), &report["possibly_stale"]), (1, &json!([])), "{report}");

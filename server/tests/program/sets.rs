@@ -9,7 +9,7 @@ use serde_json::Value;
 use server::pb::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::members::Members;
+use crate::common::hosts::Hosts;
 use crate::common::program::keelson;
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, page, soon};
@@ -46,8 +46,8 @@ fn until(endpoint: SocketAddr, words: &str, part: &str) -> String {
 
 #[tokio::test]
 async fn three_members_grow_to_six_and_shrink_again() {
-    let mut members = Members::found(3, 7, "");
-    let (old, new) = (members.client(0), members.client(4));
+    let mut members = Hosts::with_topology("").found(3);
+    let (old, new) = (members.address(0), members.address(4));
     let mut kv = KvClient::new(Connection::new(old).await);
     let put = |key: String| PutRequest { key: key.into(), value: vec![7; 600].into(), ..Default::default() };
     for key in (0..10).flat_map(|n| [format!("a{n}"), format!("m{n}")]) {
@@ -80,7 +80,11 @@ async fn three_members_grow_to_six_and_shrink_again() {
     let flags = |n: usize| {
         serde_json::from_value::<Vec<String>>(added["members"][n]["flags"].clone()).expect("flags").join(" ")
     };
-    members.start(&[0, 1, 2].map(flags));
+    for n in 3..6 {
+        let flags = format!("{} {}", members.local_flags(n), flags(n - 3));
+        members.spawn_command(n, &mut members.keelson(&flags));
+    }
+    members.until_serving(&[3, 4, 5]);
     until(old, "sets --json", r#""groups":[2]"#);
 
     check(new, &[("ranges split --at m", Ok("m              the end  1"))]);

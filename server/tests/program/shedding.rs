@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use server::pb::etcdserverpb::watch_request::RequestUnion;
 use server::pb::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, StatusRequest, WatchCreateRequest, WatchRequest,
+    LeaseGrantRequest, LeaseKeepAliveRequest, StatusRequest, WatchCreateRequest, WatchRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -16,14 +16,14 @@ use tonic::Code;
 use tonic::body::Body;
 use tower::Service as _;
 
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::program::{Running, port};
+use crate::common::hosts::Hosts;
+use crate::common::kv::{put, try_put};
+use crate::common::program::{READY, Running};
 use crate::common::surroundings::SlowSyncs;
 use crate::common::{Connection, page, soon, until};
-use crate::founding::member;
 
 /// Whether a client that waits for the server's SETTINGS, as gRPC's do, gets them.
 async fn completes_handshake(address: SocketAddr) -> bool {
@@ -37,19 +37,12 @@ async fn serves_metrics(connection: &Connection) -> bool {
     soon(connection.clone().call(request)).await.is_ok_and(|response| response.status() == 200)
 }
 
-async fn put(connection: Connection) -> tonic::Result<()> {
-    soon(KvClient::new(connection).put(PutRequest { key: "k".into(), ..Default::default() })).await.map(drop)
-}
-
 #[tokio::test]
 async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up() {
-    let (dir, syncs) = (tempfile::tempdir().unwrap(), SlowSyncs::new(Duration::ZERO));
-    let ports = [(); 6].map(|()| [port(), port()]);
-    let command = |n| member(dir.path(), &ports, n, &[0, 1, 2], "");
-    let [healthy, stalled] = [0, 2].map(|n| SocketAddr::from(([127, 0, 0, 1], ports[n][0])));
-    let quorum = [0, 1].map(|n| Running::begin(&mut command(n)));
-    quorum.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
-    let (_follower, lines) = Running::ready(syncs.apply(&mut command(2)));
+    let (mut hosts, syncs) = (Hosts::new(""), SlowSyncs::new(Duration::ZERO));
+    let [healthy, stalled] = [0, 2].map(|n| hosts.address(n));
+    hosts.start_together(&[0, 1], 3, "");
+    let (_follower, lines) = Running::ready(syncs.apply(&mut hosts.command(2, 3, "")));
     let (idle, watching) = (Connection::new(stalled).await, Connection::new(stalled).await);
     let create = RequestUnion::CreateRequest(WatchCreateRequest { key: "k".into(), ..Default::default() });
     let requests = stream::iter([WatchRequest { request_union: Some(create) }]).chain(stream::pending());
@@ -62,7 +55,7 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     let mut renewed = soon(leases.lease_keep_alive(renewals)).await.unwrap().into_inner();
 
     syncs.set_delay(Duration::from_secs(3600));
-    put(Connection::new(healthy).await).await.unwrap();
+    soon(put(&healthy, "k", "")).await;
     assert_eq!(soon(watch.message()).await.unwrap_err().code(), Code::Unavailable);
     lines.find("shedding its clients");
     until(async || !serves_metrics(&idle).await).await;
@@ -76,40 +69,37 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     let eager = Connection::new(stalled).await;
     assert!(serves_metrics(&eager).await, "also over HTTP/2");
     soon(MaintenanceClient::new(eager.clone()).status(StatusRequest {})).await.unwrap();
-    let rejected = put(eager.clone()).await.unwrap_err();
+    let rejected = soon(try_put(&eager, "k", "")).await.unwrap_err();
     assert!(rejected.message().contains("use another endpoint"), "{rejected}");
     until(async || !serves_metrics(&eager).await).await;
 
     syncs.set_delay(Duration::ZERO);
     lines.find("accepting clients again");
     assert!(completes_handshake(stalled).await);
-    put(Connection::new(stalled).await).await.unwrap();
+    soon(put(&stalled, "k", "")).await;
 
     syncs.set_delay(Duration::from_secs(3600));
-    put(Connection::new(healthy).await).await.unwrap();
+    soon(put(&healthy, "k", "")).await;
     lines.find("shedding its clients");
-    drop(quorum);
+    (0..2).for_each(|n| hosts.kill(n));
     renew.send(LeaseKeepAliveRequest { id }).unwrap();
     assert_eq!(soon(renewed.message()).await.unwrap_err().code(), Code::Unavailable, "it cannot renew");
 }
 
 #[tokio::test]
 async fn a_keepalive_that_requires_a_leader_outlasts_the_stalled_disk_of_a_former_leader() {
-    let (dir, syncs) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| SlowSyncs::new(Duration::ZERO)));
-    let ports = [(); 6].map(|()| [port(), port()]);
-    let members =
-        [0, 1, 2].map(|n| Running::begin(syncs[n].apply(&mut member(dir.path(), &ports, n, &[0, 1, 2], ""))));
-    members.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
-    let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], ports[n][0]));
+    let (mut hosts, syncs) = (Hosts::new(""), [(); 3].map(|()| SlowSyncs::new(Duration::ZERO)));
+    (0..3).for_each(|n| hosts.spawn_command(n, syncs[n].apply(&mut hosts.command(n, 3, ""))));
+    hosts.until_serving(&[0, 1, 2]);
     let mut statuses = Vec::new();
     for n in 0..3 {
-        let mut maintenance = MaintenanceClient::new(Connection::new(address(n)).await);
+        let mut maintenance = MaintenanceClient::new(hosts.connect(n).await);
         statuses.push(soon(maintenance.status(StatusRequest {})).await.unwrap().into_inner());
     }
     let leader =
         statuses.iter().position(|status| status.header.unwrap().member_id == statuses[0].leader).unwrap();
 
-    let mut leases = LeaseClient::new(Connection::new(address(leader)).await);
+    let mut leases = LeaseClient::new(hosts.connect(leader).await);
     let id = soon(leases.lease_grant(LeaseGrantRequest { ttl: 600, id: 0 })).await.unwrap().into_inner().id;
     let (renew, renewals) = tokio::sync::mpsc::unbounded_channel();
     let mut request = tonic::Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(renewals));
@@ -118,8 +108,8 @@ async fn a_keepalive_that_requires_a_leader_outlasts_the_stalled_disk_of_a_forme
     let mut renewed = soon(leases.lease_keep_alive(request)).await.unwrap().into_inner();
 
     syncs[leader].set_delay(Duration::from_secs(3600));
-    let other = Connection::new(address((leader + 1) % 3)).await;
-    until(async || put(other.clone()).await.is_ok()).await;
+    let other = hosts.connect((leader + 1) % 3).await;
+    until(async || soon(try_put(&other, "k", "")).await.is_ok()).await;
     // A stream that requires a leader ends after three election timeouts without one.
     let ended = tokio::time::timeout(Duration::from_secs(5), renewed.message()).await;
     assert!(ended.is_err(), "{ended:?}");
@@ -129,19 +119,17 @@ async fn a_keepalive_that_requires_a_leader_outlasts_the_stalled_disk_of_a_forme
 
 #[tokio::test]
 async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_version() {
-    let (dir, syncs) = (tempfile::tempdir().unwrap(), SlowSyncs::new(Duration::ZERO));
-    let ports = [(); 6].map(|()| [port(), port()]);
-    let command = |n, flags| member(dir.path(), &ports, n, &[0, 1, 2], flags);
-    let stalled = SocketAddr::from(([127, 0, 0, 1], ports[2][0]));
-    let first = Running::begin(&mut command(0, ""));
-    let held = Running::ready(&mut command(1, "--max-cluster-version=2"));
-    first.1.find("ready to serve client requests");
-    let (_follower, lines) = Running::ready(syncs.apply(&mut command(2, "")));
+    let (mut hosts, syncs) = (Hosts::new(""), SlowSyncs::new(Duration::ZERO));
+    let stalled = hosts.address(2);
+    hosts.spawn(0, 3, "");
+    hosts.start(1, 3, "--max-cluster-version=2");
+    hosts.logs(0, READY);
+    let (_follower, lines) = Running::ready(syncs.apply(&mut hosts.command(2, 3, "")));
 
     syncs.set_delay(Duration::from_secs(3600));
-    drop(held);
-    let _released = Running::begin(&mut command(1, ""));
-    until(async || dir.path().join("m2/IDENTITY.new").exists()).await;
+    hosts.kill(1);
+    hosts.spawn(1, 3, "");
+    until(async || hosts.root().join("m2/IDENTITY.new").exists()).await;
     assert!(soon(page(stalled, "GET", "/version")).await.text.contains(r#""keelsoncluster":"2""#));
 
     syncs.set_delay(Duration::ZERO);

@@ -1,9 +1,10 @@
 //! Space that a member reclaims by itself raises no alarm, however small the quota.
 
-use server::pb::etcdserverpb::{CompactionRequest, PutRequest, StatusRequest};
+use server::pb::etcdserverpb::{CompactionRequest, StatusRequest};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::kv::put_request;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{Connection, until};
 
@@ -14,11 +15,7 @@ async fn three_times_the_quota_is_written_while_little_is_retained() {
     let _running = Running::ready(command.args(["--quota-backend-bytes=4MiB", "--value-compression=false"]));
     let connection = Connection::new(([127, 0, 0, 1], client).into()).await;
     let (mut kv, mut maintenance) = (KvClient::new(connection.clone()), MaintenanceClient::new(connection));
-    let put = |key: i64| PutRequest {
-        key: key.to_string().into(),
-        value: vec![0; 100_000].into(),
-        ..Default::default()
-    };
+    let put = |key: i64| put_request(key.to_string(), vec![0; 100_000]);
     for revision in 2..=120 {
         kv.put(put(revision % 5)).await.unwrap();
         if revision % 20 == 0 {

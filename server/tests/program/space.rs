@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use server::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, SnapshotRequest};
+use server::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, SnapshotRequest};
 use server::pb::keelsonpb::SpaceUsageRequest;
 
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::keelsonpb::space_client::SpaceClient;
+use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{Connection, page, served, served_with, settings, soon};
 
@@ -26,12 +27,6 @@ fn run(address: SocketAddr, words: &[&str]) -> Result<String, String> {
 
 fn run_json(address: SocketAddr, words: &[&str]) -> Value {
     serde_json::from_str(&run(address, &[words, &["--json"]].concat()).expect("it works")).expect("JSON")
-}
-
-async fn put(address: SocketAddr, key: &[u8], len: usize) {
-    let request =
-        PutRequest { key: key.to_vec().into(), value: vec![b'v'; len].into(), ..Default::default() };
-    soon(KvClient::new(Connection::new(address).await).put(request)).await.expect("a put");
 }
 
 /// Scrapes until `series` has a value that `is_wanted`. Returns that scrape.
@@ -61,7 +56,7 @@ fn du_lists_prefixes_resources_namespaces_and_keys() {
             (b"/registry/\x1b[2J\xff/a", 0),
             (b"flat", 6),
         ] {
-            put(address, key, len).await;
+            soon(put(&address, key, "v".repeat(len))).await;
         }
         let want = r"Revision 7: 5 keys, 2.2 KiB live, 120 B of history
 
@@ -134,8 +129,8 @@ fn history_lists_versions_with_their_times() {
     served_with(settings, dir, async |running| {
         let (address, began) = (running.client, Timestamp::now().as_millisecond());
         let mut kv = KvClient::new(Connection::new(address).await);
-        put(address, b"a", 1).await;
-        put(address, b"a", 2048).await;
+        soon(put(&address, b"a", "v")).await;
+        soon(put(&address, b"a", "v".repeat(2048))).await;
         soon(kv.delete_range(DeleteRangeRequest { key: "a".into(), ..Default::default() }))
             .await
             .expect("deleted");
@@ -160,7 +155,7 @@ fn history_lists_versions_with_their_times() {
             "{text}"
         );
 
-        put(address, b"b", 1).await;
+        soon(put(&address, b"b", "v")).await;
         soon(kv.compact(CompactionRequest { revision: 5, ..Default::default() })).await.expect("compacted");
         let want = "No versions of a\n(history is compacted at revision 5)\n";
         assert_eq!(run(address, &["history", "a"]).as_deref(), Ok(want));

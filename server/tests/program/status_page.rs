@@ -12,7 +12,9 @@ use tokio::net::TcpStream;
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::program::{Running, keelson, member, port};
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
+use crate::common::program::{READY, Running, keelson, member, port};
 use crate::common::{Connection, Page, page_with, soon, until};
 
 const DATA: [&str; 6] =
@@ -75,8 +77,7 @@ async fn enable_auth(connection: Connection) {
 async fn the_port_shows_keys_as_text_and_serves_nothing_else() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_running, client, status) = start(dir.path(), "http", &[]);
-    let put = PutRequest { key: b"/\xff\x1b/a"[..].into(), value: "top secret".into(), ..Default::default() };
-    soon(KvClient::new(Connection::over(connect(client).await).await).put(put)).await.expect("written");
+    soon(put(&Connection::over(connect(client).await).await, b"/\xff\x1b/a", "top secret")).await;
 
     let space = get_json(status, "/api/space?prefix=/%5Cxff").await;
     assert_eq!(space["largest_keys"][0]["key"], r"/\xff\x1b/a");
@@ -186,22 +187,13 @@ async fn client_certificates_apply_as_on_the_client_port() {
 
 #[tokio::test]
 async fn members_report_their_state_and_a_missing_one_is_named() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let ports = [(); 2].map(|()| [port(), port(), port()]);
-    let cluster = format!("m0=http://127.0.0.1:{},m1=http://127.0.0.1:{}", ports[0][1], ports[1][1]);
-    let [(_first, lines), (second, _)] = [0, 1].map(|n| {
-        let [client, peer, status] = ports[n];
-        let mut args = member(&dir.path().join(n.to_string()), client, peer);
-        args.extend([
-            format!("--name=m{n}"),
-            format!("--initial-cluster={cluster}"),
-            format!("--quota-backend-bytes={}", (n + 1) << 30),
-            format!("--listen-status-urls=http://127.0.0.1:{status}"),
-        ]);
-        Running::begin(&mut keelson(&args))
-    });
-    lines.find("ready to serve client requests");
-    let other_member = async || get_json(ports[0][2], "/api/cluster").await["members"][1].take();
+    let (mut hosts, status) = (Hosts::with_topology(""), [port(), port()]);
+    for (n, port) in status.into_iter().enumerate() {
+        let quota = format!("--quota-backend-bytes={}", (n + 1) << 30);
+        hosts.spawn(n, 2, &format!("{quota} --listen-status-urls=http://127.0.0.1:{port}"));
+    }
+    hosts.logs(0, READY);
+    let other_member = async || get_json(status[0], "/api/cluster").await["members"][1].take();
     let other = soon(async {
         loop {
             let other = other_member().await;
@@ -217,39 +209,33 @@ async fn members_report_their_state_and_a_missing_one_is_named() {
     assert!(other["state"]["disk_bytes"].as_u64() > Some(0), "{other}");
 
     assert_eq!(other["dates"], json!({"last_backup_seconds": null, "certificate_expiry_seconds": null}));
-    let mut backup = keelson(&["backup".to_owned(), format!("--endpoints=127.0.0.1:{}", ports[1][0])]);
-    let output = backup.arg("--to").arg(dir.path().join("backups")).output().expect("it runs");
+    let mut backup = keelson(&["backup".to_owned(), format!("--endpoints={}", hosts.address(1))]);
+    let output = backup.arg("--to").arg(hosts.root().join("backups")).output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
     until(async || other_member().await["dates"]["last_backup_seconds"].as_u64() > Some(1_700_000_000)).await;
 
-    drop(second);
+    hosts.kill(1);
     let other = other_member().await;
     assert_eq!((&other["missing"], &other["state"]), (&json!("did not respond within 1 s"), &Value::Null));
     // The data is still served without a quorum.
     for path in DATA {
-        get_json(ports[0][2], path).await;
+        get_json(status[0], path).await;
     }
 }
 
 #[tokio::test]
 async fn sets_and_moves_are_shown_also_while_a_set_is_down() {
-    let (dir, status) = (tempfile::tempdir().expect("a directory"), port());
-    let (ports, order) = ([(); 6].map(|()| [port(), port()]), [0, 1, 2, 3, 4, 5]);
-    let mut members = Vec::from(order.map(|n| {
-        let flags = "--replication-factor=3 --raft-boundaries=m";
-        let mut command = crate::founding::member(dir.path(), &ports, n, &order, flags);
-        Running::begin(
-            command.args((n == 0).then(|| format!("--listen-status-urls=http://127.0.0.1:{status}"))),
-        )
-    }));
-    members.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
+    let (mut hosts, status) = (Hosts::new("--replication-factor=3 --raft-boundaries=m"), port());
+    hosts.spawn(0, 6, &format!("--listen-status-urls=http://127.0.0.1:{status}"));
+    hosts.start_together(&[1, 2, 3, 4, 5], 6, "");
+    hosts.logs(0, READY);
     for words in ["sets pause", "ranges move m --to=1"] {
         let mut command = keelson(&[]);
-        command.args(words.split(' ')).arg(format!("--endpoints=127.0.0.1:{}", ports[0][0]));
+        command.args(words.split(' ')).arg(format!("--endpoints={}", hosts.address(0)));
         until(async || command.output().expect("it runs").status.success()).await;
     }
     until(async || get_json(status, "/api/sets").await["sets"][1]["state"] == "active").await;
-    members.truncate(3);
+    (3..6).for_each(|n| hosts.kill(n));
     until(async || get_json(status, "/api/sets").await["sets"][1]["state"] == "unavailable").await;
 
     let shown = get_json(status, "/api/sets").await;

@@ -1,17 +1,16 @@
 //! The reserved ports and the bad surroundings of `common` take effect on a real member.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests")]
-
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::pin::pin;
 use std::time::Duration;
 
-use server::pb::etcdserverpb::{PutRequest, RangeRequest};
+use server::pb::etcdserverpb::RangeRequest;
 use socket2::{Domain, Socket, Type};
 use tokio::time::{Instant, timeout};
 
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::scrape::Scrape;
 use crate::common::surroundings::{Proxy, SlowSyncs, with_open_files};
@@ -25,10 +24,9 @@ fn address() -> SocketAddr {
 }
 
 /// Returns how long the put took.
-async fn put(connection: &Connection, len: usize) -> Duration {
+async fn timed_put(connection: &Connection, len: usize) -> Duration {
     let start = Instant::now();
-    let put = PutRequest { key: "k".into(), value: vec![b'v'; len].into(), ..Default::default() };
-    soon(KvClient::new(connection.clone()).put(put)).await.unwrap();
+    soon(put(connection, "k", vec![b'v'; len])).await;
     start.elapsed()
 }
 
@@ -52,23 +50,23 @@ async fn the_proxy_delays_connections_and_bytes() {
     proxy.set_connect_delay(DELAY);
     let start = Instant::now();
     let connection = Connection::new(proxy.address()).await;
-    put(&connection, 1).await;
+    timed_put(&connection, 1).await;
     assert!(start.elapsed() >= DELAY);
 
     // The open connection is not affected by the connect delay.
     proxy.set_connect_delay(STALL);
     proxy.set_latency(DELAY);
-    assert!(put(&connection, 1).await >= 2 * DELAY);
+    assert!(timed_put(&connection, 1).await >= 2 * DELAY);
 
     proxy.set_latency(STALL);
-    let mut held = pin!(put(&connection, 1));
+    let mut held = pin!(timed_put(&connection, 1));
     timeout(3 * DELAY, &mut held).await.expect_err("it is in flight");
     proxy.set_latency(Duration::ZERO);
     held.await;
 
     // With one delay after the other, the 16 or more chunks of this value would miss the deadline.
     proxy.set_latency(Duration::from_millis(1500));
-    put(&connection, 1_000_000).await;
+    timed_put(&connection, 1_000_000).await;
 }
 
 #[tokio::test]
@@ -77,10 +75,10 @@ async fn slow_syncs_delay_writes_but_not_reads() {
     let _running = Running::ready(syncs.apply(&mut keelson(&member(dir.path(), client.port(), port()))));
     let connection = Connection::new(client).await;
     syncs.set_delay(DELAY);
-    assert!(put(&connection, 1).await >= DELAY);
+    assert!(timed_put(&connection, 1).await >= DELAY);
 
     syncs.set_delay(STALL);
-    let mut held = pin!(put(&connection, 2));
+    let mut held = pin!(timed_put(&connection, 2));
     timeout(3 * DELAY, &mut held).await.expect_err("it is not synced");
     let get = RangeRequest { key: "k".into(), ..Default::default() };
     let found = soon(KvClient::new(connection.clone()).range(get)).await.unwrap().into_inner();
@@ -97,5 +95,5 @@ async fn the_limit_on_open_files_holds_and_combines_with_slow_syncs() {
     let metrics = soon(page(client, "GET", "/metrics")).await;
     assert_eq!(Scrape::new(&metrics.text).value("process_max_fds"), 400.0);
     syncs.set_delay(DELAY);
-    assert!(put(&Connection::new(client).await, 1).await >= DELAY);
+    assert!(timed_put(&Connection::new(client).await, 1).await >= DELAY);
 }

@@ -13,23 +13,21 @@ use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::keelsonpb::groups_client::GroupsClient;
-use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
+use crate::common::program::{Lines, READY, Running};
 use crate::common::wal::WalFile;
-use crate::common::{Connection, soon, until};
-use crate::restore::{block_on, etcd_database, put, sources, write_etcd_files};
+use crate::common::{soon, until};
+use crate::restore::{block_on, etcd_database, sources, write_etcd_files};
 
-const READY: &str = "ready to serve client requests";
 const VOTED: &str = "voted for the newest etcd log";
 const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,c";
 
 /// The directories of stopped etcd members, whose IDs count from 1.
 struct Etcd {
-    dir: tempfile::TempDir,
+    hosts: Hosts,
+    members: usize,
     voters: u8,
-    /// Each member's client port and peer port.
-    ports: Vec<[u16; 2]>,
-    /// The scheme of the peer URLs.
-    scheme: &'static str,
     /// What was written to each of etcd's files.
     files: Vec<(PathBuf, Vec<u8>)>,
 }
@@ -41,9 +39,9 @@ impl Etcd {
     }
 
     fn with_scheme(scheme: &'static str, voters: u8, logs: &[&str]) -> Etcd {
-        let dir = sources();
-        let ports = logs.iter().map(|_| [port(), port()]).collect();
-        let mut etcd = Etcd { dir, voters, ports, scheme, files: Vec::new() };
+        let mut hosts = Hosts::in_dir(sources(), "--import-etcd-data");
+        hosts.peer_scheme = scheme;
+        let mut etcd = Etcd { hosts, members: logs.len(), voters, files: Vec::new() };
         (1..).zip(logs).for_each(|(id, log)| etcd.write(id, log));
         etcd
     }
@@ -51,11 +49,11 @@ impl Etcd {
     /// Writes a WAL that replaces the database's member with these. In `log`, a letter is a put of that key,
     /// `+` starts a term, and `|` is the commit index.
     fn write(&mut self, id: u8, log: &str) {
-        let (database, mut index, mut term) = etcd_database(&self.dir.path().join("snapshot"));
+        let (database, mut index, mut term) = etcd_database(&self.hosts.root().join("snapshot"));
         let mut wal = WalFile::after(0);
         wal.record(1, Some(vec![0x08, id, 0x10, 0x80, 0x80, 0x80, 0x80, 0x70]));
-        let additions = (1..).zip(&self.ports).map(|(id, _)| {
-            let context = format!(r#"{{"peerURLs":["{}"]}}"#, self.peer_url(id));
+        let additions = (1..).take(self.members).map(|id: u8| {
+            let context = format!(r#"{{"peerURLs":["{}"]}}"#, self.hosts.peer_url(id.into()));
             let kind = if id <= self.voters { 0 } else { 3 };
             [&[0x10, kind, 0x18, id, 0x22, u8::try_from(context.len()).unwrap()], context.as_bytes()].concat()
         });
@@ -75,34 +73,16 @@ impl Etcd {
                 }
             }
         }
-        let files = write_etcd_files(&self.dir.path().join(format!("m{id}")), database, &wal);
+        let files = write_etcd_files(&self.hosts.root().join(format!("m{id}")), database, &wal);
         self.files.extend(files.map(|file| (file.clone(), std::fs::read(file).unwrap())));
     }
 
-    fn peer_url(&self, id: u8) -> String {
-        format!("{}://127.0.0.1:{}", self.scheme, self.ports[usize::from(id - 1)][1])
-    }
-
     fn store(&self, id: u8) -> PathBuf {
-        self.dir.path().join(format!("m{id}/keelson-store"))
+        self.hosts.root().join(format!("m{id}/keelson-store"))
     }
 
     fn start(&self, id: u8) -> (Running, Lines) {
-        self.start_with(id, "")
-    }
-
-    fn start_with(&self, id: u8, more: &str) -> (Running, Lines) {
-        let (client, peer) = (self.ports[usize::from(id - 1)][0], self.peer_url(id));
-        let args = format!(
-            "--import-etcd-data --name=m{id} --data-dir=m{id} --listen-client-urls=http://127.0.0.1:{client} \
-             --advertise-client-urls=http://127.0.0.1:{client} --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} \
-             {more}"
-        );
-        Running::begin(keelson(&[]).args(args.split_whitespace()).current_dir(self.dir.path()))
-    }
-
-    async fn connect(&self, id: u8) -> Connection {
-        Connection::new(([127, 0, 0, 1], self.ports[usize::from(id - 1)][0]).into()).await
+        self.hosts.begin(id.into(), 0, "")
     }
 
     /// Checks that a member comes to serve exactly these keys from the WAL.
@@ -116,8 +96,8 @@ impl Etcd {
                 serializable,
                 ..Default::default()
             };
-            let response =
-                soon(KvClient::new(self.connect(id).await).range(range)).await.unwrap().into_inner();
+            let mut kv = KvClient::new(self.hosts.connect(id.into()).await);
+            let response = soon(kv.range(range)).await.unwrap().into_inner();
             let keys: String = response.kvs.iter().map(|pair| char::from(pair.key[0])).collect();
             assert_eq!((response.header.unwrap().member_id, &keys[..]), (id.into(), want));
         });
@@ -127,9 +107,9 @@ impl Etcd {
     /// the database's key.
     fn writes_to_three_groups(&self, id: u8) {
         block_on(async {
-            let connection = self.connect(id).await;
+            let connection = self.hosts.connect(id.into()).await;
             for key in ["a", "b", "c"] {
-                put(connection.clone(), key).await;
+                soon(put(&connection, key, "v".repeat(500))).await;
             }
             let list = soon(GroupsClient::new(connection).group_list(GroupListRequest {})).await.unwrap();
             assert_eq!(Vec::from_iter(list.get_ref().groups.iter().map(|group| group.keys)), [1, 1, 2]);
@@ -166,8 +146,8 @@ fn the_newest_log_of_a_majority_is_served_and_a_late_member_does_not_override_it
     etcd.serves(3, &third, "abc");
     early.iter().for_each(|(id, member)| etcd.serves(*id, member, "abc"));
     block_on(async {
-        put(etcd.connect(2).await, "e").await;
-        let mut cluster = ClusterClient::new(etcd.connect(1).await);
+        soon(put(&etcd.hosts.connect(2).await, "e", "v".repeat(500))).await;
+        let mut cluster = ClusterClient::new(etcd.hosts.connect(1).await);
         let list = soon(cluster.member_list(pb::MemberListRequest { linearizable: true })).await.unwrap();
         let learners: Vec<_> = list.get_ref().members.iter().map(|member| member.is_learner).collect();
         assert_eq!(learners, [false, false, false, false, false, true]);
@@ -182,7 +162,7 @@ fn the_newest_log_of_a_majority_is_served_and_a_late_member_does_not_override_it
 #[test]
 fn a_majority_votes_before_the_request_to_a_silent_peer_times_out() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
-    let _silent = std::net::TcpListener::bind(("127.0.0.1", etcd.ports[2][1])).unwrap();
+    let _silent = std::net::TcpListener::bind(etcd.hosts.peer_address(3)).unwrap();
     let second = etcd.start(2);
     second.1.find("a majority of etcd's voters must start");
     let first = etcd.start(1);
@@ -223,7 +203,7 @@ fn what_etcd_commits_after_the_choice_is_not_lost() {
 #[test]
 fn a_peer_that_has_imported_its_own_data_is_named_and_not_followed() {
     let etcd = Etcd::new(3, &["a|b", "a|bc", "a|"]);
-    let forced = etcd.start_with(1, "--force-new-cluster");
+    let forced = etcd.hosts.begin(1, 0, "--force-new-cluster");
     etcd.serves(1, &forced, "ab");
     let (_waiting, lines) = etcd.start(2);
     lines.find("it does not vote");
@@ -234,10 +214,10 @@ fn a_peer_that_has_imported_its_own_data_is_named_and_not_followed() {
 #[test]
 fn members_vote_over_mutual_tls() {
     let (etcd, ca) = (Etcd::with_scheme("https", 2, &["a|b", "a|"]), Authority::new("ca"));
-    std::fs::write(etcd.dir.path().join("ca.crt"), &ca.pem).unwrap();
-    ca.issue("peer", "127.0.0.1", |_| {}).write(etcd.dir.path(), "peer");
+    std::fs::write(etcd.hosts.root().join("ca.crt"), &ca.pem).unwrap();
+    ca.issue("peer", "127.0.0.1", |_| {}).write(etcd.hosts.root(), "peer");
     let flags = "--peer-client-cert-auth --peer-trusted-ca-file=ca.crt --peer-cert-file=peer.crt --peer-key-file=peer.key";
-    let members = [1, 2].map(|id| etcd.start_with(id, flags));
+    let members = [1, 2].map(|id| etcd.hosts.begin(id, 0, flags));
     etcd.serves(2, &members[1], "ab");
 }
 
@@ -248,7 +228,7 @@ fn a_defragmentation_reports_etcds_files_until_they_are_deleted() {
     lines.find(READY);
     let erase = || {
         block_on(async {
-            let connection = etcd.connect(1).await;
+            let connection = etcd.hosts.connect(1).await;
             let mut kv = KvClient::new(connection.clone());
             let put = soon(kv.put(pb::PutRequest { key: "a".into(), ..Default::default() })).await.unwrap();
             let revision = put.into_inner().header.unwrap().revision;
@@ -270,7 +250,7 @@ fn a_defragmentation_reports_etcds_files_until_they_are_deleted() {
 fn a_single_member_imports_into_raft_groups() {
     for (etcd, more) in [(Etcd::new(1, &["ab|"]), ""), (Etcd::new(3, &["ab|"; 3]), "--force-new-cluster")] {
         for (more, keys) in [(more, "ab"), ("", "abc")] {
-            let member = etcd.start_with(1, &format!("{GROUPS} {more}"));
+            let member = etcd.hosts.begin(1, 0, &format!("{GROUPS} {more}"));
             etcd.serves(1, &member, keys);
             etcd.writes_to_three_groups(1);
         }
@@ -280,17 +260,17 @@ fn a_single_member_imports_into_raft_groups() {
 #[test]
 fn a_cluster_switches_into_raft_groups_without_its_learner_and_a_late_voter() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|", "a|"]);
-    let [first, second] = [1, 2].map(|id| etcd.start_with(id, GROUPS));
+    let [first, second] = [1, 2].map(|id| etcd.hosts.begin(id, 0, GROUPS));
     etcd.serves(1, &first, "ab");
     etcd.writes_to_three_groups(1);
-    let [third, learner] = [3, 4].map(|id| etcd.start_with(id, GROUPS));
+    let [third, learner] = [3, 4].map(|id| etcd.hosts.begin(id, 0, GROUPS));
     etcd.serves(3, &third, "abc");
     etcd.serves(4, &learner, "abc");
     second.0.end("TERM");
     etcd.writes_to_three_groups(3);
     block_on(async {
-        let revision = put(etcd.connect(3).await, "b").await;
-        let mut learner = MaintenanceClient::new(etcd.connect(4).await);
+        let revision = soon(put(&etcd.hosts.connect(3).await, "b", "v".repeat(500))).await;
+        let mut learner = MaintenanceClient::new(etcd.hosts.connect(4).await);
         until(async || {
             learner.status(pb::StatusRequest {}).await.unwrap().into_inner().header.unwrap().revision
                 == revision
@@ -303,23 +283,23 @@ fn a_cluster_switches_into_raft_groups_without_its_learner_and_a_late_voter() {
 fn members_with_different_raft_groups_neither_vote_nor_copy() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
     let waits = |flags| {
-        let (_running, lines) = etcd.start_with(3, flags);
+        let (_running, lines) = etcd.hosts.begin(3, 0, flags);
         lines.find("has other --raft-groups or --raft-boundaries");
         assert!(["ETCD-VOTE", "IDENTITY"].iter().all(|file| !etcd.store(3).join(file).exists()), "{flags}");
     };
-    let first = etcd.start_with(1, GROUPS);
+    let first = etcd.hosts.begin(1, 0, GROUPS);
     ["", "--raft-groups=3", "--raft-groups=2 --raft-boundaries=b,c"].into_iter().for_each(waits);
-    let _second = etcd.start_with(2, GROUPS);
+    let _second = etcd.hosts.begin(2, 0, GROUPS);
     etcd.serves(1, &first, "ab");
     waits("");
-    etcd.serves(3, &etcd.start_with(3, GROUPS), "ab");
+    etcd.serves(3, &etcd.hosts.begin(3, 0, GROUPS), "ab");
 }
 
 #[test]
 fn a_completed_import_keeps_its_raft_groups() {
     let etcd = Etcd::new(1, &["a|"]);
     etcd.serves(1, &etcd.start(1), "a");
-    etcd.start_with(1, GROUPS).1.find("remove the flag, and use `keelson groups`");
+    etcd.hosts.begin(1, 0, GROUPS).1.find("remove the flag, and use `keelson groups`");
     etcd.serves(1, &etcd.start(1), "a");
 }
 
@@ -327,7 +307,7 @@ fn a_completed_import_keeps_its_raft_groups() {
 fn replica_sets_are_rejected_before_anything_is_written() {
     for (voters, want) in [(6, "only a snapshot file"), (1, "not a multiple of the replication factor")] {
         let etcd = Etcd::new(voters, &vec!["a|"; voters.into()]);
-        etcd.start_with(1, "--replication-factor=3").1.find(want);
+        etcd.hosts.begin(1, 0, "--replication-factor=3").1.find(want);
         assert!(!etcd.store(1).exists());
     }
 }
@@ -337,10 +317,10 @@ fn the_store_from_before_a_recovery_starts_again_beside_etcds_files() {
     let etcd = Etcd::new(1, &["a|"]);
     let member = etcd.start(1);
     etcd.serves(1, &member, "a");
-    block_on(async { _ = put(etcd.connect(1).await, "b").await });
+    block_on(async { _ = soon(put(&etcd.hosts.connect(1).await, "b", "v".repeat(500))).await });
     drop(member);
     let run = |words: &str| {
-        let output = keelson(&[]).args(words.split(' ')).current_dir(etcd.dir.path()).output().unwrap();
+        let output = etcd.hosts.keelson(words).output().unwrap();
         assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
     };
     run("recover --data-dir m1");
@@ -348,7 +328,7 @@ fn the_store_from_before_a_recovery_starts_again_beside_etcds_files() {
     etcd.serves(1, &etcd.start(1), "ab");
 
     run("recover --data-dir m1");
-    let recovered = etcd.dir.path().join("recovered");
+    let recovered = etcd.hosts.root().join("recovered");
     std::fs::rename(etcd.store(1), &recovered).unwrap();
     std::fs::rename(recovered.join("before-recovery-1"), etcd.store(1)).unwrap();
     etcd.serves(1, &etcd.start(1), "ab");

@@ -20,6 +20,8 @@ use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::clients::keelsonpb::activity_client::ActivityClient;
 use crate::common::clients::v3electionpb::election_client::ElectionClient;
 use crate::common::clients::v3lockpb::lock_client::LockClient;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{page, soon};
 
@@ -64,12 +66,6 @@ async fn connect(port: u16, user_agent: &str) -> Channel {
     soon(endpoint.connect()).await.expect("it listens")
 }
 
-async fn put(channel: &Channel, key: &'static [u8], value_bytes: usize) {
-    let request =
-        pb::PutRequest { key: key.into(), value: vec![7; value_bytes].into(), ..Default::default() };
-    soon(KvClient::new(channel.clone()).put(request)).await.expect("it is written");
-}
-
 async fn watch(
     channel: Channel,
     key: &'static str,
@@ -89,15 +85,8 @@ async fn watch(
 
 #[tokio::test]
 async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
-    let members = [(); 3].map(|()| (tempfile::tempdir().expect("a directory"), port(), port()));
-    let cluster = [0, 1, 2].map(|n| format!("m{n}=http://127.0.0.1:{}", members[n].2)).join(",");
-    let running = [0, 1, 2].map(|n| {
-        let (dir, client, peer) = &members[n];
-        let flags = [format!("--name=m{n}"), format!("--initial-cluster={cluster}")];
-        Running::begin(keelson(&member(dir.path(), *client, *peer)).args(flags))
-    });
-    running.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
-    let ports = [0, 1, 2].map(|n| members[n].1);
+    let hosts = Hosts::with_topology("").found(3);
+    let ports = [0, 1, 2].map(|n| hosts.address(n).port());
     until(ports[0], |report| rows(report, "members").iter().all(|member| member["missing"].is_null())).await;
 
     // These are more watches than one step of the survey covers.
@@ -108,9 +97,9 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
         connect(ports[0], "light").await,
     );
     for n in 0..60 {
-        put(&heavy[n % 2], b"/registry/pods/bad/hot", 64 * 1024).await;
+        soon(put(&heavy[n % 2], b"/registry/pods/bad/hot", vec![7; 64 * 1024])).await;
     }
-    put(&light, b"/registry/pods/good/\x1b[2J\xff", 1).await;
+    soon(put(&light, b"/registry/pods/good/\x1b[2J\xff", [7])).await;
     let list =
         pb::RangeRequest { key: "/registry/".into(), range_end: "/registry0".into(), ..Default::default() };
     soon(KvClient::new(light).range(list)).await.expect("a list");
@@ -142,7 +131,7 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
     let metrics = page(([127, 0, 0, 1], ports[1]).into(), "GET", "/metrics").await.text;
     assert!(metrics.contains("keelson_resource_writes_total{resource=\"pods\"} 30\n"), "{metrics}");
 
-    running[2].0.signal("STOP");
+    hosts.signal(2, "STOP");
     let partial = text(ports[0], &[]);
     assert!(partial.contains("2 of 3 members") && partial.contains("member m2 is missing: "), "{partial}");
     assert!(partial.contains("m1 started"), "{partial}");

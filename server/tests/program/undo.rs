@@ -16,7 +16,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::backups::expect;
-use crate::common::members::Members;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
 use crate::common::program::keelson;
 use crate::common::until;
 
@@ -26,7 +27,7 @@ mod objects;
 const SHOP: &str = "/registry/namespaces/shop";
 
 struct Cluster {
-    members: Members,
+    members: Hosts,
     /// A client of the last member.
     client: Client,
     dir: tempfile::TempDir,
@@ -34,8 +35,8 @@ struct Cluster {
 
 impl Cluster {
     async fn new(count: usize, flags: &str) -> Cluster {
-        let members = Members::found(count, count, flags);
-        let client = connect(&[members.client(count - 1)]).await;
+        let members = Hosts::with_topology(flags).found(count);
+        let client = connect(&[members.address(count - 1)]).await;
         Cluster { members, client, dir: tempfile::tempdir().unwrap() }
     }
 
@@ -56,9 +57,7 @@ impl Cluster {
     }
 
     async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> i64 {
-        let (key, value) = (key.as_ref().to_vec().into(), value.as_ref().to_vec().into());
-        let response = self.client.kv().put(pb::PutRequest { key, value, ..Default::default() }).await;
-        response.unwrap().into_inner().header.unwrap().revision
+        put(&self.client, key, value).await
     }
 
     async fn delete(&self, prefix: impl AsRef<[u8]>) {
@@ -335,14 +334,14 @@ async fn a_restore_survives_a_compaction_and_a_killed_member_and_counts_only_its
     let puts = (0..250).map(|n| cluster.put(format!("/app/{n:03}"), "old"));
     let revision = futures_util::future::join_all(puts).await.into_iter().max().unwrap();
     cluster.delete("/app/").await;
-    let plan = plan(&connect(&[0, 1, 2].map(|n| cluster.members.client(n))).await, revision).await;
+    let plan = plan(&connect(&[0, 1, 2].map(|n| cluster.members.address(n))).await, revision).await;
     cluster.put("/app/249", "theirs").await;
     cluster.compact().await;
     let mut listed = 0;
     let mut each = |_: &Change| {
         listed += 1;
         if listed == 1 {
-            cluster.members.process(0).0.signal("KILL");
+            cluster.members.signal(0, "KILL");
         }
     };
     let outcome = plan.apply(ExpiredKeys::Skip, &mut each).await.unwrap();
@@ -357,7 +356,7 @@ async fn a_write_whose_response_is_lost_counts_once() {
     let revision = cluster.put("/app/b", "marker").await;
     cluster.delete("/app/").await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoints = [listener.local_addr().unwrap(), cluster.members.client(0)];
+    let endpoints = [listener.local_addr().unwrap(), cluster.members.address(0)];
     // Serves one connection, and closes it once the write is applied, without its response.
     let proxy = async {
         let (mut near, _) = listener.accept().await.unwrap();

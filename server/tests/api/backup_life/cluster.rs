@@ -6,14 +6,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use server::client::{Client, ClientError, ClientOptions};
-use server::config::{Invocation, load};
 use server::pb::etcdserverpb as pb;
 use server::serve::{Server, Settings};
 use tokio::sync::oneshot;
 
-use crate::common::Connection;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
-use crate::common::program::port;
+use crate::common::hosts::Hosts;
 
 /// Segment files that a member keeps for reuse.
 pub(super) const SPARE_SEGMENTS: usize = 2;
@@ -53,22 +51,22 @@ enum State {
 }
 
 pub(super) struct Cluster {
-    root: PathBuf,
-    groups: usize,
     pub(super) segment_bytes: u32,
-    /// Each member's client port and peer port.
-    ports: Vec<[u16; 2]>,
     states: Vec<State>,
+    hosts: Hosts,
 }
 
 impl Cluster {
     pub(super) fn new(root: &Path, size: usize, groups: usize, segment_bytes: u32) -> Cluster {
-        let (ports, states) = (0..size).map(|_| ([port(), port()], State::Stopped)).unzip();
-        Cluster { root: root.to_owned(), groups, segment_bytes, ports, states }
+        let groups = if groups > 1 { "--raft-groups=3 --raft-boundaries=k2,k5" } else { "" };
+        let flags =
+            format!("--heartbeat-interval=100 --election-timeout=500 --strict-reconfig-check=false {groups}");
+        let states = (0..size).map(|_| State::Stopped).collect();
+        Cluster { hosts: Hosts::in_dir(tempfile::tempdir_in(root).unwrap(), &flags), segment_bytes, states }
     }
 
     pub(super) fn all(&self) -> Vec<usize> {
-        (0..self.ports.len()).collect()
+        (0..self.states.len()).collect()
     }
 
     pub(super) fn ready(&self) -> Vec<usize> {
@@ -76,27 +74,14 @@ impl Cluster {
     }
 
     pub(super) fn dir(&self, n: usize) -> PathBuf {
-        self.root.join(format!("m{n}"))
+        self.hosts.dir(n)
     }
 
     /// The settings of member `n` in a cluster of `members`.
     pub(super) fn settings(&self, n: usize, members: &[usize], flags: &str) -> Settings {
-        let cluster: Vec<_> = members.iter().map(|n| format!("m{n}={}", self.peer_url(*n))).collect();
-        let (client, peer) = (format!("http://127.0.0.1:{}", self.ports[n][0]), self.peer_url(n));
-        let groups = if self.groups > 1 { "--raft-groups=3 --raft-boundaries=k2,k5" } else { "" };
-        let args = format!(
-            "--name=m{n} --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
-             --initial-advertise-peer-urls={peer} --initial-cluster={} --heartbeat-interval=100 --election-timeout=500 \
-             --strict-reconfig-check=false {groups} {flags}",
-            cluster.join(",")
-        );
-        let Invocation::Serve(config) =
-            load(args.split_whitespace().map(Into::into), std::iter::empty()).unwrap()
-        else {
-            panic!("{args}");
-        };
-        let mut settings = Settings::from_config(&config).unwrap();
-        (settings.data_dir, settings.signals, settings.shards_max) = (self.dir(n), false, 1);
+        let mut settings =
+            self.hosts.settings(n, 0, &format!("{} {flags}", self.hosts.initial_cluster(members)));
+        settings.shards_max = 1;
         settings.wall_clock = || now_ms(&MEMBER_SKEW_MS);
         let log = &mut settings.engine.log;
         (log.segment_bytes, log.prepare_after_bytes, log.reserve_bytes) = (self.segment_bytes, 0, 0);
@@ -145,10 +130,9 @@ impl Cluster {
     /// Replaces the stopped member `n` by an empty one.
     pub(super) async fn replace(&mut self, n: usize) {
         std::fs::remove_dir_all(self.dir(n)).unwrap();
-        let (mut members, peer_ur_ls) = (self.ready(), vec![self.peer_url(n)]);
+        let (mut members, peer_ur_ls) = (self.ready(), vec![self.hosts.peer_url(n)]);
         eventually("replace a member", async || {
-            let mut client =
-                ClusterClient::new(Connection::new(([127, 0, 0, 1], self.ports[members[0]][0]).into()).await);
+            let mut client = ClusterClient::new(self.hosts.connect(members[0]).await);
             let listed = client.member_list(pb::MemberListRequest { linearizable: true }).await?.into_inner();
             match listed.members.iter().find(|member| member.peer_ur_ls == peer_ur_ls) {
                 Some(added) if added.name.is_empty() => return Ok(()),
@@ -167,7 +151,7 @@ impl Cluster {
     }
 
     pub(super) async fn connect(&self, n: usize) -> Result<Client, ClientError> {
-        let endpoints = vec![format!("127.0.0.1:{}", self.ports[n][0])];
+        let endpoints = vec![self.hosts.address(n).to_string()];
         Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await
     }
 
@@ -179,9 +163,5 @@ impl Cluster {
     ) -> T {
         let attempt = async || Ok::<_, ClientError>(request(self.connect(n).await?).await?.into_inner());
         eventually(std::any::type_name::<T>(), attempt).await
-    }
-
-    fn peer_url(&self, n: usize) -> String {
-        format!("http://127.0.0.1:{}", self.ports[n][1])
     }
 }

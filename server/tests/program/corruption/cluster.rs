@@ -1,92 +1,43 @@
 //! Three members whose files a test corrupts, and the data that they must serve.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use engine::disk::{DirDisk, Disk};
-use server::pb::etcdserverpb::{CompactionRequest, DefragmentRequest, PutRequest, RangeRequest};
+use server::pb::etcdserverpb::{DefragmentRequest, RangeRequest};
 
-use crate::common::Connection;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::hosts::Hosts;
+use crate::common::{Connection, eventually};
 
-pub(super) const READY: &str = "ready to serve client requests";
-const DEADLINE: Duration = Duration::from_secs(60);
+const FLAGS: &str = "--log-segment-bytes=1MiB --quota-backend-bytes=64MiB --log-tail-bytes=0 \
+                     --block-cache-bytes=0 --scrub-interval=0s";
 
 pub(super) struct Cluster {
-    running: [Option<(Running, Lines)>; 3],
-    ports: [[u16; 2]; 3],
-    pub(super) scrub_interval: &'static str,
+    pub(super) hosts: Hosts,
     pub(super) written: BTreeMap<Bytes, Bytes>,
     revision: i64,
-    root: tempfile::TempDir,
 }
 
 impl Cluster {
     /// Starts all members, without a scrub.
     pub(super) fn found() -> Cluster {
-        let mut cluster = Cluster {
-            running: Default::default(),
-            ports: [(); 3].map(|()| [port(), port()]),
-            scrub_interval: "0s",
-            written: BTreeMap::new(),
-            revision: 0,
-            root: tempfile::tempdir().unwrap(),
-        };
-        cluster.start(&[0, 1, 2]);
-        cluster
+        Cluster { hosts: Hosts::new(FLAGS).found(3), written: BTreeMap::new(), revision: 0 }
     }
 
-    /// Starts a member without waiting for it.
-    pub(super) fn spawn(&mut self, n: usize) {
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let all: Vec<_> = (0..3).map(|n| format!("m{n}={}", url(self.ports[n][1]))).collect();
-        let ([client, peer], all, scrub) = (self.ports[n].map(url), all.join(","), self.scrub_interval);
-        let flags = format!(
-            "--name=m{n} --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
-             --initial-advertise-peer-urls={peer} --initial-cluster={all} --scrub-interval={scrub} --log-segment-bytes=1MiB \
-             --quota-backend-bytes=64MiB --log-tail-bytes=0 --block-cache-bytes=0"
-        );
-        let mut command = keelson(&[format!("--data-dir={}", self.dir(n).display())]);
-        self.running[n] = Some(Running::begin(command.args(flags.split(' '))));
-    }
-
-    pub(super) fn start(&mut self, members: &[usize]) {
-        members.iter().for_each(|n| self.spawn(*n));
-        members.iter().for_each(|n| drop(self.logs(*n, READY)));
-    }
-
-    /// Stops a member, which must not have exited.
-    pub(super) fn stop(&mut self, n: usize) {
-        self.running[n].take().unwrap().0.end("TERM");
-    }
-
-    pub(super) fn kill(&mut self, n: usize) {
-        self.running[n] = None;
-    }
-
-    /// Waits for a line of a member's log.
-    pub(super) fn logs(&self, n: usize, part: &str) -> String {
-        self.running[n].as_ref().unwrap().1.find(part)
-    }
-
-    pub(super) fn address(&self, n: usize) -> SocketAddr {
-        ([127, 0, 0, 1], self.ports[n][0]).into()
+    /// Members scrub their files from their next start on.
+    pub(super) fn enable_scrub(&mut self) {
+        self.hosts.shared_flags += " --scrub-interval=200ms";
     }
 
     /// Puts a key with retries, since the leader may change.
     pub(super) async fn put(&mut self, n: usize, key: String, value: String) {
-        let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-        let mut kv = KvClient::new(Connection::new(self.address(n)).await);
-        let response = eventually("a put", async || kv.put(put.clone()).await.ok()).await;
-        self.revision = response.into_inner().header.unwrap().revision;
-        self.written.insert(put.key, put.value);
+        self.revision = self.hosts.put(n, &key, &value).await;
+        self.written.insert(key.into(), value.into());
     }
 
     /// Writes values of 12 KiB that [`Cluster::place`] finds: secrets are not compressed.
@@ -99,11 +50,10 @@ impl Cluster {
 
     /// Moves all values to runs, and the index to tables.
     pub(super) async fn defragment(&self) {
-        let compact = CompactionRequest { revision: self.revision, physical: true };
-        KvClient::new(Connection::new(self.address(0)).await).compact(compact).await.unwrap();
+        self.hosts.compact(0, self.revision).await;
         for n in 0..3 {
             self.serves_all(n).await;
-            MaintenanceClient::new(Connection::new(self.address(n)).await)
+            MaintenanceClient::new(self.hosts.connect(n).await)
                 .defragment(DefragmentRequest {})
                 .await
                 .unwrap();
@@ -113,7 +63,7 @@ impl Cluster {
     /// Waits for a linearizable read to succeed. It must then have exactly the written keys.
     pub(super) async fn serves_all(&self, n: usize) {
         let read = async || {
-            let stream = tokio::net::TcpStream::connect(self.address(n)).await.ok()?;
+            let stream = tokio::net::TcpStream::connect(self.hosts.address(n)).await.ok()?;
             let all = RangeRequest { key: "/".into(), range_end: "0".into(), ..RangeRequest::default() };
             // A restart resets the connection, which the client reports by a panic.
             tokio::spawn(async { KvClient::new(Connection::over(stream).await).range(all).await.ok() })
@@ -127,12 +77,8 @@ impl Cluster {
         );
     }
 
-    pub(super) fn dir(&self, n: usize) -> PathBuf {
-        self.root.path().join(format!("m{n}"))
-    }
-
     pub(super) fn disk(&self, n: usize) -> Arc<dyn Disk> {
-        Arc::new(DirDisk::open_unlocked(&self.dir(n)).unwrap())
+        Arc::new(DirDisk::open_unlocked(&self.hosts.dir(n)).unwrap())
     }
 
     /// Whether the checks of `keelson check` pass. During a repair they may fail for any reason.
@@ -146,7 +92,7 @@ impl Cluster {
     /// The files whose names contain `part`.
     pub(super) fn files(&self, n: usize, part: &str) -> Vec<PathBuf> {
         let names = self.disk(n).list().unwrap();
-        names.iter().filter(|name| name.contains(part)).map(|name| self.dir(n).join(name)).collect()
+        names.iter().filter(|name| name.contains(part)).map(|name| self.hosts.dir(n).join(name)).collect()
     }
 
     /// File and offset of a secret's value, in the files whose names contain `part`.
@@ -185,16 +131,5 @@ impl Fault {
             Fault::Deleted => std::fs::remove_file(path),
         }
         .unwrap();
-    }
-}
-
-pub(crate) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Ok(Some(done)) = tokio::time::timeout(DEADLINE, attempt()).await {
-            return done;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

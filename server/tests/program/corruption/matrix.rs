@@ -2,18 +2,19 @@
 
 use std::path::PathBuf;
 
-use super::cluster::{Cluster, Fault, eventually};
+use super::cluster::{Cluster, Fault};
+use crate::common::eventually;
 
 const VICTIM: usize = 2;
 
 #[tokio::test]
 async fn every_fault_of_a_running_member_is_repaired() {
     each_cell(async |cluster, fault, place| {
-        cluster.start(&[VICTIM]);
+        cluster.hosts.start_together(&[VICTIM], 3, "");
         fault.inject(place);
         eventually("the repair", async || cluster.is_intact(VICTIM).then_some(())).await;
         cluster.serves_all(VICTIM).await;
-        cluster.stop(VICTIM);
+        cluster.hosts.stop(VICTIM);
         assert!(cluster.is_intact(VICTIM));
     })
     .await;
@@ -24,14 +25,14 @@ async fn every_fault_of_a_stopped_member_is_repaired_or_has_a_remedy() {
     each_cell(async |cluster, fault, place| {
         fault.inject(place);
         if place.0.ends_with("IDENTITY") {
-            cluster.spawn(VICTIM);
-            assert!(cluster.logs(VICTIM, "replace the member").contains("IDENTITY"));
-            return cluster.kill(VICTIM);
+            cluster.hosts.spawn(VICTIM, 3, "");
+            assert!(cluster.hosts.logs(VICTIM, "replace the member").contains("IDENTITY"));
+            return cluster.hosts.kill(VICTIM);
         }
-        cluster.start(&[VICTIM]);
+        cluster.hosts.start_together(&[VICTIM], 3, "");
         eventually("the repair", async || cluster.is_intact(VICTIM).then_some(())).await;
         cluster.serves_all(VICTIM).await;
-        cluster.stop(VICTIM);
+        cluster.hosts.stop(VICTIM);
         assert!(cluster.is_intact(VICTIM));
     })
     .await;
@@ -43,10 +44,10 @@ async fn each_cell(cell: impl AsyncFn(&mut Cluster, Fault, &(PathBuf, u64))) {
     let mut cluster = Cluster::found();
     let dictionary = fill(&mut cluster).await;
     // After this restart the victim no longer leads, and has its successor's entries.
-    cluster.stop(VICTIM);
-    cluster.start(&[VICTIM]);
-    cluster.stop(VICTIM);
-    cluster.scrub_interval = "200ms";
+    cluster.hosts.stop(VICTIM);
+    cluster.hosts.start_together(&[VICTIM], 3, "");
+    cluster.hosts.stop(VICTIM);
+    cluster.enable_scrub();
     let saved = cluster.files(VICTIM, "").into_iter().map(|path| (std::fs::read(&path).unwrap(), path));
     let saved: Vec<_> = saved.collect();
     let mut places = vec![
@@ -59,7 +60,7 @@ async fn each_cell(cell: impl AsyncFn(&mut Cluster, Fault, &(PathBuf, u64))) {
         let path = cluster.files(VICTIM, name).pop().expect(name);
         places.push((path.clone(), path.metadata().unwrap().len() / 2));
     }
-    places.push((cluster.dir(VICTIM).join("LOG-END"), 20));
+    places.push((cluster.hosts.dir(VICTIM).join("LOG-END"), 20));
     for place in &places {
         for fault in [Fault::FlippedBit, Fault::ZeroedPage, Fault::Truncated, Fault::Deleted] {
             println!("{fault:?} at {place:?}");

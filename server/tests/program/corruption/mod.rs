@@ -7,8 +7,8 @@ mod matrix;
 
 use std::os::unix::fs::FileExt as _;
 
-use crate::common::page;
-use cluster::{Cluster, Fault, eventually};
+use crate::common::{eventually, page};
+use cluster::{Cluster, Fault};
 
 async fn all_are_repaired(cluster: &Cluster) {
     for n in 0..3 {
@@ -20,15 +20,15 @@ async fn all_are_repaired(cluster: &Cluster) {
 #[tokio::test]
 async fn members_that_all_fail_to_open_repair_each_other() {
     let mut cluster = Cluster::found();
-    cluster.scrub_interval = "200ms";
+    cluster.enable_scrub();
     for (fault, first) in [(Fault::FlippedBit, 0), (Fault::ZeroedPage, 10)] {
         cluster.put_secrets(first..first + 10).await;
         all_are_repaired(&cluster).await;
         for n in 0..3 {
-            cluster.stop(n);
+            cluster.hosts.stop(n);
             fault.inject(&cluster.place(n, ".seg", first + 1 + 3 * n));
         }
-        cluster.start(&[0, 1, 2]);
+        cluster.hosts.start_together(&[0, 1, 2], 3, "");
         all_are_repaired(&cluster).await;
     }
 }
@@ -36,16 +36,16 @@ async fn members_that_all_fail_to_open_repair_each_other() {
 #[tokio::test]
 async fn an_entry_with_a_different_flipped_bit_on_each_member_is_repaired() {
     let mut cluster = Cluster::found();
-    cluster.scrub_interval = "200ms";
+    cluster.enable_scrub();
     for (first, stops) in [(0, true), (3, false)] {
         cluster.put_secrets(first..first + 3).await;
         all_are_repaired(&cluster).await;
-        (0..3).filter(|_| stops).for_each(|n| cluster.stop(n));
+        (0..3).filter(|_| stops).for_each(|n| drop(cluster.hosts.stop(n)));
         for (n, (file, offset)) in (0..).zip([0, 1, 2].map(|n| cluster.place(n, ".seg", first + 1))) {
             Fault::FlippedBit.inject(&(file, offset + 100 * n));
         }
         if stops {
-            cluster.start(&[0, 1, 2]);
+            cluster.hosts.start_together(&[0, 1, 2], 3, "");
         }
         all_are_repaired(&cluster).await;
     }
@@ -66,57 +66,57 @@ async fn the_last_copy_of_a_value_survives_a_corrupt_index_on_its_member() {
 #[tokio::test]
 async fn a_leader_repairs_the_entry_that_a_follower_needs() {
     let mut cluster = Cluster::found();
-    cluster.stop(2);
+    cluster.hosts.stop(2);
     cluster.put_secrets(0..100).await;
     // Corrupt both members, since either may be the leader.
     for n in [0, 1] {
         Fault::FlippedBit.inject(&cluster.place(n, ".seg", 10 + n));
     }
-    cluster.start(&[2]);
+    cluster.hosts.start_together(&[2], 3, "");
     all_are_repaired(&cluster).await;
 }
 
 #[tokio::test]
 async fn a_majority_that_has_lost_the_end_of_its_log_in_a_crash_does_not_vote() {
     let mut cluster = Cluster::found();
-    cluster.stop(2);
+    cluster.hosts.stop(2);
     cluster.put_secrets(0..3).await;
     for n in [0, 1] {
-        cluster.kill(n);
+        cluster.hosts.kill(n);
         Fault::Deleted.inject(&cluster.place(n, ".seg", 2));
     }
-    (0..3).for_each(|n| cluster.spawn(n));
+    (0..3).for_each(|n| cluster.hosts.spawn(n, 3, ""));
     for n in [0, 1] {
-        assert!(cluster.logs(n, "which may have committed more").contains("keelson salvage"));
+        assert!(cluster.hosts.logs(n, "which may have committed more").contains("keelson salvage"));
     }
 }
 
 #[tokio::test]
 async fn a_member_that_has_applied_a_lost_entry_keeps_its_files_and_rejoins() {
     let mut cluster = Cluster::found();
-    cluster.stop(2);
+    cluster.hosts.stop(2);
     cluster.put_secrets(0..1).await;
     eventually("a saved position", async || cluster.files(1, "COMMITTED").pop()).await;
-    let unsynced = ["LOG-END", "COMMITTED"].map(|name| cluster.dir(1).join(name));
+    let unsynced = ["LOG-END", "COMMITTED"].map(|name| cluster.hosts.dir(1).join(name));
     let unsynced = unsynced.map(|path| (std::fs::read(&path).unwrap(), path));
     cluster.put_secrets(1..2).await;
     // A power loss undoes the updates of those files, and corrupts the last frame.
-    cluster.kill(1);
-    cluster.stop(0);
+    cluster.hosts.kill(1);
+    cluster.hosts.stop(0);
     unsynced.iter().try_for_each(|(bytes, path)| std::fs::write(path, bytes)).unwrap();
     let (path, offset) = cluster.place(1, ".seg", 1);
     std::fs::File::options().write(true).open(path).unwrap().write_all_at(&[0; 16384], offset).unwrap();
     cluster.written.remove(&b"/secrets/1"[..]);
 
-    cluster.start(&[1, 2]);
+    cluster.hosts.start_together(&[1, 2], 3, "");
     cluster.put(1, "/later".to_owned(), "1".to_owned()).await;
-    cluster.spawn(0);
-    cluster.logs(0, "member has diverged");
-    cluster.logs(0, "snapshot installed");
+    cluster.hosts.spawn(0, 3, "");
+    cluster.hosts.logs(0, "member has diverged");
+    cluster.hosts.logs(0, "snapshot installed");
     all_are_repaired(&cluster).await;
     cluster.place(0, ".seg.diverged", 1);
     let reported = async || {
-        let metrics = page(cluster.address(0), "GET", "/metrics").await.text;
+        let metrics = page(cluster.hosts.address(0), "GET", "/metrics").await.text;
         metrics
             .lines()
             .any(|line| line.strip_prefix("keelson_diverged_bytes ").is_some_and(|it| it != "0"))
@@ -124,5 +124,5 @@ async fn a_member_that_has_applied_a_lost_entry_keeps_its_files_and_rejoins() {
     };
     eventually("the metric", reported).await;
     cluster.defragment().await;
-    cluster.logs(0, "delete `*.diverged`");
+    cluster.hosts.logs(0, "delete `*.diverged`");
 }

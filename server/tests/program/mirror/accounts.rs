@@ -6,9 +6,10 @@ use server::client::{Client, ClientOptions, PemPaths};
 use server::pb::authpb::Permission;
 use server::pb::etcdserverpb as pb;
 
-use super::{Mirror, connect, put};
+use super::{Mirror, connect};
 use crate::common::authority::Authority;
-use crate::common::members::Members;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put;
 use crate::common::program::port;
 
 /// Changes users or roles, by a `command` that resembles etcdctl's.
@@ -45,8 +46,8 @@ async fn change(client: &Client, command: &str) {
 
 #[tokio::test]
 async fn the_cutover_fails_until_a_change_of_users_is_repeated_on_the_target() {
-    let clusters = [(); 2].map(|()| Members::found(1, 1, "--bcrypt-cost=4"));
-    let (from, to) = ([clusters[0].client(0)], [clusters[1].client(0)]);
+    let clusters = [(); 2].map(|()| Hosts::with_topology("--bcrypt-cost=4").found(1));
+    let (from, to) = ([clusters[0].address(0)], [clusters[1].address(0)]);
     let (source, target) = (connect(from[0]).await, connect(to[0]).await);
     let mirror = Mirror::start(&from, &to);
     change(&source, "user add former pw").await;
@@ -91,7 +92,7 @@ async fn each_side_has_its_own_ca_certificate_and_password() {
             "--listen-client-urls=https://{address} --cert-file={certificate} --key-file={key} \
              --trusted-ca-file={ca} --client-cert-auth --bcrypt-cost=4"
         );
-        let members = Members::found(1, 1, &flags);
+        let members = Hosts::with_topology(&flags).found(1);
         let client = Client::connect(&options).await.expect("connected");
         for command in [&format!("user add root {name}"), "user grant-role root root", "auth enable"] {
             change(&client, command).await;
@@ -115,7 +116,7 @@ async fn each_side_has_its_own_ca_certificate_and_password() {
     let file = dir.path().join("password");
     std::fs::write(&file, "b\n").expect("written");
     for user in ["root:b", "", &format!("root --to-password-file={}", file.display())] {
-        let revision = put(&client, "k", 0).await;
+        let revision = put(&client, "k", "v").await;
         assert_eq!(mirror(&format!("{target_tls} --to-user={user}")).process.exit_code(), Some(0), "{user}");
         assert_eq!(standby.revision().await.expect("a revision"), revision);
     }

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use server::pb::etcdserverpb as pb;
 
-use super::{DEADLINE, Mirror, connect, content, put};
-use crate::common::members::Members;
+use super::{DEADLINE, Mirror, connect, content};
+use crate::common::hosts::Hosts;
+use crate::common::kv::{put, put_request};
 use crate::common::program::port;
 use crate::common::surroundings::Proxy;
 
 /// Runs the words of `script`: `KEY` is a put, `-KEY` a deletion, and a number a compaction. Returns the
 /// revision.
-async fn write(cluster: &Members, script: &str) -> i64 {
-    let client = connect(cluster.client(0)).await;
+async fn write(cluster: &Hosts, script: &str) -> i64 {
+    let client = connect(cluster.address(0)).await;
     for word in script.split_whitespace() {
         if let Ok(revision) = word.parse() {
             client.kv().compact(pb::CompactionRequest { revision, physical: true }).await.expect("compacted");
@@ -20,21 +21,21 @@ async fn write(cluster: &Members, script: &str) -> i64 {
             let request = pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() };
             client.kv().delete_range(request).await.expect("deleted");
         } else {
-            put(&client, word, 0).await;
+            put(&client, word, "v").await;
         }
     }
     client.revision().await.expect("a revision")
 }
 
-async fn cluster(flags: &str, script: &str) -> Members {
-    let cluster = Members::found(1, 1, flags);
+async fn cluster(flags: &str, script: &str) -> Hosts {
+    let cluster = Hosts::with_topology(flags).found(1);
     write(&cluster, script).await;
     cluster
 }
 
-async fn assert_not_compacted(cluster: &Members) {
+async fn assert_not_compacted(cluster: &Hosts) {
     let request = pb::RangeRequest { key: "a".into(), revision: 1, ..Default::default() };
-    connect(cluster.client(0)).await.kv().range(request).await.expect("the first revision is readable");
+    connect(cluster.address(0)).await.kv().range(request).await.expect("the first revision is readable");
 }
 
 #[tokio::test]
@@ -51,19 +52,19 @@ async fn a_source_that_returns_with_another_history_is_not_followed() {
         let flags = format!("--initial-advertise-peer-urls={peer} --initial-cluster=m0={peer}");
         let (source, target) = (cluster(&flags, copied).await, cluster("", copied).await);
         let fork = cluster(if has_same_id { &flags } else { "" }, forked).await;
-        let link = Proxy::to(fork.client(0).port());
+        let link = Proxy::to(fork.address(0).port());
         link.set_connect_delay(DEADLINE);
-        let (from, to) = ([source.client(0), link.address()], [target.client(0)]);
+        let (from, to) = ([source.address(0), link.address()], [target.address(0)]);
         let mirror = Mirror::start(&from, &to);
         mirror.reaches(write(&source, mirrored).await).await;
-        let before = content(source.client(0)).await;
+        let before = content(source.address(0)).await;
 
         drop(source);
         link.set_connect_delay(Duration::ZERO);
         mirror.fails(cause);
         // A supervisor starts it again.
         Mirror::begin(&from, &to, &[]).fails("source");
-        assert_eq!(content(target.client(0)).await, before, "{cause}");
+        assert_eq!(content(target.address(0)).await, before, "{cause}");
         assert_not_compacted(&target).await;
     }
 }
@@ -73,7 +74,7 @@ async fn a_rejected_target_is_not_compacted() {
     // First only the keys differ, and then only the changes since the compaction.
     for (ours, theirs) in [("a b c d 4", "a x c d"), ("a b c -c 3", "a b x -x")] {
         let (source, target) = (cluster("", ours).await, cluster("", theirs).await);
-        Mirror::begin(&[source.client(0)], &[target.client(0)], &[]).fails("up to revision 5 differ");
+        Mirror::begin(&[source.address(0)], &[target.address(0)], &[]).fails("up to revision 5 differ");
         assert_not_compacted(&target).await;
     }
 }
@@ -81,12 +82,12 @@ async fn a_rejected_target_is_not_compacted() {
 #[tokio::test]
 async fn a_copy_that_lacks_a_compaction_is_followed_across_a_restart_of_the_source() {
     let (mut source, target) = (cluster("", "a a b -b c 3").await, cluster("", "a a b -b").await);
-    let mirror = Mirror::start(&[source.client(0)], &[target.client(0)]);
-    let large = super::put_request("large", 5000, 0);
-    connect(source.client(0)).await.kv().put(large).await.expect("put");
+    let mirror = Mirror::start(&[source.address(0)], &[target.address(0)]);
+    let large = put_request("large", "v".repeat(5000));
+    connect(source.address(0)).await.kv().put(large).await.expect("put");
     mirror.reaches(write(&source, "c -a").await).await;
-    source.restart(0);
+    source.restart(0, 1);
     write(&source, "b large").await;
     mirror.cut_over();
-    assert_eq!(content(target.client(0)).await, content(source.client(0)).await);
+    assert_eq!(content(target.address(0)).await, content(source.address(0)).await);
 }

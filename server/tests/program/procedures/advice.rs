@@ -3,11 +3,13 @@
 use server::pb::etcdserverpb::{DefragmentRequest, MemberRemoveRequest, StatusRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::hosts::{Hosts, READY};
+use super::SHARED_FLAGS;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::{page, soon};
-use crate::corruption::cluster::{Fault, eventually};
+use crate::common::hosts::Hosts;
+use crate::common::program::READY;
+use crate::common::{eventually, page, soon};
+use crate::corruption::cluster::Fault;
 
 fn remove(hosts: &Hosts, n: usize, part: &str) {
     let files = hosts.files(n, part);
@@ -17,7 +19,7 @@ fn remove(hosts: &Hosts, n: usize, part: &str) {
 
 #[tokio::test]
 async fn a_rebuild_without_a_quorum_rejects_clients_and_advises_a_recovery() {
-    let mut hosts = Hosts::found(3);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.put(0, "key", "value").await;
     hosts.stop(2);
     hosts.get(0, "key").await;
@@ -43,7 +45,7 @@ async fn a_rebuild_without_a_quorum_rejects_clients_and_advises_a_recovery() {
 /// Returns five members, after removing member `removed` while the rebuild of member 3 waits for the stopped
 /// member 4.
 async fn remove_during_a_rebuild(removed: usize) -> Hosts {
-    let mut hosts = Hosts::found(5);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(5);
     hosts.put(4, "key", "value").await;
     let status = MaintenanceClient::new(hosts.connect(removed).await).status(StatusRequest {}).await.unwrap();
     hosts.stop(4);
@@ -79,7 +81,7 @@ async fn a_member_that_is_removed_during_its_rebuild_exits_with_0() {
 #[tokio::test]
 async fn a_single_member_passes_its_scrub_after_an_overwrite_and_a_compaction() {
     for (part, defragments) in [(".seg", false), (".run", true)] {
-        let mut hosts = Hosts::new();
+        let mut hosts = Hosts::new(SHARED_FLAGS);
         hosts.start(0, 1, "--scrub-interval=200ms");
         hosts.put(0, "/secrets/other", &"intact ".repeat(1000)).await;
         let revision = hosts.put(0, "/secrets/key", &"corrupt ".repeat(1000)).await;
@@ -102,7 +104,7 @@ async fn a_single_member_passes_its_scrub_after_an_overwrite_and_a_compaction() 
 
 #[tokio::test]
 async fn a_founder_that_has_lost_all_records_of_its_peers_waits_for_them_to_dial() {
-    let mut hosts = Hosts::found(1);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     for n in [1, 2] {
         hosts.add(n).await;
     }

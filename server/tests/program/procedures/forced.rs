@@ -1,13 +1,15 @@
 //! A forced new cluster that gains members.
 
-use super::hosts::{FORCE, Hosts, READY};
+use super::{FORCE, SHARED_FLAGS};
+use crate::common::hosts::Hosts;
+use crate::common::program::READY;
 
 const FORCING: &str = "forcing a new cluster from this revision";
 const IGNORING: &str = "ignoring --force-new-cluster";
 
 /// Three members, of which the first still runs in the process that forced the cluster.
 async fn forced_and_grown() -> Hosts {
-    let mut hosts = Hosts::found(1);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     hosts.stop(0);
     hosts.start(0, 1, FORCE);
     hosts.logs(0, FORCING);
@@ -68,7 +70,7 @@ async fn a_forgotten_flag_acts_only_without_a_majority() {
 
 #[tokio::test]
 async fn a_first_force_drops_running_members_and_tells_them_to_keep_their_data() {
-    let mut hosts = Hosts::found(3);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.stop(0);
     hosts.put(1, "newest", "yes").await;
     hosts.start(0, 3, FORCE);
@@ -78,7 +80,7 @@ async fn a_first_force_drops_running_members_and_tells_them_to_keep_their_data()
 
 #[tokio::test]
 async fn a_flag_from_the_first_start_does_not_drop_running_members() {
-    let mut hosts = Hosts::new();
+    let mut hosts = Hosts::new(SHARED_FLAGS);
     hosts.start(0, 1, FORCE);
     for n in [1, 2] {
         hosts.add(n).await;
@@ -92,7 +94,7 @@ async fn a_flag_from_the_first_start_does_not_drop_running_members() {
 
 #[tokio::test]
 async fn a_member_that_the_survivor_never_knew_stays_shut_out_after_a_restart() {
-    let mut hosts = Hosts::found(3);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.stop(0);
     hosts.announce_through(1, 3).await;
     hosts.start(3, 4, "--initial-cluster-state=existing");
@@ -122,7 +124,7 @@ async fn an_interrupted_force_is_finished_only_if_it_had_left_the_cluster() {
         let text = raft::sealed_json::encode(&serde_json::json!({"is_forcing": true}));
         std::fs::write(hosts.dir(0).join("LINEAGE"), text).unwrap();
     };
-    let mut hosts = Hosts::found(2);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(2);
     hosts.stop(0);
     mark(&hosts);
     hosts.start(0, 2, "");

@@ -2,13 +2,15 @@
 
 use server::pb::etcdserverpb as pb;
 
-use super::hosts::{Hosts, READY};
+use super::SHARED_FLAGS;
 use super::recover::{GROUPS, number_after, resume_watch, run, run_at};
 use super::standby::{EXISTING, add_standby, until_replicated};
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
-use crate::corruption::cluster::eventually;
+use crate::common::eventually;
+use crate::common::hosts::Hosts;
+use crate::common::program::READY;
 
 const BACKUP: &str = "backup --to backups --keep 1";
 
@@ -29,7 +31,7 @@ fn assert_has(text: &str, parts: &[&str]) {
 #[tokio::test]
 async fn a_mistaken_promotion_loses_neither_history_and_can_be_taken_back() {
     for flags in ["", GROUPS] {
-        let mut hosts = Hosts::new();
+        let mut hosts = Hosts::new(SHARED_FLAGS);
         hosts.start(0, 1, flags);
         add_standby(&mut hosts).await;
         hosts.put(0, "before", "yes").await;
@@ -84,7 +86,7 @@ async fn a_mistaken_promotion_loses_neither_history_and_can_be_taken_back() {
 
 #[tokio::test]
 async fn a_second_recovery_exceeds_the_first_and_the_two_report_each_other() {
-    let mut hosts = Hosts::found(3);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     hosts.put(1, "early", "yes").await;
     hosts.stop(1);
     let late = hosts.put(0, "late", "yes").await;
@@ -129,7 +131,7 @@ async fn a_second_recovery_exceeds_the_first_and_the_two_report_each_other() {
 
 #[tokio::test]
 async fn a_rehearsal_reaches_neither_the_voters_nor_their_backups() {
-    let mut hosts = Hosts::found(1);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     add_standby(&mut hosts).await;
     hosts.put(0, "key", "value").await;
     until_replicated(&hosts, "key").await;
@@ -154,7 +156,7 @@ async fn a_rehearsal_reaches_neither_the_voters_nor_their_backups() {
 
 #[tokio::test]
 async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
-    let (mut hosts, undo) = (Hosts::new(), "recover --data-dir m0 --undo");
+    let (mut hosts, undo) = (Hosts::new(SHARED_FLAGS), "recover --data-dir m0 --undo");
     hosts.start(0, 1, GROUPS);
     let revision = hosts.put(0, "key", "value").await;
     let grant = async |hosts: &Hosts, id| {
@@ -202,7 +204,7 @@ async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
 
 #[tokio::test]
 async fn a_removed_member_is_not_told_to_start_as_usual() {
-    let mut hosts = Hosts::new();
+    let mut hosts = Hosts::new(SHARED_FLAGS);
     (0..3).for_each(|n| hosts.spawn(n, 3, ""));
     (0..3).for_each(|n| drop(hosts.logs(n, READY)));
     hosts.stop(2);

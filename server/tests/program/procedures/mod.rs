@@ -4,7 +4,6 @@
 
 mod advice;
 mod forced;
-mod hosts;
 mod mistakes;
 mod recover;
 mod retention;
@@ -15,12 +14,17 @@ mod standby;
 
 use std::os::unix::net::UnixDatagram;
 
-use crate::common::program::Running;
-use hosts::{Hosts, READY};
+use crate::common::hosts::Hosts;
+use crate::common::program::{READY, Running};
+
+const FORCE: &str = "--force-new-cluster";
+/// Small files, so that a few writes fill and purge the log.
+const SHARED_FLAGS: &str = "--log-segment-bytes=1MiB --memtable-bytes=128KiB --kept-log-bytes=1MiB \
+                            --quota-backend-bytes=64MiB --log-tail-bytes=0 --strict-reconfig-check=false";
 
 #[test]
 fn systemd_hears_of_readiness_only_with_a_quorum() {
-    let mut hosts = Hosts::found(3);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(3);
     (0..3).for_each(|n| drop(hosts.stop(n)));
     let path = hosts.root().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
@@ -40,7 +44,7 @@ fn systemd_hears_of_readiness_only_with_a_quorum() {
 
 #[tokio::test]
 async fn a_new_member_retries_while_its_peer_does_not_list_it() {
-    let mut hosts = Hosts::found(1);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     hosts.put(0, "key", "value").await;
     hosts.spawn(1, 2, "--initial-cluster-state=existing --log-level=debug");
     assert!(hosts.logs(1, "failed to join the cluster; retrying").contains("member count is unequal"));

@@ -2,12 +2,13 @@
 
 use server::pb::etcdserverpb as pb;
 
-use super::hosts::{Hosts, READY};
+use super::SHARED_FLAGS;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
-use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
-use crate::common::program::keelson;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put_leased;
+use crate::common::program::{READY, keelson};
 use crate::common::soon;
 
 pub(super) const GROUPS: &str = "--raft-groups=3 --raft-boundaries=b,l";
@@ -54,7 +55,7 @@ pub(super) async fn resume_watch(hosts: &Hosts, start_revision: i64) -> i64 {
 #[tokio::test]
 async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
     for flags in ["", GROUPS] {
-        let mut hosts = Hosts::new();
+        let mut hosts = Hosts::new(SHARED_FLAGS);
         (0..3).for_each(|n| hosts.spawn(n, 3, flags));
         (0..3).for_each(|n| drop(hosts.logs(n, READY)));
         let kept = hosts.put(0, "kept", "yes").await;
@@ -95,13 +96,12 @@ async fn neither_a_watch_nor_an_old_member_crosses_the_loss() {
 
 #[tokio::test]
 async fn the_configuration_stays_and_backups_go_on() {
-    let (mut hosts, flags) = (Hosts::new(), format!("{GROUPS} --max-cluster-version=5"));
+    let (mut hosts, flags) = (Hosts::new(SHARED_FLAGS), format!("{GROUPS} --max-cluster-version=5"));
     hosts.start(0, 1, &flags);
     let old = hosts.put(0, "key", "old").await;
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     LeaseClient::new(hosts.connect(0).await).lease_grant(grant).await.unwrap();
-    let put = pb::PutRequest { key: "key".into(), value: "leased".into(), lease: 7, ..Default::default() };
-    KvClient::new(hosts.connect(0).await).put(put).await.unwrap();
+    put_leased(&hosts.connect(0).await, "key", "leased", 7).await;
     let user = pb::AuthUserAddRequest { name: "ada".into(), password: "secret".into(), ..Default::default() };
     AuthClient::new(hosts.connect(0).await).user_add(user).await.unwrap();
     std::fs::write(hosts.root().join("policy"), "quotas: [{prefix: k, hard_keys: 9}]").unwrap();

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use server::pb::etcdserverpb as pb;
 use tonic::Code;
 
-use super::hosts::Hosts;
+use super::SHARED_FLAGS;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::hosts::Hosts;
 
 const RETENTION: Duration = Duration::from_secs(6);
 const UPTIME: Duration = Duration::from_secs(2);
@@ -19,7 +20,7 @@ async fn is_compacted(hosts: &Hosts, revision: i64) -> bool {
 
 #[tokio::test]
 async fn history_is_compacted_although_no_uptime_reaches_the_retention() {
-    let (mut hosts, began) = (Hosts::new(), Instant::now());
+    let (mut hosts, began) = (Hosts::new(SHARED_FLAGS), Instant::now());
     // Each revision, with a time before it was written.
     let mut written = Vec::new();
     loop {

@@ -3,13 +3,13 @@
 use server::pb::etcdserverpb as pb;
 use tonic::Code;
 
-use super::hosts::{Hosts, READY};
-use crate::common::Connection;
+use super::SHARED_FLAGS;
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
-use crate::common::program::port;
-use crate::corruption::cluster::eventually;
+use crate::common::hosts::Hosts;
+use crate::common::program::{READY, port};
+use crate::common::{Connection, eventually};
 
 /// Logs in as root at member `n`. `None` if the password is wrong.
 async fn token(hosts: &Hosts, n: usize, password: &str) -> Option<String> {
@@ -26,7 +26,7 @@ async fn token(hosts: &Hosts, n: usize, password: &str) -> Option<String> {
 #[tokio::test]
 async fn the_owner_of_a_member_resets_the_root_password_with_a_temporary_ca() {
     for count in [1, 3] {
-        let mut hosts = Hosts::new();
+        let mut hosts = Hosts::new(SHARED_FLAGS);
         (0..count).for_each(|n| hosts.spawn(n, count, "--bcrypt-cost=4"));
         (0..count).for_each(|n| drop(hosts.logs(n, READY)));
         hosts.put(0, "key", "value").await;

@@ -7,8 +7,11 @@ use std::path::Path;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
-use super::hosts::{FORCE, Hosts};
-use crate::corruption::cluster::{Fault, eventually};
+use super::{FORCE, SHARED_FLAGS};
+use crate::common::eventually;
+use crate::common::hosts::Hosts;
+use crate::common::program::READY;
+use crate::corruption::cluster::Fault;
 use crate::restore::{block_on, etcd_directory, sources};
 
 /// Records the reads in one directory.
@@ -41,7 +44,7 @@ fn assert_scrubbed(hosts: &mut Hosts, n: usize, dir: &Path, origin: &str) -> BTr
     assert!(needed.contains("IDENTITY") && needed.contains("CURRENT"), "{origin}: {needed:?}");
 
     hosts.spawn(n, n + 1, "--scrub-interval=50ms");
-    hosts.logs(n, super::hosts::READY);
+    hosts.logs(n, READY);
     let (scrub, mut unread) = (Reads::watch(dir), needed.clone());
     // The log may have lines of earlier rounds.
     for _ in 0..4 {
@@ -68,7 +71,7 @@ fn assert_scrubbed(hosts: &mut Hosts, n: usize, dir: &Path, origin: &str) -> BTr
 
 #[test]
 fn members_of_a_new_a_grown_and_a_forced_cluster() {
-    let mut hosts = Hosts::found(1);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     let [first, third] = [0, 2].map(|n| hosts.dir(n));
     block_on(hosts.churn(0));
     hosts.stop(0);
@@ -103,17 +106,17 @@ fn directories_that_a_command_or_a_release_has_written() {
     let sources = sources();
     let [backup, snapshot] =
         ["backup", "snapshot"].map(|name| sources.path().join(name).display().to_string());
-    let mut old = Hosts::found(1);
+    let mut old = Hosts::new(SHARED_FLAGS).found(1);
     old.stop(0);
     let stopped = old.dir(0).display().to_string();
     for (command, from) in [("restore", &backup), ("import", &snapshot), ("salvage", &stopped)] {
-        let mut hosts = Hosts::new();
+        let mut hosts = Hosts::new(SHARED_FLAGS);
         assert_eq!(hosts.create(&[command, "--from", from]), Some(0));
         let dir = hosts.dir(0);
         assert_scrubbed(&mut hosts, 0, &dir, command);
     }
     for release in compat::surface::RELEASES {
-        let mut hosts = Hosts::new();
+        let mut hosts = Hosts::new(SHARED_FLAGS);
         compat::archive::unpack(compat::surface::release_file(release, "one-member.tar.gz"), hosts.root());
         let dir = hosts.dir(0);
         std::fs::rename(hosts.dir(1), &dir).unwrap();
@@ -126,7 +129,7 @@ fn directories_that_a_command_or_a_release_has_written() {
 
 #[test]
 fn a_directory_that_was_switched_in_place() {
-    let (sources, mut hosts) = (sources(), Hosts::new());
+    let (sources, mut hosts) = (sources(), Hosts::new(SHARED_FLAGS));
     etcd_directory(&sources.path().join("snapshot"), &hosts.dir(0));
     hosts.start(0, 1, "--import-etcd-data");
     hosts.stop(0);

@@ -2,17 +2,18 @@
 
 use server::pb::etcdserverpb as pb;
 
-use super::hosts::{FORCE, Hosts};
 use super::recover::run;
+use super::{FORCE, SHARED_FLAGS};
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::page;
+use crate::common::hosts::Hosts;
+use crate::common::kv::put_leased;
 use crate::common::program::port;
 use crate::common::scrape::Scrape;
-use crate::corruption::cluster::eventually;
+use crate::common::{eventually, page};
 
 pub(super) const EXISTING: &str = "--initial-cluster-state=existing";
 /// The lease's TTL outlasts any test run.
@@ -48,12 +49,11 @@ async fn listed(hosts: &Hosts, via: usize, name: &str, holds: fn(&pb::Member) ->
 #[tokio::test]
 async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_lost() {
     for is_forced in [false, true] {
-        let mut hosts = Hosts::found(1);
+        let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
         add_standby(&mut hosts).await;
         let grant = pb::LeaseGrantRequest { id: 7, ttl: TTL };
         LeaseClient::new(hosts.connect(0).await).lease_grant(grant).await.unwrap();
-        let put = pb::PutRequest { key: "lock".into(), value: "held".into(), lease: 7, ..Default::default() };
-        KvClient::new(hosts.connect(0).await).put(put).await.unwrap();
+        put_leased(&hosts.connect(0).await, "lock", "held", 7).await;
         until_replicated(&hosts, "lock").await;
 
         hosts.kill(1);
@@ -87,7 +87,7 @@ async fn it_has_the_keys_users_and_leases_from_its_absence_after_the_site_is_los
 
 #[tokio::test]
 async fn it_is_shown_with_its_lag_and_a_voter_joins_automatically_beside_it() {
-    let (mut hosts, status) = (Hosts::new(), port());
+    let (mut hosts, status) = (Hosts::new(SHARED_FLAGS), port());
     hosts.start(0, 1, &format!("--auto-join --listen-status-urls=http://127.0.0.1:{status}"));
     add_standby(&mut hosts).await;
     let standby = listed(&hosts, 0, "m1", |_| true).await;
@@ -121,7 +121,7 @@ async fn it_is_shown_with_its_lag_and_a_voter_joins_automatically_beside_it() {
 #[tokio::test]
 async fn it_erases_a_value_when_it_is_defragmented_and_the_voter_says_that_it_is_left() {
     const SECRET: &str = "made-up-secret-7f3a91";
-    let mut hosts = Hosts::found(1);
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
     add_standby(&mut hosts).await;
     hosts.put(0, "/secrets/key", SECRET).await;
     until_replicated(&hosts, "/secrets/key").await;

@@ -14,7 +14,8 @@ use super::{check_page, code, header, row};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::keelsonpb::policies_client::PoliciesClient;
 use crate::common::clients::keelsonpb::sets_client::SetsClient;
-use crate::common::program::{Running, keelson, member, port};
+use crate::common::hosts::Hosts;
+use crate::common::program::port;
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, page, soon};
 
@@ -64,17 +65,9 @@ const PREFIXES: [&str; 6] = ["keelson_", "etcd_", "grpc_server_", "process_", "o
 
 #[tokio::test]
 async fn the_metrics_page_is_up_to_date() {
-    let members = [(); 2].map(|()| (tempfile::tempdir().expect("a directory"), port(), port()));
-    let cluster = format!("m0=http://127.0.0.1:{},m1=http://127.0.0.1:{}", members[0].2, members[1].2);
-    let running = [0, 1].map(|index| {
-        let (dir, client, peer) = &members[index];
-        let mut command = keelson(&member(dir.path(), *client, *peer));
-        command.args([format!("--name=m{index}"), format!("--initial-cluster={cluster}")]);
-        command.arg("--strict-reconfig-check=false");
-        Running::begin(command.args(["--metrics=extensive", "--raft-groups=2", "--peer-auto-tls"]))
-    });
-    running[0].1.find("ready to serve client requests");
-    let text = scrape_all(([127, 0, 0, 1], members[0].1).into()).await;
+    let flags = "--strict-reconfig-check=false --metrics=extensive --raft-groups=2 --peer-auto-tls";
+    let hosts = Hosts::with_topology(flags).found(2);
+    let text = scrape_all(hosts.address(0)).await;
 
     let scrape = Scrape::new(&text);
     let alerts = include_str!("../../../../charts/keelson/files/alerts.yaml");
