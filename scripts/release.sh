@@ -71,7 +71,9 @@ fi
 # Packed relocations take a fiftieth of the room; they need glibc 2.36 where this runs.
 STATIC=-Ctarget-feature=+crt-static
 [ "$ARCHITECTURE" != amd64 ] || STATIC+=" -Clink-arg=-Wl,-z,pack-relative-relocs"
-RUSTFLAGS="$STATIC$GUIDED --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
+# The C compiler gets an arbitrary fixed time. With the commit's, each commit would rebuild the C libraries and all crates above them, and
+# the binaries at the tag could differ from the tested ones.
+SOURCE_DATE_EPOCH=1798993526 RUSTFLAGS="$STATIC$GUIDED --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
   cargo build --profile dist --locked --offline --target "$TARGET" "${packages[@]}"
 
 # lay_out NAME: the root of the image. packaging/containers/NAME.Containerfile copies the same.
