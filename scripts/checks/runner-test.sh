@@ -103,6 +103,11 @@ for changed in charts/a/values.yaml deploy/a.yaml crate/proto/a.proto scripts/ot
   table_has '| a | passes† |'
 done
 
+expect 0 '1 skipped' run --skip 'no such machine' hangs
+table_has '| hangs |  |  |  | hangs (no such machine) |'
+expect 2 'must be one line' run --skip 'a|b' hangs
+expect 2 'needs the names' run --skip reason --all
+
 # A test's own script outdates only its result, until another script uses it.
 echo "define own bash ''" >>"$work/scripts/tests/list.sh"
 install <(echo true) "$work/scripts/tests/own.sh"

@@ -158,5 +158,7 @@ define sets/large-transaction 'build cargo' 'A serializable transaction reads 10
 define sets/recordings 'build cargo' 'All recordings of keys, leases and watches on two replica sets, while ranges move' \
   cargo test --workspace --test differential replica_sets_respond_as_etcd_did_in_all_recordings -- --ignored
 define status-page/check "$loaded chromium playwright" 'top, du and the status page find planted offenders; charts, markup in keys and login'
-define try-install 'build cargo etcd root ip dpkg-deb' 'cargo install, the Debian package and the packaged engine, outside the checkout'
+define try-install 'build cargo etcd root ip dpkg-deb' 'cargo install and a Debian package of its binary, outside the checkout'
+arguments binary deb
+define try-crates 'build cargo' 'The packaged engine, outside the checkout' scripts/tests/try-install.sh crates
 define upgrade/roll "$member last-release" 'Rolling upgrade and rollback under load' env NEW="$SERVER" scripts/tests/upgrade/roll.sh
