@@ -89,11 +89,11 @@ jobs:
       run: |
         sudo apt-get update
         sudo apt-get install --yes --no-install-recommends age btrfs-progs libnss-myhostname maven prometheus protobuf-compiler \
-          python3-venv python3-yaml valgrind xfsprogs
+          libprotobuf-dev python3-venv python3-yaml valgrind xfsprogs
         needs() { scripts/tests/run --list "$TESTS" | grep -E "^ +needs (.* )?$1( |$)" >/dev/null; }
         if needs weed; then "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/weed" --override-channels --channel conda-forge seaweedfs; fi
         if needs cargo-fuzz; then rustup toolchain install nightly --profile minimal; cargo install --locked cargo-fuzz; fi
-        if needs static-binaries; then cargo fetch --locked; scripts/release.sh; fi
+        if needs static-binaries || needs release-files; then cargo fetch --locked; scripts/release.sh; fi
     - name: Run the tests
       env:
         CGROUP: /sys/fs/cgroup
