@@ -182,7 +182,10 @@ impl File for ShadowFile {
             }
             at += part.len() as u64;
         }
-        written.len = written.len.max(at);
+        // Like `pwrite`, an empty write does not extend the file.
+        if at > offset {
+            written.len = written.len.max(at);
+        }
         Ok(())
     }
 
@@ -278,6 +281,17 @@ mod tests {
             prop_assert!(whole(&*file) == whole(&*model));
             prop_assert!(whole(&*below.open("a").unwrap()) == before);
         }
+    }
+
+    #[test]
+    fn an_empty_write_beyond_the_end_does_not_extend_the_file() {
+        let shadow = ShadowDisk::new([("b".to_owned(), filled(10).open("a").unwrap())]).unwrap();
+        let file = shadow.open("b").unwrap();
+        file.write_at(20, &[]).unwrap();
+        file.write_at(20, &[IoSlice::new(&[]), IoSlice::new(&[])]).unwrap();
+        assert_eq!(file.len().unwrap(), 10);
+        file.write_at(20, &[IoSlice::new(&[]), IoSlice::new(&[1])]).unwrap();
+        assert_eq!(file.len().unwrap(), 21);
     }
 
     #[test]
