@@ -61,6 +61,11 @@ mod release_30f283f4 {
     include!("../releases/30f283f4/api.rs");
 }
 
+#[cfg(test)]
+mod release_d1a992d1 {
+    include!("../releases/d1a992d1/api.rs");
+}
+
 #[warn(unused, clippy::all)]
 pub mod archive;
 #[warn(unused, clippy::all)]

@@ -7,7 +7,7 @@ use super::{Fixture, Member};
 use crate::common::scrape::Scrape;
 use crate::common::{page, until};
 
-const RELEASES: [&str; 1] = ["30f283f4"];
+const RELEASES: [&str; 2] = ["30f283f4", "d1a992d1"];
 
 #[tokio::test]
 async fn a_standby_keeps_its_role_and_follows_the_log() {
