@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use proptest::test_runner::{Config, RngSeed, TestRunner};
+use proptest::test_runner::{Config, TestRunner};
 
 /// Numbers at which arithmetic and length checks go wrong.
 const BOUNDARIES: [u64; 10] =
@@ -22,9 +22,6 @@ pub(crate) fn run(cases: u32, seeds: &[Vec<u8>], check: impl Fn(&[u8]) -> bool) 
     let mut config = Config { failure_persistence: None, ..Config::default() };
     if std::env::var_os("PROPTEST_CASES").is_none() {
         config.cases = cases;
-    }
-    if config.rng_seed == RngSeed::Random {
-        config.rng_seed = RngSeed::Fixed(1);
     }
     let (cases, accepted) = (config.cases, Cell::new(0));
     let offsets: Vec<_> = seeds.iter().map(|seed| offsets(seed)).collect();

@@ -6,7 +6,7 @@
 //!
 //! `file_format` checks the file format pages of the manual against what a release wrote, and `charts` the
 //! values of the Helm charts. `embedded` opens a store of the released library. [`surface`] serves the tests
-//! of the crates that have a binary.
+//! of the crates that have a binary. `property_seed` checks that property tests are repeatable.
 
 #![allow(
     unused,
@@ -82,3 +82,7 @@ mod embedded;
 #[cfg(test)]
 #[warn(unused, clippy::all)]
 mod file_format;
+
+#[cfg(test)]
+#[warn(unused, clippy::all)]
+mod property_seed;

@@ -91,6 +91,9 @@ define faults/one-life 'keelson keelson-load etcdctl mount-namespace chrt' 'One 
 quick
 define faults/planted 'build cargo' 'Simulations catch the planted bugs'
 arguments --from "$FIRST_SEED"
+define faults/properties 'build cargo' 'The property tests, from other seeds than the fixed one'
+arguments $((FIRST_SEED + 1)) 3
+long $((FIRST_SEED + 1)) 30
 define faults/watch-limits 'build cargo' 'A million watches reach the limits of a stream and a connection' \
   cargo test --workspace --test api watches_are_limited_per_stream_and_per_connection -- --ignored
 define faults/worlds 'build cargo' 'Simulations of each topology, and of repair, noise and compression' \

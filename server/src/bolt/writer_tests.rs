@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::file::fnv;
 use super::{Bucket, Database, KEY_BYTES_MAX, PAGE_BYTES, Plan};
@@ -170,7 +169,7 @@ fn sizes() -> impl Strategy<Value = Vec<(usize, usize)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn any_counts_and_sizes_give_a_valid_file(large in sizes(), small in sizes()) {
