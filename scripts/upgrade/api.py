@@ -9,6 +9,7 @@ or server-*/out before that crate existed.
 
 One line for each path, field, variant, exhaustive list of either, constant, signature and trait implementation,
 ending in its name. Names in compat/releases/RELEASE/api-changed.txt are left out, and so are the lines of earlier releases.
+A `#[doc(hidden)]` module named `internal` is no interface: its items are recorded only where another module exports them.
 """
 
 import re
@@ -24,7 +25,8 @@ ROOT = Path(__file__).resolve().parents[2]
 RELEASES = ROOT / "compat" / "releases"
 # The directories that a crate has had, the newest first.
 CRATES = {
-    "engine": ("keelson-engine", "engine"), "client": ("keelson-client", "client"), "raft": ("raft",), "workqueue": ("workqueue",),
+    "engine": ("keelson-engine", "engine"), "client": ("keelson-client", "client"), "raft_base": ("raft/base",),
+    "raft_replication": ("raft/replication",), "raft": ("raft",), "workqueue": ("workqueue",),
     "keelson_proto": ("keelson-proto",), "server": ("server",), "oracle": ("simtest/oracle",), "simtest": ("simtest",),
     "models": ("simtest/models",), "operator": ("operator",), "keelson_tls": ("keelson-tls",),
 }
@@ -68,6 +70,10 @@ def attributes(node: Node) -> str:
 
 def is_shipped(node: Node) -> bool:
     return not re.search(r"cfg\((any\()?test", attributes(node))
+
+
+def is_internal(node: Node) -> bool:
+    return node.type == "mod_item" and text(field(node, "name")) == "internal" and "doc(hidden)" in attributes(node)
 
 
 def imports(node: Node, prefix: RustPath = ()) -> Iterator[tuple[str, RustPath]]:
@@ -155,8 +161,8 @@ class Api:
 
     def load(self, module: RustPath, directory: str, body: Node) -> None:
         self.exports.setdefault(module, [])
-        # Files before directories, whose modules may use the macros of those files.
-        for node in sorted(filter(is_shipped, body.named_children), key=lambda it: self.is_directory(directory, it)):
+        # Files before directories, whose modules may use the macros of those files. `internal` may export either.
+        for node in sorted(filter(is_shipped, body.named_children), key=lambda it: (is_internal(it), self.is_directory(directory, it))):
             if expanded := self.expand(module, node):
                 self.load(module, directory, PARSER.parse(expanded.encode()).root_node)
             name = text(field(node, "name"))
@@ -179,7 +185,7 @@ class Api:
                 self.impls.append((module, node))
             elif node.type in ITEMS:
                 self.items[(*module, name)] = node
-            if is_public(node):
+            if is_public(node) and not is_internal(node):
                 self.exports[module] += names
 
     def is_directory(self, parent: str, node: Node) -> bool:
@@ -187,10 +193,12 @@ class Api:
 
     def glob(self, module: RustPath, source: RustPath, is_exported: bool) -> dict[str, RustPath]:
         """The names of `use source::*`. Those of a dependency are unknown, so the module's checks repeat the import."""
+        if source[0] == "crate" and is_exported:
+            source = (module[0], *source[1:])
         if source in self.exports:
             return {name: (*source, name) for name in self.exports[source]}
         if is_exported:
-            sys.exit(f"{'::'.join(module)}: a glob export must name a module of an earlier crate in CRATES")
+            sys.exit(f"{'::'.join(module)}: a glob export must name an earlier module, of this crate or another in CRATES")
         if source[0] not in ("crate", "super", "self"):
             self.globs[module] = f"use {'::'.join(source)}::*; "
         return {}
