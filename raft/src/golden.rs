@@ -8,10 +8,14 @@
 //! of the format version that introduces it: write `?` for its bytes, and the failing test prints them. The
 //! file of a released version never changes, except to follow a rename in `VALUE`.
 
+#[path = "../replication/src/golden/codec.rs"]
+mod codec;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::log::GroupId;
-use serde_json::Value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::cluster::DiskReport;
 use crate::cluster::Reachability;
@@ -25,22 +29,29 @@ use crate::state::Note;
 use crate::transfer::{Piece, Want};
 use crate::transport::kinds;
 use crate::types::auth::{Access, AuthChange, Caller};
-use crate::types::golden::{Codec, lines, parse_bytes};
 use crate::types::request::{
     AlarmKind, At, CompareResult, CompareTarget, LeaseStatus, MemberChange, RangeChange, SortOrder,
     SortTarget, TxnOp, TxnOpAnswer,
 };
 use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
+use codec::{Codec, REPLICATION_TYPES, check_both_directions, lines};
 
 /// The sources that define kinds of frames, each as `const NAME: u8`.
 const KIND_SOURCES: [&str; 3] = [
-    include_str!("transport/kinds.rs"),
-    include_str!("consensus/wire.rs"),
-    include_str!("transport/port.rs"),
+    include_str!("../replication/src/transport/kinds.rs"),
+    include_str!("../replication/src/consensus/wire.rs"),
+    include_str!("../replication/src/transport/port.rs"),
 ];
 
+impl Codec {
+    fn json<T: Serialize + DeserializeOwned + 'static>(name: &'static str) -> Codec {
+        let encode = |value: T| serde_json::to_vec(&value).expect("plain data");
+        Codec::new::<T>(name, encode, |bytes| serde_json::from_slice(bytes).ok())
+    }
+}
+
 fn codecs() -> Vec<Codec> {
-    let own = [
+    vec![
         Codec::new::<Note>("Note", |note| note.encode(), |bytes| Note::decode(bytes).ok()),
         Codec::new::<StoredState>(
             "StoredState",
@@ -123,11 +134,7 @@ fn codecs() -> Vec<Codec> {
             |name| kinds().filter(|(known, _)| *known == name).map(|(_, kind)| kind).collect(),
             |bytes| kinds().find(|(_, kind)| [*kind] == bytes).map(|(name, _)| name.to_owned()),
         ),
-    ];
-    own.into_iter()
-        .chain(crate::consensus::golden::codecs())
-        .chain(crate::transport::golden::codecs())
-        .collect()
+    ]
 }
 
 /// Name and number of every kind of frame.
@@ -145,22 +152,7 @@ fn kinds() -> impl Iterator<Item = (&'static str, u8)> {
 
 /// The types, variants and frame kinds that the golden file's `lines` do not cover.
 fn missing(lines: &[[&str; 3]]) -> Vec<String> {
-    let mut present = BTreeSet::new();
-    for [name, _, json] in lines {
-        present.insert((*name).to_owned());
-        match serde_json::from_str(json).expect("JSON") {
-            Value::String(variant) => _ = present.insert(format!("{name}::{variant}")),
-            Value::Object(fields) => {
-                present.extend(fields.keys().map(|variant| format!("{name}::{variant}")))
-            }
-            _ => {}
-        }
-    }
     let mut needed = Vec::new();
-    for Codec { name, variants, .. } in codecs() {
-        needed.push(name.to_owned());
-        needed.extend(variants.iter().map(|variant| format!("{name}::{variant}")));
-    }
     for (name, _) in kinds() {
         needed.push(format!("Kind::{name}"));
         // The only frame without a body or a response.
@@ -168,32 +160,19 @@ fn missing(lines: &[[&str; 3]]) -> Vec<String> {
             needed.extend([name.to_owned(), format!("{name}.response")]);
         }
     }
-    needed.retain(|needed| !present.contains(needed));
-    needed
+    codec::missing(lines, &codecs(), needed)
 }
 
 #[test]
 fn golden_values_and_bytes_match_in_both_directions() {
-    let (codecs, mut wrong) = (codecs(), Vec::new());
-    for [name, field, json] in lines() {
-        let codec =
-            codecs.iter().find(|codec| codec.name == name).unwrap_or_else(|| panic!("no type {name}"));
-        let bytes = parse_bytes(field, json);
-        let (encoded, decodes) = (codec.check)(json, &bytes);
-        if field == "=" && encoded != bytes {
-            wrong.push(format!("{name} = {}", String::from_utf8_lossy(&encoded)));
-        } else if field == "?" || encoded != bytes {
-            let hex: String = encoded.iter().map(|byte| format!("{byte:02x}")).collect();
-            wrong.push(format!("{name} {} {json}", if hex.is_empty() { "-" } else { &hex }));
-        } else {
-            assert!(decodes, "{name} {field} does not decode to {json}");
-        }
+    let codecs = codecs();
+    for [name, ..] in lines() {
+        assert!(
+            REPLICATION_TYPES.contains(&name) || codecs.iter().any(|codec| codec.name == name),
+            "no type {name}"
+        );
     }
-    assert!(
-        wrong.is_empty(),
-        "this build encodes differently from the golden files:\n{}\n",
-        wrong.join("\n")
-    );
+    check_both_directions(&codecs);
 }
 
 #[test]

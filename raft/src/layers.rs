@@ -1,5 +1,5 @@
-//! Checks that imports between the floors of this crate go downward only, in tests too, and that one floor
-//! alone names openraft.
+//! Checks that imports between the layers of this crate and its two lower crates go downward only, in tests
+//! too, and that one layer alone names openraft.
 
 use std::path::{Path, PathBuf};
 
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 const FLOORS: [&str; 16] = [
     "types",
     "local",
-    "transport",
     "state",
-    "eval",
     "replica",
+    "transport",
+    "consensus",
+    "eval",
     "accounting",
     "admission",
-    "consensus",
     "remote",
     "read",
     "watch",
@@ -24,15 +24,20 @@ const FLOORS: [&str; 16] = [
 ];
 
 /// For some layers, the names that they must not use even though the layer order would allow it.
-const ABSENCES: [(&str, &[&str]); 4] = [
-    ("state", &["crate::local", "crate::transport", "tokio", "engine::disk"]),
-    ("eval", &["crate::local", "crate::transport", "tokio"]),
-    ("replica", &["crate::transport"]),
+const ABSENCES: [(&str, &[&str]); 6] = [
+    ("state", &["crate::local", "tokio", "engine::disk"]),
+    ("transport", &["crate::state", "crate::replica"]),
+    ("eval", &["crate::local", "crate::replica", "crate::transport", "crate::consensus", "tokio"]),
+    ("accounting", &["crate::consensus"]),
+    ("admission", &["crate::consensus"]),
     ("transfer", &["crate::leader", "crate::watch"]),
 ];
 
-/// The files in the crate root, which may use every layer.
-const ROOT_FILES: [&str; 4] = ["fuzz.rs", "golden.rs", "layers.rs", "lib.rs"];
+/// The source directories of `raft-base`, `raft-replication` and this crate.
+const ROOTS: [&str; 3] = ["base/src", "replication/src", "src"];
+
+/// The entries of a crate's root that may use every layer.
+const ROOT_FILES: [&str; 5] = ["fuzz.rs", "golden", "golden.rs", "layers.rs", "lib.rs"];
 
 /// The layering violations in a file of the layer `floor`, `depth` directories below that layer's own.
 fn violations(floor: &str, depth: usize, source: &str) -> Vec<String> {
@@ -44,12 +49,19 @@ fn violations(floor: &str, depth: usize, source: &str) -> Vec<String> {
         // floor.
         let goes_up = line.split("crate::").skip(1).any(|path| {
             let name = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
-            level(name).is_none_or(|to| Some(to) > level(floor))
+            name != "golden" && level(name).is_none_or(|to| Some(to) > level(floor))
         });
+        // A path into a lower crate would hide its layer too. `types` only continues that of `raft-base`.
+        let names_crate =
+            line.contains("raft_replication::") || floor != "types" && line.contains("raft_base::");
         // One more than the file's own depth allows for its inline test module.
         let leaves_floor = line.contains(&"super::".repeat(depth + 2));
         let names_openraft = floor != "consensus" && line.contains("openraft");
-        goes_up || leaves_floor || names_openraft || absent.clone().any(|name| line.contains(name))
+        goes_up
+            || names_crate
+            || leaves_floor
+            || names_openraft
+            || absent.clone().any(|name| line.contains(name))
     };
     code.filter(is_violation).map(|line| line.trim().to_owned()).collect()
 }
@@ -67,16 +79,16 @@ fn sources(directory: &Path) -> Vec<(PathBuf, String)> {
 
 #[test]
 fn no_floor_imports_one_above_it() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let roots = ROOTS.map(|root| Path::new(env!("CARGO_MANIFEST_DIR")).join(root));
     let (mut found, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
-    for (path, source) in sources(&root) {
-        let path = path.strip_prefix(&root).expect("below the root");
+    for (path, source) in roots.iter().flat_map(|root| sources(root)) {
+        let path = roots.iter().find_map(|root| path.strip_prefix(root).ok()).expect("below a root");
         let names: Vec<&str> = path.iter().map(|name| name.to_str().expect("ASCII")).collect();
         let [floor, inside @ ..] = &names[..] else { unreachable!("a file has a name") };
-        if inside.is_empty() {
-            assert!(ROOT_FILES.contains(floor), "{floor} belongs on a floor");
+        if ROOT_FILES.contains(floor) {
             continue;
         }
+        assert!(!inside.is_empty(), "{floor} belongs on a floor");
         assert!(FLOORS.contains(floor), "give the directory {floor} its place in FLOORS");
         seen.insert((*floor).to_owned());
         let depth = inside.len() - usize::from(inside.last() == Some(&"mod.rs"));
@@ -107,6 +119,7 @@ fn each_way_of_importing_upward_is_detected() {
         ("state", "use crate::{types::Error, watch::Hub};", true, "in a list"),
         ("state", "    use super::super::super::watch::Hub;", true, "a relative path"),
         ("state", "use tokio::time::Instant;", true, "a clock in the pure state"),
+        ("eval", "use raft_base::internal::local::Identity;", true, "through a lower crate"),
         ("leader", "use openraft::Raft;", true, "openraft outside consensus"),
         ("consensus", "use openraft::Raft;", false, "openraft in consensus"),
     ] {

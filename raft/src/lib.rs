@@ -1,24 +1,14 @@
 //! Keelson's replicated store: everything between the API and the engine.
 //!
-//! The directories are floors. Each imports only floors below it, which the test `layers` checks. From the bottom:
+//! Its directories are layers. Each imports only lower ones, which the test `layers` checks; the architecture page of the manual describes
+//! them. From the bottom:
 //!
-//! | floor | holds | does not know |
-//! | --- | --- | --- |
-//! | `types` | [`request`]s, commands, responses, [`Error`], format versions | any other floor |
-//! | `local` | the member's configuration, identity and small files | the log |
-//! | `transport` | bytes between members | keys, raft |
-//! | `state` | the replicated state, a pure function of the log | I/O, clocks, raft |
-//! | `eval` | etcd's reads, writes and permissions, as functions of a view | tasks, leaders |
-//! | `replica` | the applied state, and the other values that tasks share | raft, connections |
-//! | `accounting` | samples of requests, by key and client | raft, watches |
-//! | `admission` | classes, fair queues, rate limits: whether a request runs now, waits or is shed | leaders |
-//! | `consensus` | openraft on the engine's log, its state machines, read index | how requests are evaluated |
-//! | `remote` | requests to other replica sets | the client's request |
-//! | `read`, `watch` | ranges in chunks; watch hubs, cursors, history | evaluators |
-//! | `leader` | evaluators: batching, admission, leases, cuts, locks | routing |
-//! | `transfer` | [`Import`], [`Archive`], [`format1`], install, repair | client requests |
-//! | `cluster` | routing, membership, space, the cluster version | the API |
-//! | `store` | [`Store`], the public face | any rule |
+//! * in the crate `raft-base`: `types`, `local`, `state`, `replica`;
+//! * in the crate `raft-replication`: `transport`, `consensus`;
+//! * here: `eval`, `accounting`, `admission`, `remote`, `read`, `watch`, `leader`, `transfer`, `cluster`, and `store` with [`Store`].
+//!
+//! The two lower crates exist so that a debug build optimizes only replication. Their layers are imported here, so `crate::state` names the
+//! same layer in all three crates. Only this crate has a public API.
 //!
 //! A write goes from [`Store`] through admission and the router to an evaluator, which computes effects, revision and response; then through raft to
 //! the log, with one sync for all that waits; then into the index; and last to watches and the client. Followers apply effects without
@@ -31,7 +21,6 @@
 mod accounting;
 mod admission;
 mod cluster;
-mod consensus;
 mod eval;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
@@ -41,16 +30,15 @@ mod golden;
 #[cfg(test)]
 mod layers;
 mod leader;
-mod local;
 mod read;
 mod remote;
-mod replica;
-mod state;
 mod store;
 mod transfer;
-mod transport;
 mod types;
 mod watch;
+
+use raft_base::internal::{local, replica, state};
+use raft_replication::internal::{consensus, transport};
 
 pub use accounting::{Registration, Trace};
 pub use admission::{MemoryCharge, Urgency};
@@ -58,7 +46,7 @@ pub use cluster::{MemberState, MemberStateError};
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, check_member_files, has_same_flags, is_store_file,
-    record_force_flag, sealed_json, set_disagreement,
+    record_force_flag, set_disagreement,
 };
 pub use read::{
     GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, StoredRow, StoredRows,
@@ -68,7 +56,7 @@ pub use read::{
 pub use read::{RangeChunk, RangeStream};
 pub use replica::DiskReader;
 pub use state::{Predecessor, is_fork_id};
-pub use store::{Metrics, Store};
+pub use store::{MemberVersion, Metrics, Store};
 pub use transfer::{
     Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, PeerSurvey, Rebuild,
     RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged, StoppedMember,
@@ -77,11 +65,18 @@ pub use transfer::{
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
-    Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, MemberVersion,
-    Monitor, Result, Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
+    Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Result,
+    Spawner, Task, activity, auth, is_standby, policy, ranges, request, sets, space,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;
 pub use watch::{
     Event, EventPieces, Events, SharedEvents, WatchAnswer, WatchCreate, WatchQuota, WatchStream,
 };
+
+/// Reads and atomically replaces small, checksummed JSON files, such as `IDENTITY`.
+///
+/// LAYOUT: one line of JSON, then one line with the CRC-32 of the first, as 8 hexadecimal digits.
+pub mod sealed_json {
+    pub use crate::local::sealed_json::{BYTES_MAX, decode, encode, load, store};
+}

@@ -1,7 +1,7 @@
 //! Maps a key to the prefix that groups it in activity reports, and to its Kubernetes resource.
 
-use crate::types::Resource;
 use crate::types::activity::Query;
+use crate::types::{Resource, resource_of_key};
 
 /// The default of kube-apiserver's `--etcd-prefix`.
 const REGISTRY: &[u8] = b"/registry/";
@@ -32,7 +32,7 @@ fn resource_prefix(key: &[u8]) -> Option<&[u8]> {
 }
 
 fn resource(key: &[u8]) -> Option<Resource<'_>> {
-    Resource::of_key(key.strip_prefix(REGISTRY)?).map(|(resource, _)| resource)
+    resource_of_key(key.strip_prefix(REGISTRY)?).map(|(resource, _)| resource)
 }
 
 /// The first `after` bytes of `key`, and up to `count` segments that end with a slash. A slash right after

@@ -1,7 +1,7 @@
 //! Keeps running totals of writes by Kubernetes resource, for metrics. The first [`RESOURCES_MAX`] resources
 //! are counted by name, and all further ones together as `other`.
 
-use std::collections::BTreeMap;
+use sorted::internal::VecMap;
 
 use super::prefix::resource_of;
 use crate::types::activity::{NAME_BYTES_MAX, ResourceWrites};
@@ -13,7 +13,7 @@ const OTHER: &str = "other";
 /// The number and bytes of writes, by Kubernetes resource.
 #[derive(Debug, Default)]
 pub(super) struct Resources {
-    named: BTreeMap<String, (u64, u64)>,
+    named: VecMap<String, (u64, u64)>,
     other: (u64, u64),
 }
 

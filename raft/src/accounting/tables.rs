@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use sorted::internal::DynSort as _;
 
 use super::prefix::row_of;
 use super::trace::Record;
@@ -60,7 +61,7 @@ impl Part {
         let keyed: Vec<_> = samples.iter().filter(|(record, _)| !record.key.is_empty()).copied().collect();
         let mut slowest: Vec<_> =
             contents.slowest.iter().filter(|record| record.key.starts_with(&query.prefix)).collect();
-        slowest.sort_by_key(|record| Reverse(record.duration()));
+        slowest.dyn_sort_by_key(|record| Reverse(record.duration()));
         let text = |key: &[u8]| printable(key, KEY_BYTES_MAX);
         Part {
             member: MemberActivity {
@@ -112,10 +113,10 @@ pub(crate) fn merge(parts: Vec<Part>, query: &Query) -> Report {
         report.events.extend(part.events);
     }
     let limit = query.limit as usize;
-    report.members.sort_by(|a, b| a.name.cmp(&b.name));
-    report.slowest.sort_by(|a, b| b.total_ms.total_cmp(&a.total_ms));
+    report.members.dyn_sort_by(|a, b| a.name.cmp(&b.name));
+    report.slowest.dyn_sort_by(|a, b| b.total_ms.total_cmp(&a.total_ms));
     report.slowest.truncate(limit);
-    report.watchers.sort_by_key(|watcher| Reverse((watcher.lag_revisions, watcher.queued_bytes)));
+    report.watchers.dyn_sort_by_key(|watcher| Reverse((watcher.lag_revisions, watcher.queued_bytes)));
     report.watchers.truncate(limit);
     report.events = distinct(report.events).into_iter().rev().take(limit).collect();
     report
@@ -153,7 +154,7 @@ fn summed<N: Ord>(rows: impl Iterator<Item = (N, Rates)>, sort: Sort) -> Vec<(N,
         *total = sum(*total, rates);
     }
     let mut rows: Vec<_> = by_name.into_iter().collect();
-    rows.sort_by(|(_, a), (_, b)| rank(b, sort).total_cmp(&rank(a, sort)));
+    rows.dyn_sort_by(|(_, a), (_, b)| rank(b, sort).total_cmp(&rank(a, sort)));
     rows
 }
 
@@ -207,7 +208,7 @@ fn slow_request(record: &Record, member: &str) -> SlowRequest {
 
 /// Merges the duplicates of an event that several members have reported. Returns the events oldest first.
 fn distinct(mut events: Vec<ClusterEvent>) -> Vec<ClusterEvent> {
-    events.sort_by_key(|event| event.time_ms);
+    events.dyn_sort_by_key(|event| event.time_ms);
     let mut distinct: Vec<ClusterEvent> = Vec::new();
     for event in events {
         let mut recent =

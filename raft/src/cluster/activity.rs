@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 
 use super::events::{EventLog, member_name};
@@ -41,19 +42,22 @@ impl Activity {
     }
 
     /// Collects all members' activity into one report.
-    pub(crate) async fn gather(&self, query: &Query) -> Report {
-        let query = &clamped(query);
-        self.events.tick();
-        let others = self.applied.members().into_iter().filter(|member| member.id != self.links.us.member_id);
-        let mut parts = join_all(others.map(|member| async move {
-            let part = self.request(member.id, query).await;
-            part.unwrap_or_else(|reason| {
-                Part::missing(member.id, member_name(member.id, &member.name), reason)
-            })
-        }))
-        .await;
-        parts.push(self.own_part(query).await);
-        merge(parts, query)
+    pub(crate) fn gather<'a>(&'a self, query: &'a Query) -> BoxFuture<'a, Report> {
+        Box::pin(async move {
+            let query = &clamped(query);
+            self.events.tick();
+            let others =
+                self.applied.members().into_iter().filter(|member| member.id != self.links.us.member_id);
+            let mut parts = join_all(others.map(|member| async move {
+                let part = self.request(member.id, query).await;
+                part.unwrap_or_else(|reason| {
+                    Part::missing(member.id, member_name(member.id, &member.name), reason)
+                })
+            }))
+            .await;
+            parts.push(self.own_part(query).await);
+            merge(parts, query)
+        })
     }
 
     /// Responds to [`kinds::ACTIVITY`]; `None` if the request is malformed.

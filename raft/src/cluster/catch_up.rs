@@ -13,9 +13,10 @@
 //! link. The wait ends early only if there is no leader, and too many voters refuse connections for one to be
 //! elected.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use super::leaders::ReachabilityProbe;
@@ -91,7 +92,7 @@ impl CatchUp<'_> {
         // Time to connect, and to respond.
         let timeout = 2 * self.links.silence;
         let request = |voter| async move { Some((voter, self.probe.remote(voter, timeout).await?.applied)) };
-        let applied: BTreeMap<u64, u64> =
+        let applied: VecMap<u64, u64> =
             join_all(others.into_iter().map(request)).await.into_iter().flatten().collect();
         groups.iter().all(|voters| is_majority(voters, |voter| voter == me || applied.contains_key(&voter)))
             && applied.values().any(|index| *index > self.applied.index())

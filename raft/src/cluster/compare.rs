@@ -10,12 +10,12 @@
 //!
 //! Hashes cannot be compared if the members have different compaction revisions. The next check tries again.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Engine;
 use futures_util::future::join_all;
+use sorted::internal::VecMap;
 
 use super::router::Router;
 use crate::consensus::GroupSet;
@@ -70,12 +70,12 @@ impl Comparer {
         let want = Want::Digest { revision, compacted };
         let requests = join_all(others.iter().map(|other| fetch(&self.links, *other, &want, TIMEOUT)));
         let (own, responses) = tokio::join!(digest(&self.engine, &self.disk, revision, compacted), requests);
-        let mut sums = BTreeMap::from([(me, own?)]);
+        let mut sums = VecMap::from([(me, own?)]);
         sums.extend(others.into_iter().zip(responses).filter_map(|(id, response)| match response {
             Some(Piece::Digest(sum)) => Some((id, sum)),
             _ => None,
         }));
-        let of_standbys: Vec<_> = sums.extract_if(.., |id, _| standbys.contains(id)).collect();
+        let of_standbys: Vec<_> = standbys.iter().filter_map(|id| Some((*id, sums.remove(id)?))).collect();
         let right = sums.values().find(|sum| sums.values().filter(|other| other == sum).count() >= majority);
         let Some(right) = right.copied() else {
             if sums.values().all(|sum| *sum == sums[&me]) {

@@ -7,13 +7,14 @@
 //!
 //! The newest [`EVENTS_MAX`] are kept, in memory only.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use engine::log::GroupId;
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 
 use super::set_events;
 use crate::consensus::GroupSet;
@@ -48,18 +49,18 @@ pub(crate) struct EventLog {
 #[derive(Default, Clone)]
 struct Facts {
     /// Leader and term of each running group.
-    leaders: BTreeMap<GroupId, Option<(u64, u64)>>,
+    leaders: VecMap<GroupId, Option<(u64, u64)>>,
     /// Each member's name and whether it is a learner, by member ID.
-    members: BTreeMap<u64, (String, bool)>,
-    alarms: BTreeMap<Alarm, ()>,
+    members: VecMap<u64, (String, bool)>,
+    alarms: VecMap<Alarm, ()>,
     /// The owner of each range, by its first key.
-    ranges: BTreeMap<Bytes, GroupId>,
+    ranges: VecMap<Bytes, GroupId>,
     placement: Option<Arc<Placement>>,
     cluster_version: FormatVersion,
     policy: Arc<Policy>,
     repairs: u64,
     /// Whether each replica set is unavailable.
-    outages: BTreeMap<u32, bool>,
+    outages: VecMap<u32, bool>,
 }
 
 impl EventLog {
@@ -80,7 +81,7 @@ impl EventLog {
             events: Mutex::default(),
         };
         // A starting member reports every leader as an event.
-        *log.facts.lock() = Facts { leaders: BTreeMap::new(), ..log.observe() };
+        *log.facts.lock() = Facts { leaders: VecMap::new(), ..log.observe() };
         log.add("start", format!("{} started", log.own_name()));
         log
     }
@@ -229,8 +230,8 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
 
 /// The keys whose values differ, each with its old and its new value.
 fn differences<'a, K: Ord, V: PartialEq>(
-    old: &'a BTreeMap<K, V>,
-    new: &'a BTreeMap<K, V>,
+    old: &'a VecMap<K, V>,
+    new: &'a VecMap<K, V>,
 ) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
     let gone = old.keys().filter(|key| !new.contains_key(key));
     new.keys().chain(gone).map(|key| (key, old.get(key), new.get(key))).filter(|(_, old, new)| old != new)
@@ -264,7 +265,7 @@ mod tests {
             ),
             (|new| _ = new.ranges.insert("x\n".into(), 0), &[r#"range split at "x\x0a", in group 0"#]),
             (|new| _ = new.ranges.insert("m".into(), 1), &[r#"range at "m" moved from group 0 to group 1"#]),
-            (|new| _ = new.ranges.pop_last(), &[r#"ranges merged at "m""#]),
+            (|new| _ = new.ranges.remove(&b"m"[..]), &[r#"ranges merged at "m""#]),
             (|new| new.repairs = 2, &["a repaired 2 corrupt values or entries from a peer"]),
         ];
         for (change, want) in table {

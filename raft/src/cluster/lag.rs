@@ -14,10 +14,12 @@
 //! For a member outside the first replica set, only the home group's majority counts. Those voters can serve
 //! every available key, whatever the state of this member's own set.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
+use sorted::internal::{DynSort as _, VecMap};
 use tokio::time::{sleep, timeout};
 
 use super::leaders::ReachabilityProbe;
@@ -44,42 +46,46 @@ impl<'a> LagMonitor<'a> {
 
     /// Waits until this member suspends replication, or lags by two check intervals. A leader gets a third
     /// interval to transfer its leadership, since until then the majority cannot serve without it.
-    pub(crate) async fn until_left_behind(&self) {
-        let lags = async {
-            loop {
-                sleep(self.interval).await;
-                let intervals = 2 + u32::from(self.groups.home.leads_in().is_some());
-                if let Some(mark) = self.mark().await
+    pub(crate) fn until_left_behind(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let lags = async {
+                loop {
+                    sleep(self.interval).await;
+                    let intervals = 2 + u32::from(self.groups.home.leads_in().is_some());
+                    if let Some(mark) = self.mark().await
                     && !self.reaches(mark, intervals * self.interval).await
                     // The majority may have been lost meanwhile.
                     && self.mark().await.is_some()
                     && self.probe.applied.index() < mark
-                {
-                    return;
+                    {
+                        return;
+                    }
                 }
+            };
+            tokio::select! {
+                biased;
+                () = self.probe.availability.until(|now| now.participation().is_withdrawn()) => {}
+                () = lags => {}
             }
-        };
-        tokio::select! {
-            biased;
-            () = self.probe.availability.until(|now| now.participation().is_withdrawn()) => {}
-            () = lags => {}
-        }
+        })
     }
 
     /// Waits until the member replicates, and either lags by less than half an interval or is needed for a
     /// majority.
-    pub(crate) async fn until_back(&self) {
-        let availability = &self.probe.availability;
-        loop {
-            availability.until(|now| !now.participation().is_withdrawn()).await;
-            let is_back = match self.mark().await {
-                Some(mark) => self.reaches(mark, self.interval / 2).await,
-                None => true,
-            };
-            if is_back && !availability.participation().is_withdrawn() {
-                return;
+    pub(crate) fn until_back(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let availability = &self.probe.availability;
+            loop {
+                availability.until(|now| !now.participation().is_withdrawn()).await;
+                let is_back = match self.mark().await {
+                    Some(mark) => self.reaches(mark, self.interval / 2).await,
+                    None => true,
+                };
+                if is_back && !availability.participation().is_withdrawn() {
+                    return;
+                }
             }
-        }
+        })
     }
 
     async fn reaches(&self, mark: u64, time: Duration) -> bool {
@@ -98,7 +104,7 @@ impl<'a> LagMonitor<'a> {
             let report = self.probe.remote(voter, self.interval).await?;
             (!report.is_withdrawn()).then_some((voter, report.applied))
         };
-        let applied: BTreeMap<u64, u64> =
+        let applied: VecMap<u64, u64> =
             join_all(others.into_iter().map(request)).await.into_iter().flatten().collect();
         // `None` is less than any index.
         groups.iter().map(|voters| applied_by_majority(voters, &applied)).min()?
@@ -106,8 +112,8 @@ impl<'a> LagMonitor<'a> {
 }
 
 /// The highest index that a majority of `voters` has applied; `None` if too few are in `applied`.
-fn applied_by_majority(voters: &BTreeSet<u64>, applied: &BTreeMap<u64, u64>) -> Option<u64> {
+fn applied_by_majority(voters: &BTreeSet<u64>, applied: &VecMap<u64, u64>) -> Option<u64> {
     let mut indexes: Vec<u64> = voters.iter().filter_map(|voter| applied.get(voter).copied()).collect();
-    indexes.sort_unstable();
+    indexes.dyn_sort();
     indexes.into_iter().nth_back(voters.len() / 2)
 }

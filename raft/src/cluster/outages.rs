@@ -8,13 +8,14 @@
 //! A missing response counts only while the home group has a leader. Without one no revisions are assigned,
 //! so even a healthy group takes no requests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use engine::log::GroupId;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
+use sorted::internal::VecMap;
 use tokio::time::{Instant, sleep_until};
 
 use crate::leader::ToGroups;
@@ -27,13 +28,13 @@ const HELD_BYTES_WARNED: u64 = 64 * 1024 * 1024;
 pub(crate) struct OutageMonitor {
     to_groups: ToGroups,
     /// The running probes, and how long each has had no response.
-    probes: BTreeMap<GroupId, (AbortHandle, Duration)>,
+    probes: VecMap<GroupId, (AbortHandle, Duration)>,
     next_warning_bytes: u64,
 }
 
 impl OutageMonitor {
     pub(crate) fn new(to_groups: ToGroups) -> Self {
-        OutageMonitor { to_groups, probes: BTreeMap::new(), next_warning_bytes: HELD_BYTES_WARNED }
+        OutageMonitor { to_groups, probes: VecMap::new(), next_warning_bytes: HELD_BYTES_WARNED }
     }
 
     /// Checks the probes periodically. Never returns.

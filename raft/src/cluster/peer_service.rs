@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use engine::Engine;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -57,33 +58,43 @@ pub(crate) struct PeerService {
 
 impl PeerService {
     /// Performs the handshake on an incoming peer connection; `None` if the connection is rejected or closes.
-    pub(crate) async fn admit(&self, connection: Box<dyn Connection>) -> Option<Admitted> {
-        let admitted = admit(connection, &self.links.us, self.links.silence).await;
-        let report = |error: &io::Error| {
-            if is_rejection(error) {
-                self.reject(error.to_string());
-            } else {
-                // The dialling side logs why it cannot connect.
-                tracing::debug!(%error, "peer disconnected during the handshake");
-            }
-        };
-        admitted.inspect_err(report).ok()
+    pub(crate) fn admit(&self, connection: Box<dyn Connection>) -> BoxFuture<'_, Option<Admitted>> {
+        Box::pin(async move {
+            let admitted = admit(connection, &self.links.us, self.links.silence).await;
+            let report = |error: &io::Error| {
+                if is_rejection(error) {
+                    self.reject(error.to_string());
+                } else {
+                    // The dialling side logs why it cannot connect.
+                    tracing::debug!(%error, "peer disconnected during the handshake");
+                }
+            };
+            admitted.inspect_err(report).ok()
+        })
     }
 
     /// Serves a peer connection until it closes. Must be called on `shard`; `lanes` are that shard's
     /// schedulers for long reads.
-    pub(crate) async fn serve(&self, connection: Admitted, shard: usize, lanes: &Lanes) {
-        let respond = async |from, kind, request: Bytes| {
-            // An empty response tells the peer that its request had no effect.
-            vec![self.handle(from, kind, request, shard, lanes).await.unwrap_or_else(|error| {
-                self.reject(format!("member {from:x}: {error}"));
-                Bytes::new()
-            })]
-        };
-        let excluded = |member| self.peers.until_excluded(member);
-        if let Err(error) = connection.serve(&self.links.us, self.links.silence, respond, excluded).await {
-            self.report_end(&error);
-        }
+    pub(crate) fn serve<'a>(
+        &'a self,
+        connection: Admitted,
+        shard: usize,
+        lanes: &'a Lanes,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let respond = async |from, kind, request: Bytes| {
+                // An empty response tells the peer that its request had no effect.
+                vec![self.handle(from, kind, request, shard, lanes).await.unwrap_or_else(|error| {
+                    self.reject(format!("member {from:x}: {error}"));
+                    Bytes::new()
+                })]
+            };
+            let excluded = |member| self.peers.until_excluded(member);
+            if let Err(error) = connection.serve(&self.links.us, self.links.silence, respond, excluded).await
+            {
+                self.report_end(&error);
+            }
+        })
     }
 
     /// Dispatches one peer request by its `kind`. Each forwarded write allocates and copies this future, so
@@ -101,7 +112,7 @@ impl PeerService {
     ) -> io::Result<Bytes> {
         let router = &self.router;
         Ok(match kind {
-            ..kinds::FIRST_KIND => Box::pin(self.raft.handle(kind, request)).await?,
+            ..kinds::FIRST_KIND => self.raft.handle(kind, request).await?,
             kinds::ASK => {
                 self.respond_at(from, router.serve_command(None, decode_request(&request)?, shard).await)
             }

@@ -1,10 +1,10 @@
 //! Provides the transport with each peer's addresses and store ID, and with whether it may connect.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 use tokio::runtime::Handle;
 
 use crate::consensus::Memberships;
@@ -25,7 +25,7 @@ pub(crate) struct Peers {
     /// The file `LINEAGE`, as of this start.
     lineage: Lineage,
     /// The URLs that members announced when they connected. The log may not have them yet.
-    announced_urls: Mutex<BTreeMap<u64, Vec<String>>>,
+    announced_urls: Mutex<VecMap<u64, Vec<String>>>,
 }
 
 impl Peers {

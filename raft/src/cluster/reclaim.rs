@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use engine::batch::Decoder;
 use engine::{Engine, Holder};
+use sorted::internal::VecSet;
 use tokio::time::Instant;
 
 use super::router::Router;
@@ -124,7 +125,7 @@ impl Reclaimer<'_> {
         }
         let dictionaries = self.engine.dictionaries();
         let prefixes =
-            BTreeSet::from_iter(dictionaries.iter().map(|kept| String::from_utf8_lossy(kept.prefix())));
+            VecSet::from_iter(dictionaries.iter().map(|kept| String::from_utf8_lossy(kept.prefix())));
         if !prefixes.is_empty() {
             let reason = "compression dictionaries in use hold fragments of the values under their prefixes";
             tracing::warn!(compacted, reason, ?prefixes, "{REMAINS}");

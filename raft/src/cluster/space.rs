@@ -10,11 +10,11 @@
 //! sets, all members of the alarmed member's set free space in this way, because a set can receive ranges
 //! only if its fullest member has room.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::{Engine, Saving};
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use super::router::Router;
@@ -50,7 +50,7 @@ impl SpaceMonitor {
         // An alarm from before the start need not wait, or a member that keeps restarting would block all
         // writes.
         let mut clear_at = self.is_alarm_on().then(Instant::now);
-        let mut inactive = BTreeMap::new();
+        let mut inactive = VecMap::new();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             self.engine.tick();
@@ -144,7 +144,7 @@ impl SpaceMonitor {
     /// On a leader with free space, clears the alarms of members that are down: they write nothing, and a
     /// member that returns without space raises its alarm again. `inactive` records since when each such
     /// member has been down at every check.
-    async fn clear_for_inactive(&self, inactive: &mut BTreeMap<u64, Instant>) {
+    async fn clear_for_inactive(&self, inactive: &mut VecMap<u64, Instant>) {
         let home = &self.groups.home;
         if home.leads_in().is_none() || !self.config.clears_alarms || !self.has_room() {
             inactive.clear();

@@ -7,10 +7,11 @@
 //!
 //! Samples are not stored: after a restart, a member counts from its start.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 use tokio::time::{Instant, sleep};
 
 use super::leaders::ReachabilityProbe;
@@ -23,7 +24,7 @@ const SAMPLES_MAX: usize = 8192;
 
 /// The lag of each standby, as this member measures it.
 #[derive(Default)]
-pub(crate) struct StandbyLags(Mutex<BTreeMap<u64, Samples>>);
+pub(crate) struct StandbyLags(Mutex<VecMap<u64, Samples>>);
 
 /// The measurement of one standby.
 struct Samples {
@@ -34,7 +35,7 @@ struct Samples {
 }
 
 impl StandbyLags {
-    pub(crate) fn get(&self) -> BTreeMap<u64, Duration> {
+    pub(crate) fn get(&self) -> VecMap<u64, Duration> {
         self.0.lock().iter().map(|(id, samples)| (*id, samples.reached_at.elapsed())).collect()
     }
 

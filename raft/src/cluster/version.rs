@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 
 use super::router::Router;
 use crate::consensus::{Group, GroupSet};
-use crate::local::{StoreConfig, Versions};
+use crate::local::{StoreConfig, Versions, request_ms};
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links, kinds};
 use crate::types::{Error, FormatVersion, Internal, Result, codec};
@@ -128,7 +128,7 @@ impl VersionRaiser {
             return self.prepare(version).await;
         }
         let link = self.links.to(member, Lane::Control);
-        let time = Duration::from_millis(self.config.request_ms());
+        let time = Duration::from_millis(request_ms(&self.config));
         let response =
             tokio::time::timeout(time, link.call(kinds::PREPARE_VERSION, vec![codec::encode(&version)]))
                 .await;

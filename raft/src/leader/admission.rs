@@ -7,11 +7,11 @@
 //! on a full disk, this member's or a peer's: its last free blocks are needed for deletions. Nor is there one
 //! under an alarm that an operator raised.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Engine;
+use sorted::internal::VecSet;
 
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Availability, Participation, size_for_quota};
@@ -155,7 +155,7 @@ impl Admission {
         &mut self,
         demand: Demand,
         is_first_class: impl Fn(&Policy) -> bool,
-        alarms: &BTreeSet<Alarm>,
+        alarms: &VecSet<Alarm>,
         fill: Fill,
         decides_alone: bool,
     ) -> Decision {

@@ -4,8 +4,9 @@
 //! continuously for a while, so that an operator's mistake cannot cost the quorum. They can be disabled. The
 //! rule that at least one voter must remain cannot.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use sorted::internal::VecMap;
 
 use crate::consensus::Progress;
 use crate::local::MemberRules;
@@ -23,11 +24,11 @@ const STANDBYS_MAX: usize = 2;
 pub(crate) struct Situation<'a> {
     /// The members of the replica set that is being changed. Quorums and the limit on learners are computed
     /// within this set.
-    pub(crate) members: &'a BTreeMap<u64, Member>,
+    pub(crate) members: &'a VecMap<u64, Member>,
     /// The members of all sets.
-    pub(crate) all: &'a BTreeMap<u64, Member>,
+    pub(crate) all: &'a VecMap<u64, Member>,
     /// The removed members.
-    pub(crate) removed: &'a BTreeMap<u64, Vec<String>>,
+    pub(crate) removed: &'a VecMap<u64, Vec<String>>,
     /// The ID of the leader, which validates the change.
     pub(crate) leader: u64,
     /// How long the leader has been connected to a member.

@@ -18,7 +18,7 @@ use crate::replica::{HOME_SHARD, Report};
 use crate::transport::Link;
 use crate::transport::{Answer, Lane, Links, kinds};
 use crate::types::request::At;
-use crate::types::{Command, Lock, codec};
+use crate::types::{Command, Lock, codec, spawn};
 use crate::types::{Error, Reply, Response, Result};
 use std::time::Duration;
 
@@ -54,9 +54,9 @@ impl ToGroups {
         };
         if !self.remote.applied.placement().is_own(id) {
             let (to_groups, patience) = (self.clone(), self.remote.patience);
-            tokio::spawn(async move {
-                drop(tokio::time::timeout(patience, to_groups.try_call(id, &command)).await)
-            });
+            spawn(
+                async move { drop(tokio::time::timeout(patience, to_groups.try_call(id, &command)).await) },
+            );
             return;
         }
         let Some((group, queue)) = self.groups.others.get(id).zip(self.queues.get(id)) else { return };
@@ -142,5 +142,5 @@ impl ToHome {
 fn send_one_way(links: &Links, to: u64, kind: u8, request: &impl Serialize) {
     let response = links.to(to, Lane::Control).send(kind, vec![codec::encode(request)]);
     // A link drops requests whose response no task waits for.
-    tokio::spawn(async move { drop(response.await) });
+    spawn(async move { drop(response.await) });
 }

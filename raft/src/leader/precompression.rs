@@ -12,12 +12,12 @@
 //!   fit is not rejected: it skips the stage, and the evaluator compresses it.
 //! * Other commands skip the stage, so a lease renewal is in the evaluator's queue as soon as it arrives.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use engine::log::GroupId;
 use parking_lot::RwLock;
+use sorted::internal::VecMap;
 use tokio::sync::mpsc;
 
 use super::inbox::Queue;
@@ -36,7 +36,7 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) struct Precompression {
     inputs: Arc<Inputs>,
     gate: Arc<Gate>,
-    stages: RwLock<BTreeMap<usize, Stage>>,
+    stages: RwLock<VecMap<usize, Stage>>,
 }
 
 struct Inputs {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use engine::{Direction, KeyRange, Space};
+use futures_util::future::BoxFuture;
 
 use crate::eval::{EngineView, Row, RowFilter, after, key_range};
 use crate::remote::{Page, Remote};
@@ -48,15 +49,17 @@ impl Cursor {
 
     /// Fetches the next page from the replica set that holds the next keys, and returns the rows that pass
     /// the filter. It may scan fewer keys than `page` allows.
-    pub(super) async fn fetch(&mut self, page: Page) -> Result<Vec<SentRow>> {
-        let page = Page { is_descending: self.direction == Direction::Backward, ..page };
-        let (mut rows, rest) = self.remote.page(&self.left, self.revision, page).await?;
-        match rest {
-            Some(rest) => self.left = rest,
-            None => (self.left.end, self.ended) = (Some(self.left.start.clone()), true),
-        }
-        rows.retain(|row| self.filter.admits(row.modified.0, row.create));
-        Ok(rows)
+    pub(super) fn fetch(&mut self, page: Page) -> BoxFuture<'_, Result<Vec<SentRow>>> {
+        Box::pin(async move {
+            let page = Page { is_descending: self.direction == Direction::Backward, ..page };
+            let (mut rows, rest) = self.remote.page(&self.left, self.revision, page).await?;
+            match rest {
+                Some(rest) => self.left = rest,
+                None => (self.left.end, self.ended) = (Some(self.left.start.clone()), true),
+            }
+            rows.retain(|row| self.filter.admits(row.modified.0, row.create));
+            Ok(rows)
+        })
     }
 
     /// Whether the filter may skip rows.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Engine, HistoryPages, KeyMeta, PageStep, PastVersion, Pin, Revision};
+use futures_util::future::BoxFuture;
 
 use super::pieces::RowSize;
 use super::sets::{Histories, Merged};
@@ -75,23 +76,29 @@ impl HistoryRead {
     /// # Errors
     /// [`Error::FutureRevision`], [`Error::Compacted`], [`Error::Storage`]; with several sets, as
     /// [`Merged::open`].
-    pub(crate) async fn open(histories: &Arc<Histories>, pacer: &Pacer, revision: i64) -> Result<Self> {
-        let remote = &histories.remote;
-        let (engine, applied, own_pacer) =
-            (Arc::clone(&remote.engine), Arc::clone(&remote.applied), pacer.clone());
-        let open = move || HistoryRead::of_one_set(&engine, &applied, &own_pacer, revision).transpose();
-        if let Some(own) = remote.disk.step((), open).await? {
-            return Ok(own);
-        }
-        let merged = Merged::open(histories, pacer, revision).await?;
-        let Merged { revision, newest, compacted, has_keys, .. } = merged;
-        Ok(HistoryRead {
-            engine: Arc::clone(&remote.engine),
-            revision,
-            newest,
-            compacted,
-            live_keys: has_keys,
-            changes: Changes::OfSets(merged),
+    pub(crate) fn open<'a>(
+        histories: &'a Arc<Histories>,
+        pacer: &'a Pacer,
+        revision: i64,
+    ) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let remote = &histories.remote;
+            let (engine, applied, own_pacer) =
+                (Arc::clone(&remote.engine), Arc::clone(&remote.applied), pacer.clone());
+            let open = move || HistoryRead::of_one_set(&engine, &applied, &own_pacer, revision).transpose();
+            if let Some(own) = remote.disk.step((), open).await? {
+                return Ok(own);
+            }
+            let merged = Merged::open(histories, pacer, revision).await?;
+            let Merged { revision, newest, compacted, has_keys, .. } = merged;
+            Ok(HistoryRead {
+                engine: Arc::clone(&remote.engine),
+                revision,
+                newest,
+                compacted,
+                live_keys: has_keys,
+                changes: Changes::OfSets(merged),
+            })
         })
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use engine::KeyRange;
 use engine::batch::{Decoder, Item, Malformed};
+use futures_util::future::BoxFuture;
 
 use super::space::read_step;
 use crate::admission::Pacer;
@@ -64,11 +65,11 @@ pub(crate) async fn key_history(
 ///
 /// # Errors
 /// [`Error::Storage`].
-pub(crate) async fn revision_time_ms(
-    (remote, pacer): (&Remote, &Pacer),
+pub(crate) fn revision_time_ms<'a>(
+    (remote, pacer): (&'a Remote, &'a Pacer),
     revision: i64,
-) -> Result<Option<u64>> {
-    Clock { remote, at: None, times: Vec::new() }.time_ms(pacer, revision).await
+) -> BoxFuture<'a, Result<Option<u64>>> {
+    Box::pin(async move { Clock { remote, at: None, times: Vec::new() }.time_ms(pacer, revision).await })
 }
 
 /// Looks up in the log when revisions were proposed. Lookups must be in ascending order.

@@ -11,6 +11,7 @@ use std::vec;
 use engine::PinTime;
 use engine::compression::StoredValue;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 
 use super::cold::{self, Limits, Loaded, value_of};
 use super::cursor::Cursor;
@@ -20,7 +21,7 @@ use crate::eval::{EngineView, Row};
 use crate::remote::{Page, Remote};
 use crate::replica::DiskReads;
 use crate::types::request::{KeyValue, Range, RangeAnswer};
-use crate::types::{Budget, Held, Result};
+use crate::types::{Budget, Held, Result, load_bytes};
 
 /// Maximum number of keys scanned in one step: a kube-apiserver page, plus the row that shows whether there
 /// are more.
@@ -187,11 +188,11 @@ impl RangePieces {
                 drop(turn);
                 match read {
                     Some(read) => bytes += read?,
-                    None => Box::pin(self.load(keys)).await?,
+                    None => self.load(keys).await?,
                 }
             } else {
                 drop(turn);
-                bytes += Box::pin(self.fetch(bytes_max.saturating_sub(bytes), &mut piece.rows)).await?;
+                bytes += self.fetch(bytes_max.saturating_sub(bytes), &mut piece.rows).await?;
             }
             if self.wanted == 0 {
                 return Ok((piece, Some(self.measure(|_| 0).await?.1)));
@@ -240,9 +241,7 @@ impl RangePieces {
             } else {
                 drop(turn);
                 let keys = if cursor.is_filtered() { STEP_KEYS } else { self.wanted.saturating_add(1) };
-                rows.extend(
-                    Box::pin(cursor.fetch(Page::of_keys(keys))).await?.iter().map(Row::without_value),
-                );
+                rows.extend(cursor.fetch(Page::of_keys(keys)).await?.iter().map(Row::without_value));
             }
             more = add(&rows);
         }
@@ -296,31 +295,37 @@ impl RangePieces {
 
     /// Fetches one page from the replica set that holds the next keys, and appends the wanted rows to `out`.
     /// Returns the bytes read.
-    async fn fetch(&mut self, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
-        self.ahead = None;
-        if self.wanted == 0 {
-            return Ok(0);
-        }
-        let keys_max = if self.cursor.is_filtered() { STEP_KEYS } else { self.wanted.min(STEP_KEYS) };
-        let bytes_max = if self.keys_only { usize::MAX } else { bytes_max };
-        let mut cursor = self.cursor.clone();
-        let mut rows = cursor
-            .fetch(Page { is_descending: false, keys_max, bytes_max, has_values: !self.keys_only })
-            .await?;
-        if rows.len() > self.wanted {
-            rows.truncate(self.wanted);
-            self.cursor.go_behind(&rows[self.wanted - 1].key);
-        } else {
-            self.cursor = cursor;
-        }
-        self.wanted -= rows.len();
-        let bytes = rows.iter().map(|row| row.key.len() + row.value.len()).sum();
-        out.extend(
-            rows.into_iter()
-                .map(|row| KeyValue { lease: if self.keys_only { 0 } else { row.lease }, ..row.into() })
-                .map(StoredRow::plain),
-        );
-        Ok(bytes)
+    fn fetch<'a>(
+        &'a mut self,
+        bytes_max: usize,
+        out: &'a mut Vec<StoredRow>,
+    ) -> BoxFuture<'a, Result<usize>> {
+        Box::pin(async move {
+            self.ahead = None;
+            if self.wanted == 0 {
+                return Ok(0);
+            }
+            let keys_max = if self.cursor.is_filtered() { STEP_KEYS } else { self.wanted.min(STEP_KEYS) };
+            let bytes_max = if self.keys_only { usize::MAX } else { bytes_max };
+            let mut cursor = self.cursor.clone();
+            let mut rows = cursor
+                .fetch(Page { is_descending: false, keys_max, bytes_max, has_values: !self.keys_only })
+                .await?;
+            if rows.len() > self.wanted {
+                rows.truncate(self.wanted);
+                self.cursor.go_behind(&rows[self.wanted - 1].key);
+            } else {
+                self.cursor = cursor;
+            }
+            self.wanted -= rows.len();
+            let bytes = rows.iter().map(|row| row.key.len() + row.value.len()).sum();
+            out.extend(
+                rows.into_iter()
+                    .map(|row| KeyValue { lease: if self.keys_only { 0 } else { row.lease }, ..row.into() })
+                    .map(StoredRow::plain),
+            );
+            Ok(bytes)
+        })
     }
 
     /// Scans `keys` more keys, or fewer if fewer are wanted. If none of them passes the filter, the cursor
@@ -339,22 +344,24 @@ impl RangePieces {
     }
 
     /// Reads ahead `keys` more keys and their values from disk, or more keys if the memory budget allows.
-    async fn load(&mut self, keys: usize) -> Result<()> {
-        let bytes = self.budget.load_bytes();
-        let _reserved = self.budget.hold(bytes);
-        let keys = self.keys_needed(keys.max(bytes / LOAD_BYTES_PER_KEY));
-        let limits =
-            Limits { keys, bytes, keys_only: self.keys_only, range_keys: self.count.cast_unsigned() };
-        let Loaded { rows, values, cursor, bytes } =
-            cold::load(self.cursor.clone(), limits, self.pacer.clone()).await?;
-        if rows.is_empty() {
-            self.cursor = cursor;
-        } else {
-            let values = Values::Loaded(values.into_iter());
-            self.ahead =
-                Some(Ahead { rows: rows.into_iter(), cursor, values, _held: self.budget.hold(bytes) });
-        }
-        Ok(())
+    fn load(&mut self, keys: usize) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let bytes = load_bytes(&self.budget);
+            let _reserved = self.budget.hold(bytes);
+            let keys = self.keys_needed(keys.max(bytes / LOAD_BYTES_PER_KEY));
+            let limits =
+                Limits { keys, bytes, keys_only: self.keys_only, range_keys: self.count.cast_unsigned() };
+            let Loaded { rows, values, cursor, bytes } =
+                cold::load(self.cursor.clone(), limits, self.pacer.clone()).await?;
+            if rows.is_empty() {
+                self.cursor = cursor;
+            } else {
+                let values = Values::Loaded(values.into_iter());
+                self.ahead =
+                    Some(Ahead { rows: rows.into_iter(), cursor, values, _held: self.budget.hold(bytes) });
+            }
+            Ok(())
+        })
     }
 
     /// Caps a scan of `keys` keys at the number that the request can still use. A filtered read is not

@@ -3,13 +3,13 @@
 //! A member keeps calling the peer that responded last. It starts with the peer whose position in that set
 //! matches its own, which spreads the load. Members without a connection are skipped while another has one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use super::Remote;
@@ -208,7 +208,7 @@ fn decode<T: DeserializeOwned>(response: std::result::Result<Bytes, CallError>) 
 
 /// Makes `member` the target of calls for the set or group `of`, but only if the current target is still
 /// `known` (compare-and-swap).
-fn replace(members: &Mutex<BTreeMap<u32, u64>>, of: u32, known: Option<u64>, member: u64) {
+fn replace(members: &Mutex<VecMap<u32, u64>>, of: u32, known: Option<u64>, member: u64) {
     let mut members = members.lock();
     if members.get(&of).copied() == known {
         members.insert(of, member);

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Direction, KeyRange};
+use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
+use sorted::internal::VecMap;
 
 use super::Remote;
 use super::query::{Found, Page, Query, Subject};
@@ -80,19 +82,21 @@ impl Remote {
     }
 
     /// Counts `keys` at `revision`, with one query to each set that holds some of them.
-    pub(crate) async fn count(&self, keys: &KeyRange, revision: i64) -> Result<i64> {
-        'placement: loop {
-            let placement = self.placement_at(revision)?;
-            let sets: BTreeSet<SetId> =
-                placement.holders(keys, revision).into_iter().map(|(_, set)| set).collect();
-            let ask = |set| self.query(set, revision, placement.sets.epoch, Subject::Count(keys.clone()));
-            let mut sum = 0;
-            for found in try_join_all(sets.into_iter().map(ask)).await? {
-                let Some(Found::Count(count)) = found else { continue 'placement };
-                sum += count;
+    pub(crate) fn count<'a>(&'a self, keys: &'a KeyRange, revision: i64) -> BoxFuture<'a, Result<i64>> {
+        Box::pin(async move {
+            'placement: loop {
+                let placement = self.placement_at(revision)?;
+                let sets: BTreeSet<SetId> =
+                    placement.holders(keys, revision).into_iter().map(|(_, set)| set).collect();
+                let ask = |set| self.query(set, revision, placement.sets.epoch, Subject::Count(keys.clone()));
+                let mut sum = 0;
+                for found in try_join_all(sets.into_iter().map(ask)).await? {
+                    let Some(Found::Count(count)) = found else { continue 'placement };
+                    sum += count;
+                }
+                return Ok(sum);
             }
-            return Ok(sum);
-        }
+        })
     }
 
     /// Fetches the first page of rows in `keys`, from a single replica set. Also returns the key range that
@@ -142,47 +146,51 @@ impl Remote {
     ///
     /// A compacted revision is not yet an error: `needs` came from evaluating the request on incomplete data,
     /// so the real branch may never read that revision.
-    async fn fetch(&self, view: &mut Fetched, needs: &Needs, now: i64) -> Result<bool> {
-        let mut at = None;
-        let fetched = async {
-            for (when, keys) in &needs.keys {
-                at = *when;
-                for (key, row) in self.get(keys, when.unwrap_or(now)).await? {
-                    view.add_key(*when, key, row);
-                }
-            }
-            for (when, keys, need) in &needs.ranges {
-                at = *when;
-                let revision = when.unwrap_or(now);
-                match *need {
-                    Need::Count => view.add_count(*when, keys, self.count(keys, revision).await?),
-                    Need::Changed => match self.has_changed(keys, revision, now).await {
-                        changed @ (Ok(_) | Err(Error::Compacted)) => view.add_changed(*when, keys, changed),
-                        Err(error) => return Err(error),
-                    },
-                    Need::Rows(limit) => {
-                        view.add_rows(*when, keys, limit, &self.first_rows(keys, revision, limit).await?)
+    fn fetch<'a>(&'a self, view: &'a mut Fetched, needs: &'a Needs, now: i64) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let mut at = None;
+            let fetched = async {
+                for (when, keys) in &needs.keys {
+                    at = *when;
+                    for (key, row) in self.get(keys, when.unwrap_or(now)).await? {
+                        view.add_key(*when, key, row);
                     }
                 }
+                for (when, keys, need) in &needs.ranges {
+                    at = *when;
+                    let revision = when.unwrap_or(now);
+                    match *need {
+                        Need::Count => view.add_count(*when, keys, self.count(keys, revision).await?),
+                        Need::Changed => match self.has_changed(keys, revision, now).await {
+                            changed @ (Ok(_) | Err(Error::Compacted)) => {
+                                view.add_changed(*when, keys, changed)
+                            }
+                            Err(error) => return Err(error),
+                        },
+                        Need::Rows(limit) => {
+                            view.add_rows(*when, keys, limit, &self.first_rows(keys, revision, limit).await?)
+                        }
+                    }
+                }
+                Ok(())
+            };
+            match fetched.await {
+                Err(Error::Compacted) => {
+                    let least = at.unwrap_or(now) + 1;
+                    let applied = self.applied.until_compacted(least);
+                    tokio::time::timeout(self.patience, applied).await.map_err(|_| Error::Timeout)?;
+                    self.catch_up(least, 0).await.map(|()| false)
+                }
+                fetched => fetched.map(|()| true),
             }
-            Ok(())
-        };
-        match fetched.await {
-            Err(Error::Compacted) => {
-                let least = at.unwrap_or(now) + 1;
-                let applied = self.applied.until_compacted(least);
-                tokio::time::timeout(self.patience, applied).await.map_err(|_| Error::Timeout)?;
-                self.catch_up(least, 0).await.map(|()| false)
-            }
-            fetched => fetched.map(|()| true),
-        }
+        })
     }
 
     async fn get(&self, keys: &BTreeSet<Bytes>, revision: i64) -> Result<BTreeMap<Bytes, Option<SentRow>>> {
         let (mut rows, mut left) = (BTreeMap::new(), Vec::from_iter(keys.iter().cloned()));
         while !left.is_empty() {
             let placement = self.placement_at(revision)?;
-            let mut by_set = BTreeMap::<SetId, Vec<Bytes>>::new();
+            let mut by_set = VecMap::<SetId, Vec<Bytes>>::new();
             for key in left.drain(..left.len().min(Page::KEYS_MAX)) {
                 by_set.entry(placement.holder(&key, revision)).or_default().push(key);
             }

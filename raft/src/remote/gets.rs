@@ -4,11 +4,11 @@
 //! lookup does. So the first get lets the shard's other ready tasks run, and then queries their keys along
 //! with its own. A get sends a query of its own if the first one is cancelled, or the response omits its key.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 use tokio::sync::oneshot;
 
 use super::Remote;
@@ -28,7 +28,7 @@ type ReadAt = (i64, u32);
 
 /// For each set, the query that further gets can still join.
 #[derive(Default)]
-pub(super) struct OpenQueries(Mutex<BTreeMap<SetId, (ReadAt, Weak<Joined>)>>);
+pub(super) struct OpenQueries(Mutex<VecMap<SetId, (ReadAt, Weak<Joined>)>>);
 
 impl OpenQueries {
     fn join(&self, set: SetId, at: ReadAt, key: &Bytes) -> Option<oneshot::Receiver<RowResult>> {

@@ -22,13 +22,13 @@ mod query;
 mod room;
 mod shares;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Engine;
 use engine::log::GroupId;
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 
 pub(crate) use calls::forwarded_result;
 pub use member_state::{MemberState, MemberStateError};
@@ -39,7 +39,7 @@ pub(crate) use room::Room;
 #[cfg(test)]
 pub(crate) use shares::SharesRequest;
 
-use crate::local::StoreConfig;
+use crate::local::{StoreConfig, request_ms, response_bytes_max};
 use crate::replica::{AppliedState, DiskReads, Usage};
 use crate::transport::Links;
 use crate::types::sets::SetId;
@@ -68,12 +68,12 @@ pub(crate) struct Remote {
     pub(crate) response_bytes_max: usize,
     pub(crate) outages: Arc<outages::Outages>,
     /// The member of each set that responded last.
-    holders: Arc<Mutex<BTreeMap<SetId, u64>>>,
+    holders: Arc<Mutex<VecMap<SetId, u64>>>,
     /// The presumed leader of each group.
-    leaders: Arc<Mutex<BTreeMap<GroupId, u64>>>,
+    leaders: Arc<Mutex<VecMap<GroupId, u64>>>,
     /// This member's quota; 0 or less for none.
     quota_bytes: i64,
-    capacities: Arc<Mutex<BTreeMap<u64, room::Capacity>>>,
+    capacities: Arc<Mutex<VecMap<u64, room::Capacity>>>,
 }
 
 impl Remote {
@@ -95,8 +95,8 @@ impl Remote {
             links,
             member: config.member.id,
             election: Duration::from_millis(config.election_ms),
-            patience: Duration::from_millis(config.request_ms() * 3 / 5),
-            response_bytes_max: config.response_bytes_max(),
+            patience: Duration::from_millis(request_ms(config) * 3 / 5),
+            response_bytes_max: response_bytes_max(config),
             outages: Default::default(),
             holders: Arc::default(),
             leaders: Arc::default(),

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use engine::KeyRange;
+use futures_util::future::BoxFuture;
 use futures_util::future::{join, join_all, pending};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -49,9 +50,11 @@ impl Remote {
     }
 
     /// Fetches all other sets' usage of prefix quotas now. It takes two election timeouts at most.
-    pub(crate) async fn refresh_shares(&self) {
-        join_all(self.other_sets().into_iter().map(|set| self.refresh(set, self.usage.prefixes_in(set))))
-            .await;
+    pub(crate) fn refresh_shares(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            join_all(self.other_sets().into_iter().map(|set| self.refresh(set, self.usage.prefixes_in(set))))
+                .await;
+        })
     }
 
     /// Fetches and records a set's usage of the quotas on `prefixes`, at least as recent as this member's

@@ -2,6 +2,7 @@
 //! to a caller, whose permissions are then checked.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::Store;
 use crate::eval::Permit;
@@ -73,11 +74,16 @@ impl Store {
         self.names(Auth::role_names).await
     }
 
-    async fn names(&self, list: fn(&Auth, &Caller) -> Result<Vec<String>>) -> Result<At<Vec<String>>> {
-        let At { revision, answer: auth } =
-            self.users(|auth, caller| auth.check_root(caller).map(|()| auth.clone())).await?;
-        let answer = self.build_list(move |store| list(&auth, &store.caller)).await??;
-        Ok(At { revision, answer })
+    fn names(
+        &self,
+        list: fn(&Auth, &Caller) -> Result<Vec<String>>,
+    ) -> BoxFuture<'_, Result<At<Vec<String>>>> {
+        Box::pin(async move {
+            let At { revision, answer: auth } =
+                self.users(|auth, caller| auth.check_root(caller).map(|()| auth.clone())).await?;
+            let answer = self.build_list(move |store| list(&auth, &store.caller)).await??;
+            Ok(At { revision, answer })
+        })
     }
 
     async fn users<T>(&self, query: impl FnOnce(&Auth, &Caller) -> Result<T>) -> Result<At<T>> {

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
+use futures_util::future::BoxFuture;
+use sorted::internal::VecMap;
 
 use super::Store;
 use crate::cluster::{until_left, until_voting};
+use crate::local::request_ms;
 use crate::types::request::{Member, MemberChange};
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Command, Error, HOME, Response, Result};
@@ -32,20 +35,26 @@ impl Store {
     /// Those of [`Error`] about members; [`Error::LeaderChanged`] or [`Error::Timeout`] if the outcome is
     /// unknown.
     pub async fn member_change(&self, change: MemberChange) -> Result<Vec<Member>> {
-        self.check_root()?;
-        if let MemberChange::Remove(id) = change {
-            let timeout = Duration::from_millis(self.parts.config.request_ms());
-            return tokio::time::timeout(timeout, self.remove_member(id))
-                .await
-                .unwrap_or(Err(Error::Timeout));
-        }
-        let members = self.submit_member_change(change.clone()).await?;
-        if let MemberChange::Promote(id) = change {
-            let voting = until_voting(&self.parts.applied, &self.parts.groups, id);
-            // On a timeout, the promotion still completes in the background.
-            let _ = tokio::time::timeout(self.election_timeout(), voting).await;
-        }
-        Ok(members)
+        self.member_change_boxed(change).await
+    }
+
+    fn member_change_boxed(&self, change: MemberChange) -> BoxFuture<'_, Result<Vec<Member>>> {
+        Box::pin(async move {
+            self.check_root()?;
+            if let MemberChange::Remove(id) = change {
+                let timeout = Duration::from_millis(request_ms(&self.parts.config));
+                return tokio::time::timeout(timeout, self.remove_member(id))
+                    .await
+                    .unwrap_or(Err(Error::Timeout));
+            }
+            let members = self.submit_member_change(change.clone()).await?;
+            if let MemberChange::Promote(id) = change {
+                let voting = until_voting(&self.parts.applied, &self.parts.groups, id);
+                // On a timeout, the promotion still completes in the background.
+                let _ = tokio::time::timeout(self.election_timeout(), voting).await;
+            }
+            Ok(members)
+        })
     }
 
     async fn remove_member(&self, id: u64) -> Result<Vec<Member>> {
@@ -130,7 +139,7 @@ impl Store {
     /// A standby reports only itself. It sends no request.
     #[must_use]
     pub fn standby_lags(&self) -> BTreeMap<u64, Duration> {
-        self.parts.standby_lags.get()
+        self.parts.standby_lags.get().into()
     }
 
     /// For each other member, by ID, how often it has needed a raft snapshot within an hour of copying one,
@@ -138,7 +147,7 @@ impl Store {
     #[must_use]
     pub fn repeated_rebuilds(&self) -> BTreeMap<u64, u64> {
         let peers = self.parts.applied.member_ids().into_iter().filter(|id| *id != self.member_id());
-        peers.map(|id| (id, self.parts.holds.rebuilds.repeated(id))).collect()
+        peers.map(|id| (id, self.parts.holds.rebuilds.repeated(id))).collect::<VecMap<_, _>>().into()
     }
 
     /// Transfers leadership to the voter `to`, if this member leads. Returns once `to` leads. No transfer
@@ -148,35 +157,41 @@ impl Store {
     /// [`Error::Timeout`] if `to` does not lead within an election timeout; the group will soon have a leader
     /// anyway. [`Error::SetChange`] if `to` is outside the first replica set.
     pub async fn move_leader(&self, to: u64) -> Result<()> {
-        self.check_root()?;
-        let set = self.parts.applied.placement().sets.of_member(to);
-        if set != FIRST_SET {
-            return Err(Error::SetChange(format!(
-                "member {to:x} is in replica set {set} and cannot lead the cluster; choose a member of replica set {FIRST_SET}"
-            )));
-        }
-        let home = self.home();
-        if home.leader() == Some(to) {
-            self.parts.leaders.announce_request(to);
-            return Ok(());
-        }
-        let moved = async {
-            // A transfer interrupts writes even if it fails. To raft, a new member is a learner until it has
-            // caught up. openraft's target gives up if it lacks entries for a quarter of an election timeout.
-            let last = home.progress(to).map_or(0, |progress| progress.last);
-            let is_ready =
-                || home.successors().contains(&to) && home.progress(to).is_some_and(|at| at.has >= last);
-            while home.leads_in().is_some() && !is_ready() {
-                home.leader_changed_within(TARGET_CHECK_EVERY).await;
+        self.move_leader_boxed(to).await
+    }
+
+    fn move_leader_boxed(&self, to: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check_root()?;
+            let set = self.parts.applied.placement().sets.of_member(to);
+            if set != FIRST_SET {
+                return Err(Error::SetChange(format!(
+                    "member {to:x} is in replica set {set} and cannot lead the cluster; choose a member of replica set {FIRST_SET}"
+                )));
             }
-            self.parts.leaders.announce_request(to);
-            self.parts.router.transfer_leader(HOME, to)?;
-            while home.leader() != Some(to) {
-                home.leader_changed_within(LEADER_CHECK_EVERY).await;
+            let home = self.home();
+            if home.leader() == Some(to) {
+                self.parts.leaders.announce_request(to);
+                return Ok(());
             }
-            Ok(())
-        };
-        tokio::time::timeout(self.election_timeout(), moved).await.unwrap_or(Err(Error::Timeout))
+            let moved = async {
+                // A transfer interrupts writes even if it fails. To raft, a new member is a learner until it has
+                // caught up. openraft's target gives up if it lacks entries for a quarter of an election timeout.
+                let last = home.progress(to).map_or(0, |progress| progress.last);
+                let is_ready =
+                    || home.successors().contains(&to) && home.progress(to).is_some_and(|at| at.has >= last);
+                while home.leads_in().is_some() && !is_ready() {
+                    home.leader_changed_within(TARGET_CHECK_EVERY).await;
+                }
+                self.parts.leaders.announce_request(to);
+                self.parts.router.transfer_leader(HOME, to)?;
+                while home.leader() != Some(to) {
+                    home.leader_changed_within(LEADER_CHECK_EVERY).await;
+                }
+                Ok(())
+            };
+            tokio::time::timeout(self.election_timeout(), moved).await.unwrap_or(Err(Error::Timeout))
+        })
     }
 
     /// Transfers the leadership of each group that this member leads, if another member can take over. Call

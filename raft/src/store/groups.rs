@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::KeyRange;
+use futures_util::future::BoxFuture;
+use sorted::internal::DynSort as _;
 
 use super::Store;
 use crate::consensus::Group;
 use crate::eval::{EngineView, View};
+use crate::local::request_ms;
 use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange, RetirementStage};
 use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
 
@@ -62,49 +65,56 @@ impl Store {
         Ok(self.ranges_and_groups().await?.1)
     }
 
-    async fn ranges_and_groups(&self) -> Result<(Vec<OwnedRange>, Vec<GroupStatus>)> {
-        self.check_root()?;
-        let owners: Vec<_> = self.parts.applied.ranges().all().collect();
-        let mut ranges = Vec::with_capacity(owners.len());
-        for (keys, group) in owners {
-            let store = self.clone();
-            ranges.push(self.parts.remote.disk.step((), move || store.counted(keys.clone(), group)).await?);
-            if ranges.len() % STEP_RANGES == 0 {
-                tokio::task::yield_now().await;
+    fn ranges_and_groups(&self) -> BoxFuture<'_, Result<(Vec<OwnedRange>, Vec<GroupStatus>)>> {
+        Box::pin(async move {
+            self.check_root()?;
+            let owners: Vec<_> = self.parts.applied.ranges().all().collect();
+            let mut ranges = Vec::with_capacity(owners.len());
+            for (keys, group) in owners {
+                let store = self.clone();
+                ranges
+                    .push(self.parts.remote.disk.step((), move || store.counted(keys.clone(), group)).await?);
+                if ranges.len() % STEP_RANGES == 0 {
+                    tokio::task::yield_now().await;
+                }
             }
-        }
-        let mut groups = self.groups_with(&ranges);
-        for status in &mut groups {
-            if let Some(reported) = self.parts.groups.get(status.group).map(|group| group.reported_status()) {
-                (status.leader, status.term) = (reported.leader, reported.term);
+            let mut groups = self.groups_with(&ranges);
+            for status in &mut groups {
+                if let Some(reported) =
+                    self.parts.groups.get(status.group).map(|group| group.reported_status())
+                {
+                    (status.leader, status.term) = (reported.leader, reported.term);
+                }
             }
-        }
-        if !self.parts.applied.is_divided() {
-            return Ok((ranges, groups));
-        }
-        let (summaries, placement) =
-            (self.parts.range_manager.summaries().await?, self.parts.applied.placement());
-        let summary = |group| summaries.get(&placement.sets.of_group(group));
-        for range in ranges.iter_mut().filter(|range| !placement.is_own(range.group)) {
-            let keys = KeyRange { start: range.start.clone(), end: range.end.clone() };
-            range.keys =
-                summary(range.group).and_then(|summary| summary.range(&keys)).map_or(0, |range| range.count);
-        }
-        for (group, numbered) in
-            self.parts.applied.numbered().1.into_iter().filter(|(group, _)| !placement.is_own(*group))
-        {
-            let owned = || ranges.iter().filter(|range| range.group == group);
-            let (count, keys) = (owned().count() as u64, owned().map(|range| range.keys).sum());
-            let mut status =
-                GroupStatus { group, ranges: count, keys, txns: numbered.txns, ..GroupStatus::default() };
-            if let Some(raft) = summary(group).and_then(|summary| summary.groups.get(&group)) {
-                (status.leader, status.term, status.voters) = (raft.leader, raft.term, raft.voters.clone());
-                status.waiting = raft.committed.saturating_sub(numbered.index);
+            if !self.parts.applied.is_divided() {
+                return Ok((ranges, groups));
             }
-            groups.push(status);
-        }
-        groups.sort_by_key(|status| status.group);
-        Ok((ranges, groups))
+            let (summaries, placement) =
+                (self.parts.range_manager.summaries().await?, self.parts.applied.placement());
+            let summary = |group| summaries.get(&placement.sets.of_group(group));
+            for range in ranges.iter_mut().filter(|range| !placement.is_own(range.group)) {
+                let keys = KeyRange { start: range.start.clone(), end: range.end.clone() };
+                range.keys = summary(range.group)
+                    .and_then(|summary| summary.range(&keys))
+                    .map_or(0, |range| range.count);
+            }
+            for (group, numbered) in
+                self.parts.applied.numbered().1.into_iter().filter(|(group, _)| !placement.is_own(*group))
+            {
+                let owned = || ranges.iter().filter(|range| range.group == group);
+                let (count, keys) = (owned().count() as u64, owned().map(|range| range.keys).sum());
+                let mut status =
+                    GroupStatus { group, ranges: count, keys, txns: numbered.txns, ..GroupStatus::default() };
+                if let Some(raft) = summary(group).and_then(|summary| summary.groups.get(&group)) {
+                    (status.leader, status.term, status.voters) =
+                        (raft.leader, raft.term, raft.voters.clone());
+                    status.waiting = raft.committed.saturating_sub(numbered.index);
+                }
+                groups.push(status);
+            }
+            groups.dyn_sort_by_key(|status| status.group);
+            Ok((ranges, groups))
+        })
     }
 
     /// The home group and the groups of this member's replica set, as this member knows them.
@@ -169,21 +179,24 @@ impl Store {
 
     /// Waits until the new group in `response` has a leader, or the request timeout passes. Returns the
     /// group's ID in both cases.
-    pub(super) async fn until_group_is_led(&self, response: Response) -> u32 {
-        let Response::Group(id) = response else { unreachable!("a new group has a number") };
-        let is_led = || match self.parts.groups.get(id) {
-            Some(group) => group.leader().is_some(),
-            // For a group in another set, a cut shows that it has had a leader.
-            None => self.parts.applied.group(id).is_some_and(|group| group.numbered.index > 0),
-        };
-        let has_leader = async {
-            while !is_led() {
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
-        };
-        // The group exists and will elect a leader, so a timeout is not reported as a failure.
-        let _ = tokio::time::timeout(Duration::from_millis(self.parts.config.request_ms()), has_leader).await;
-        id
+    pub(super) fn until_group_is_led(&self, response: Response) -> BoxFuture<'_, u32> {
+        Box::pin(async move {
+            let Response::Group(id) = response else { unreachable!("a new group has a number") };
+            let is_led = || match self.parts.groups.get(id) {
+                Some(group) => group.leader().is_some(),
+                // For a group in another set, a cut shows that it has had a leader.
+                None => self.parts.applied.group(id).is_some_and(|group| group.numbered.index > 0),
+            };
+            let has_leader = async {
+                while !is_led() {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                }
+            };
+            // The group exists and will elect a leader, so a timeout is not reported as a failure.
+            let _ =
+                tokio::time::timeout(Duration::from_millis(request_ms(&self.parts.config)), has_leader).await;
+            id
+        })
     }
 
     /// Moves a group's ranges to the remaining groups, and retires it. Returns once the group has stopped on
@@ -196,26 +209,32 @@ impl Store {
     /// [`Error::HomeGroupRequired`]; [`Error::GroupNotFound`] if there never was such a group;
     /// [`Error::GroupPinned`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_retire(&self, group: u32) -> Result<()> {
-        self.check_root()?;
-        if !self.allows(FormatVersion::V3) {
-            return Err(Error::Version(format!(
-                "retiring a raft group needs cluster version 3, but the cluster is at {}; upgrade all members and remove \
+        self.group_retire_boxed(group).await
+    }
+
+    fn group_retire_boxed(&self, group: u32) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check_root()?;
+            if !self.allows(FormatVersion::V3) {
+                return Err(Error::Version(format!(
+                    "retiring a raft group needs cluster version 3, but the cluster is at {}; upgrade all members and remove \
                  --max-cluster-version",
-                self.cluster_version()
-            )));
-        }
-        self.submit(Command::GroupRetire(group)).await?;
-        let has_stopped = async {
-            while self.parts.other_groups.progress.get(group).is_some()
-                || self.parts.applied.group(group).is_some()
-            {
-                tokio::time::sleep(LOOK_EVERY).await;
+                    self.cluster_version()
+                )));
             }
-        };
-        // The retirement is in the log, so it has not failed.
-        let _ =
-            tokio::time::timeout(Duration::from_millis(self.parts.config.request_ms()), has_stopped).await;
-        Ok(())
+            self.submit(Command::GroupRetire(group)).await?;
+            let has_stopped = async {
+                while self.parts.other_groups.progress.get(group).is_some()
+                    || self.parts.applied.group(group).is_some()
+                {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                }
+            };
+            // The retirement is in the log, so it has not failed.
+            let _ = tokio::time::timeout(Duration::from_millis(request_ms(&self.parts.config)), has_stopped)
+                .await;
+            Ok(())
+        })
     }
 
     /// The groups that are draining, or retired and not yet dropped, as this member has applied it.
@@ -225,7 +244,7 @@ impl Store {
     /// [`Error::PermissionDenied`] for all but root.
     pub fn group_retirements(&self) -> Result<BTreeMap<u32, RetirementStage>> {
         self.check_root()?;
-        Ok(self.parts.applied.retirements())
+        Ok(self.parts.applied.retirements().into())
     }
 
     fn counted(&self, keys: KeyRange, group: u32) -> Result<OwnedRange> {

@@ -17,7 +17,9 @@ use crate::types::request::{
     At, Compare, CompareTarget, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Range, RangeAnswer, Txn,
     TxnAnswer, TxnOp, TxnOpAnswer,
 };
-use crate::types::{Budget, Command, Counters, Error, FormatVersion, Response, Result, Write};
+use crate::types::{
+    Budget, Command, Counters, Error, FormatVersion, Response, Result, Write, visit_unchanged,
+};
 
 /// A read of more rows than this delays other requests noticeably.
 pub(super) const LONG_ROWS: usize = 256;
@@ -74,7 +76,7 @@ impl Store {
             None if request.revision > 0 => {
                 let newest = engine.revision();
                 let revision = revision_of(newest)?;
-                (newest, revision, Box::pin(remote.count(&keys, revision)).await?)
+                (newest, revision, remote.count(&keys, revision).await?)
             }
             None => {
                 let count = |newest| {
@@ -264,11 +266,11 @@ impl Store {
     /// treats the comparison as unsupported after another member has evaluated it.
     async fn disable_unchanged(&self, txn: &mut Txn) -> Result<()> {
         let mut has_any = false;
-        txn.visit_unchanged(&mut |_| has_any = true);
+        visit_unchanged(txn, &mut |_| has_any = true);
         if has_any {
             self.confirm().await?;
             if self.parts.applied.cluster_version() < FormatVersion::V7 {
-                txn.visit_unchanged(&mut |compare| compare.target = CompareTarget::Version(0));
+                visit_unchanged(txn, &mut |compare| compare.target = CompareTarget::Version(0));
             }
         }
         Ok(())

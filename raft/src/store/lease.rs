@@ -1,5 +1,7 @@
 //! Implements the store's side of etcd's Lease service: granting, renewing, revoking and listing leases.
 
+use futures_util::future::BoxFuture;
+
 use super::Store;
 use crate::types::auth::Access;
 use crate::types::request::{At, LeaseGrant, LeaseStatus};
@@ -69,21 +71,27 @@ impl Store {
     /// # Errors
     /// [`crate::Error::NoLeader`].
     pub async fn leases(&self) -> Result<At<Vec<i64>>> {
-        self.confirm().await?;
-        self.check_somebody()?;
-        let (ids, revision) =
-            self.build_list(|store| (store.parts.applied.lease_ids(), store.revision())).await?;
-        if self.check_root().is_err() {
-            for step in ids.chunks(STEP_LEASES) {
-                let (store, leases) = (self.clone(), step.to_vec());
-                self.parts.remote.disk.step((), move || store.check_leases(&leases)).await?;
-                for id in step.iter().filter(|_| self.parts.applied.is_divided()) {
-                    self.parts.router.check_lease(&self.caller, Access::Read, *id).await?;
+        self.leases_boxed().await
+    }
+
+    fn leases_boxed(&self) -> BoxFuture<'_, Result<At<Vec<i64>>>> {
+        Box::pin(async move {
+            self.confirm().await?;
+            self.check_somebody()?;
+            let (ids, revision) =
+                self.build_list(|store| (store.parts.applied.lease_ids(), store.revision())).await?;
+            if self.check_root().is_err() {
+                for step in ids.chunks(STEP_LEASES) {
+                    let (store, leases) = (self.clone(), step.to_vec());
+                    self.parts.remote.disk.step((), move || store.check_leases(&leases)).await?;
+                    for id in step.iter().filter(|_| self.parts.applied.is_divided()) {
+                        self.parts.router.check_lease(&self.caller, Access::Read, *id).await?;
+                    }
+                    tokio::task::yield_now().await;
                 }
-                tokio::task::yield_now().await;
             }
-        }
-        Ok(At { revision, answer: ids })
+            Ok(At { revision, answer: ids })
+        })
     }
 
     /// The number of leases in this member's applied state.

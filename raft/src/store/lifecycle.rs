@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
+use futures_util::future::BoxFuture;
 
 use super::{Parts, Store};
 use crate::replica::Replacement;
 use crate::transfer::give_up;
-use crate::types::{Command, Connection, Error, Result};
+use crate::types::{Command, Connection, Error, Result, run_on};
 
 /// Pause before a member retries publishing itself, or checks again whether it votes.
 const JOIN_RETRY: Duration = Duration::from_millis(100);
@@ -41,7 +42,8 @@ impl Store {
             None => self.parts.peer_service.serve(connection, self.shard.number, &self.shard.lanes).await,
             Some((spawner, shard, lanes)) => {
                 let parts = Arc::clone(&self.parts);
-                spawner.run(async move { parts.peer_service.serve(connection, shard, &lanes).await }).await;
+                run_on(spawner, async move { parts.peer_service.serve(connection, shard, &lanes).await })
+                    .await;
             }
         }
     }
@@ -64,20 +66,26 @@ impl Store {
 
     /// Stops the store's tasks, and syncs the commit position. No request succeeds afterwards.
     pub async fn shutdown(&self) {
-        let parts = &*self.parts;
-        parts.lifecycle.stop();
-        parts.leadership.set_leads_alone(false);
-        for (_, progress) in parts.other_groups.progress.all() {
-            progress.appended.notify_one();
-        }
-        for (_, group) in parts.groups.others.all() {
-            group.shutdown().await;
-        }
-        // The evaluator may have set it again meanwhile.
-        parts.leadership.set_leads_alone(false);
-        self.home().shutdown().await;
-        parts.links.close();
-        self.sync_commit_position();
+        self.shutdown_boxed().await
+    }
+
+    fn shutdown_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let parts = &*self.parts;
+            parts.lifecycle.stop();
+            parts.leadership.set_leads_alone(false);
+            for (_, progress) in parts.other_groups.progress.all() {
+                progress.appended.notify_one();
+            }
+            for (_, group) in parts.groups.others.all() {
+                group.shutdown().await;
+            }
+            // The evaluator may have set it again meanwhile.
+            parts.leadership.set_leads_alone(false);
+            self.home().shutdown().await;
+            parts.links.close();
+            self.sync_commit_position();
+        })
     }
 
     /// Marks the data directory `disk`, so that [`crate::join`] replaces the store. Call it after
@@ -95,33 +103,35 @@ impl Store {
     }
 
     /// Publishes this member's attributes if necessary, and waits until it is a voter or a learner.
-    async fn join(&self) {
-        let Parts { config, router, .. } = &*self.parts;
-        loop {
-            // Only a linearizable read shows whether the member is already published.
-            if router.confirm().await.is_ok() {
-                let publish = Command::MemberStart(config.member.clone(), config.identity.store_id);
-                // A forced new cluster is in the log before this command is.
-                if !config.forces_new_cluster && self.is_published()
-                    || router.submit(publish, self.shard.number).await.is_ok()
-                {
-                    break;
+    fn join(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Parts { config, router, .. } = &*self.parts;
+            loop {
+                // Only a linearizable read shows whether the member is already published.
+                if router.confirm().await.is_ok() {
+                    let publish = Command::MemberStart(config.member.clone(), config.identity.store_id);
+                    // A forced new cluster is in the log before this command is.
+                    if !config.forces_new_cluster && self.is_published()
+                        || router.submit(publish, self.shard.number).await.is_ok()
+                    {
+                        break;
+                    }
                 }
+                tokio::time::sleep(JOIN_RETRY).await;
             }
-            tokio::time::sleep(JOIN_RETRY).await;
-        }
-        if config.forces_new_cluster {
-            self.record_force();
-        }
-        self.parts.availability.until(|now| now.check_recovered().is_ok()).await;
-        if self.home().standing().is_alone {
-            // So that a single member's first request finds every feature. The background task reports a
-            // failure, and retries.
-            let _ = self.parts.version_raiser.try_raise().await;
-        }
-        while !self.is_learner() && !self.votes() {
-            tokio::time::sleep(JOIN_RETRY).await;
-        }
+            if config.forces_new_cluster {
+                self.record_force();
+            }
+            self.parts.availability.until(|now| now.check_recovered().is_ok()).await;
+            if self.home().standing().is_alone {
+                // So that a single member's first request finds every feature. The background task reports a
+                // failure, and retries.
+                let _ = self.parts.version_raiser.try_raise().await;
+            }
+            while !self.is_learner() && !self.votes() {
+                tokio::time::sleep(JOIN_RETRY).await;
+            }
+        })
     }
 
     /// Records outside the store that a forced start is complete.

@@ -1,6 +1,8 @@
 //! Implements the store's side of etcd's Maintenance service: alarms, defragmentation, and the reads behind
 //! hashes and snapshots.
 
+use futures_util::future::BoxFuture;
+
 use super::{Parts, Store};
 use crate::cluster::{CatchUp, Reclaimer, until_applied_by};
 use crate::read::{HistoryRead, WholeRead};
@@ -47,13 +49,19 @@ impl Store {
     /// # Errors
     /// As [`Store::defragment`].
     pub async fn defragment_beside(&self, reasons: Vec<&'static str>) -> Result<()> {
-        self.check_root()?;
-        let (store, mut erased) = (self.clone(), self.parts.flushes.erased.clone().lock_owned().await);
-        // etcdctl gives up after 5 s.
-        let task = tokio::spawn(async move {
-            store.parts.lifecycle.run(store.reclaimer().defragment(&mut erased, &reasons)).await
-        });
-        task.await.ok().flatten().unwrap_or(Err(crate::types::Error::Stopped))
+        self.defragment_beside_boxed(reasons).await
+    }
+
+    fn defragment_beside_boxed(&self, reasons: Vec<&'static str>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check_root()?;
+            let (store, mut erased) = (self.clone(), self.parts.flushes.erased.clone().lock_owned().await);
+            // etcdctl gives up after 5 s.
+            let task = tokio::spawn(async move {
+                store.parts.lifecycle.run(store.reclaimer().defragment(&mut erased, &reasons)).await
+            });
+            task.await.ok().flatten().unwrap_or(Err(crate::types::Error::Stopped))
+        })
     }
 
     /// Catches up with the cluster, as [`Store::whole_read`] does, and flushes all applied entries to the
@@ -73,25 +81,31 @@ impl Store {
     /// # Errors
     /// As [`Store::flush`].
     pub async fn flush_for_backup(&self) -> Result<bool> {
-        let reclaimer = self.reclaimer();
-        let is_confirmed = self.before_copy().await?;
-        if is_confirmed && reclaimer.is_segment_worth_ending() {
-            reclaimer.flush().await?;
-        } else if is_confirmed {
-            // It changes nothing, but logs the leader's time. Unlike a mark, it adds no point to the
-            // history's index.
-            reclaimer.append(Command::LogFloor(0)).await;
-            reclaimer.flush_applied().await?;
-        } else if self.parts.applied.first_part().is_some() {
-            return Err(crate::types::Error::SetChange(
+        self.flush_for_backup_boxed().await
+    }
+
+    fn flush_for_backup_boxed(&self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            let reclaimer = self.reclaimer();
+            let is_confirmed = self.before_copy().await?;
+            if is_confirmed && reclaimer.is_segment_worth_ending() {
+                reclaimer.flush().await?;
+            } else if is_confirmed {
+                // It changes nothing, but logs the leader's time. Unlike a mark, it adds no point to the
+                // history's index.
+                reclaimer.append(Command::LogFloor(0)).await;
+                reclaimer.flush_applied().await?;
+            } else if self.parts.applied.first_part().is_some() {
+                return Err(crate::types::Error::SetChange(
                 "a large deletion is in progress, and cannot end without a quorum; stop this member and use `keelson backup \
                  --from-data-dir`"
                     .to_owned(),
             ));
-        } else {
-            reclaimer.flush_applied().await?;
-        }
-        Ok(is_confirmed)
+            } else {
+                reclaimer.flush_applied().await?;
+            }
+            Ok(is_confirmed)
+        })
     }
 
     /// Opens the history up to `revision` (0: this member's newest), for a hash of it. The keys of this
@@ -134,9 +148,15 @@ impl Store {
     /// [`crate::Error::Timeout`] or [`crate::Error::DiskFull`] if it cannot catch up with a quorum; with
     /// several sets, as [`Store::open_history`].
     pub async fn whole_read(&self) -> Result<WholeRead> {
-        self.before_copy().await?;
-        let Parts { groups, histories, leadership, .. } = &*self.parts;
-        WholeRead::new(histories, leadership, &self.pacer(Method::Snapshot), &groups.home).await
+        self.whole_read_boxed().await
+    }
+
+    fn whole_read_boxed(&self) -> BoxFuture<'_, Result<WholeRead>> {
+        Box::pin(async move {
+            self.before_copy().await?;
+            let Parts { groups, histories, leadership, .. } = &*self.parts;
+            WholeRead::new(histories, leadership, &self.pacer(Method::Snapshot), &groups.home).await
+        })
     }
 
     /// Checks that the caller may copy this member's data, and catches up with the cluster. Returns `false`
@@ -166,18 +186,20 @@ impl Store {
 
     /// Raises or clears an alarm. The leader of a group other than home checks writes against its own applied
     /// alarms, so the response waits for the members that could lead one.
-    async fn change_alarm(&self, command: Command) -> Result<Vec<Alarm>> {
-        self.check_root()?;
-        let Response::Alarms(alarms) = self.submit(command).await?.answer else {
-            unreachable!("the response lists alarms")
-        };
-        let Parts { applied, groups, peer_service, .. } = &*self.parts;
-        if applied.is_divided() || !groups.others.all().is_empty() {
-            let voters = self.members().into_iter().filter(|member| !member.is_learner);
-            let others = voters.map(|member| member.id).filter(|id| *id != self.member_id());
-            until_applied_by(&peer_service.probe, others.collect(), applied.index()).await;
-        }
-        Ok(alarms)
+    fn change_alarm(&self, command: Command) -> BoxFuture<'_, Result<Vec<Alarm>>> {
+        Box::pin(async move {
+            self.check_root()?;
+            let Response::Alarms(alarms) = self.submit(command).await?.answer else {
+                unreachable!("the response lists alarms")
+            };
+            let Parts { applied, groups, peer_service, .. } = &*self.parts;
+            if applied.is_divided() || !groups.others.all().is_empty() {
+                let voters = self.members().into_iter().filter(|member| !member.is_learner);
+                let others = voters.map(|member| member.id).filter(|id| *id != self.member_id());
+                until_applied_by(&peer_service.probe, others.collect(), applied.index()).await;
+            }
+            Ok(alarms)
+        })
     }
 
     fn reclaimer(&self) -> Reclaimer<'_> {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
+use sorted::internal::VecMap;
 
 use super::Store;
 use crate::cluster::{MemberState, MemberStateError};
@@ -11,14 +13,24 @@ impl Store {
     /// Requests every member's state, and returns the responses by member ID. Needs no leader, and takes at
     /// most a second.
     pub async fn member_states(&self) -> BTreeMap<u64, Result<MemberState, MemberStateError>> {
-        let parts = &*self.parts;
-        let state = async |member: u64| {
-            if member == self.member_id() {
-                let state = MemberState::local(&parts.engine, parts.config.quota_bytes);
-                return (member, Ok(state.with_dates(&parts.counters)));
-            }
-            (member, MemberState::fetch(&parts.links, member, true).await)
-        };
-        join_all(parts.applied.member_ids().into_iter().map(state)).await.into_iter().collect()
+        self.member_states_boxed().await
+    }
+
+    fn member_states_boxed(&self) -> BoxFuture<'_, BTreeMap<u64, Result<MemberState, MemberStateError>>> {
+        Box::pin(async move {
+            let parts = &*self.parts;
+            let state = async |member: u64| {
+                if member == self.member_id() {
+                    let state = MemberState::local(&parts.engine, parts.config.quota_bytes);
+                    return (member, Ok(state.with_dates(&parts.counters)));
+                }
+                (member, MemberState::fetch(&parts.links, member, true).await)
+            };
+            join_all(parts.applied.member_ids().into_iter().map(state))
+                .await
+                .into_iter()
+                .collect::<VecMap<_, _>>()
+                .into()
+        })
     }
 }

@@ -38,6 +38,7 @@ mod tests;
 mod versions;
 
 pub use status::Metrics;
+pub use versions::MemberVersion;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -61,7 +62,7 @@ use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
 use crate::types::request::At;
-use crate::types::{Command, Counters, Error, Response, Result};
+use crate::types::{Command, Counters, Error, Response, Result, spawn};
 use crate::watch::{Hub, Owner, Sources, WatchStream};
 use group_shards::GroupShards;
 
@@ -150,7 +151,7 @@ impl Store {
     #[must_use]
     pub fn on_this_shard(&self) -> Store {
         let (store, task) = self.new_shard();
-        tokio::spawn(task);
+        spawn(task);
         store
     }
 

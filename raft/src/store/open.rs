@@ -1,13 +1,14 @@
 //! Opens a store: builds its components from the lowest layer up, and starts its background tasks through
 //! `tasks`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::log::GroupId;
 use engine::{Engine, Opened};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 
 use super::tasks::{Evaluators, spawn_until_stopped, start_cluster_tasks};
 use super::{GroupShards, Parts, Shard, Store, add_shard};
@@ -19,10 +20,10 @@ use crate::cluster::{
 };
 use crate::consensus::{
     Awaited, Committer, Confirmer, GroupSet, LogCosts, LogReads, Majority, Memberships, Outputs, Publisher,
-    RaftService, Starter, StoredState, start_groups, with_seed,
+    RaftService, Starter, Startup, StoredState, start_groups, with_seed,
 };
 use crate::leader::{Inbox, Precompression, Queue};
-use crate::local::{MemberFiles, Met, StoreConfig, Versions};
+use crate::local::{MemberFiles, Met, StoreConfig, Versions, initial_voters, request_ms, stored_set};
 use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
@@ -35,7 +36,7 @@ use crate::transfer::{ImageSource, mark_corrupt};
 use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
-use crate::types::{Counters, Error, HOME, Result, Spawner, Spawners};
+use crate::types::{Counters, Error, HOME, Result, Spawner, Spawners, build_of, spawn};
 use crate::watch::{SourceState, Sources};
 
 impl Store {
@@ -75,29 +76,44 @@ impl Store {
     ) -> Result<Store> {
         let (base, state) = Base::restore(opened, config, spawners)?;
         let (starter, outputs) = base.raft_inputs(state);
-        let starting = start_groups(starter, outputs, base.files.committed.position(), wake, keep);
-        let started = with_seed(base.config.seed, starting).await.map_err(|error| base.start_error(error))?;
-        let groups = Arc::new(GroupSet { home: Arc::new(started.home), others: Registry::default() });
+        let (startup, reads) =
+            Startup::new(starter, outputs, wake).map_err(|error| base.start_error(error))?;
+        keep(Arc::clone(&startup.committer), reads);
+        Store::start(base, startup).await
+    }
 
-        let (home_queue, home_inbox) = Inbox::channel();
-        let evaluators = Evaluators { home_queue: home_queue.downgrade(), group_queues: Arc::default() };
-        let paths = base.open_paths(groups, home_queue, evaluators.group_queues.clone());
-        let (shard, proposals) = (paths.shard.clone(), base.proposals.clone());
-        let parts = Arc::new(base.into_parts(paths));
+    /// Starts the raft groups, and then the store's tasks.
+    fn start(base: Base, startup: Startup) -> BoxFuture<'static, Result<Store>> {
+        Box::pin(async move {
+            let starting = start_groups(startup, base.files.committed.position());
+            let started =
+                with_seed(base.config.seed, starting).await.map_err(|error| base.start_error(error))?;
+            let groups = Arc::new(GroupSet { home: Arc::new(started.home), others: Registry::default() });
 
-        evaluators.start_home(&parts, home_inbox, proposals);
-        for (id, group) in started.others {
-            evaluators.start_group(&parts, id, group);
-        }
-        tokio::spawn(evaluators.start_created_groups(Arc::downgrade(&parts), started.created));
-        start_cluster_tasks(&parts);
-        let store = Store { parts, shard, caller: Caller::Member, client: Client::default(), trace: None };
-        let disk = store.parts.remote.disk.clone();
-        let (engine, usage, pacer) =
-            (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
-        spawn_until_stopped(&store.parts, async move { keep_counted(&engine, &disk, &usage, &pacer).await });
-        spawn_until_stopped(&store.parts, store.clone().free_corrupt_files());
-        Ok(store)
+            let (home_queue, home_inbox) = Inbox::channel();
+            let evaluators = Evaluators { home_queue: home_queue.downgrade(), group_queues: Arc::default() };
+            let paths = base.open_paths(groups, home_queue, evaluators.group_queues.clone());
+            let (shard, proposals) = (paths.shard.clone(), base.proposals.clone());
+            let parts = Arc::new(base.into_parts(paths));
+
+            evaluators.start_home(&parts, home_inbox, proposals);
+            for (id, group) in started.others {
+                evaluators.start_group(&parts, id, group);
+            }
+            spawn(evaluators.start_created_groups(Arc::downgrade(&parts), started.created));
+            start_cluster_tasks(&parts);
+            let store =
+                Store { parts, shard, caller: Caller::Member, client: Client::default(), trace: None };
+            let disk = store.parts.remote.disk.clone();
+            let (engine, usage, pacer) =
+                (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
+            spawn_until_stopped(
+                &store.parts,
+                async move { keep_counted(&engine, &disk, &usage, &pacer).await },
+            );
+            spawn_until_stopped(&store.parts, store.clone().free_corrupt_files());
+            Ok(store)
+        })
     }
 
     /// The number of raft groups in an opened store, including the home group. A store that was never flushed
@@ -158,8 +174,8 @@ impl Base {
     fn restore(opened: Opened, config: StoreConfig, spawners: Vec<Spawner>) -> Result<(Base, StateWriter)> {
         let mut stored = StoredState::open(opened.state.as_deref())?;
         let (config, engine) = (Arc::new(config), Arc::new(opened.engine));
-        let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
-        stored.home.own_set = config.identity.stored_set(&**engine.disk())?;
+        let versions = Arc::new(Versions::open(&**engine.disk(), build_of(&config.dialer))?);
+        stored.home.own_set = stored_set(&config.identity, &**engine.disk())?;
         let met = Arc::new(Met::load(Arc::clone(engine.disk()))?);
         let files =
             MemberFiles::open(engine.disk().clone(), config.identity.clone(), versions.clone(), met.clone())?;
@@ -192,7 +208,7 @@ impl Base {
         let links = Arc::new(peers.links(&config, lifecycle.clone(), spawners.clone()));
         let base = Base {
             load: Arc::new(LoadSampler::new(config.seed)),
-            gate: Arc::new(Gate::new(applied.clone(), Duration::from_millis(config.request_ms()))),
+            gate: Arc::new(Gate::new(applied.clone(), Duration::from_millis(request_ms(&config)))),
             flushes: Arc::new(Flushes::new(flushed(HOME))),
             proposals: Arc::new(Proposals::new(counters.clone())),
             leadership: Arc::default(),
@@ -292,7 +308,7 @@ impl Base {
             config: self.config.clone(),
             merged: SourceState::default(),
         });
-        tokio::spawn(watch_sources.clone().wake_polls());
+        spawn(watch_sources.clone().wake_polls());
         let precompression =
             Arc::new(Precompression::new(self.compression.clone(), self.applied.clone(), self.gate.clone()));
         let group_shards = GroupShards::new(
@@ -304,7 +320,7 @@ impl Base {
         let (shard, shard_task) =
             add_shard(&group_shards, &self.relays, watch_sources.clone(), remote.for_clients(0), None);
         assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
-        tokio::spawn(shard_task);
+        spawn(shard_task);
         let confirmer = Confirmer::new(
             self.applied.clone(),
             self.leadership.clone(),
@@ -325,7 +341,7 @@ impl Base {
             confirmer: confirmer.clone(),
             home_queue,
             group_queues,
-            timeout: Duration::from_millis(self.config.request_ms()),
+            timeout: Duration::from_millis(request_ms(&self.config)),
         }));
         let probe =
             ReachabilityProbe::new(self.applied.clone(), self.availability.clone(), self.links.clone());
@@ -529,10 +545,10 @@ fn restore_groups(
     stored: &StoredState,
     flushed: impl Fn(GroupId) -> u64,
 ) -> (Arc<OtherGroups>, Arc<Memberships>) {
-    let (groups, mut memberships) = (OtherGroups::default(), BTreeMap::new());
+    let (groups, mut memberships) = (OtherGroups::default(), VecMap::new());
     let (identity, home) = (&config.identity, &stored.home);
     let is_founder =
-        |id: &GroupId| identity.initial_voters(*id).any(|voter| voter == identity.origin.member_id);
+        |id: &GroupId| initial_voters(identity, *id).any(|voter| voter == identity.origin.member_id);
     let founded = (1..identity.origin.division.groups).filter(|id| is_founder(id) && !home.has_ended(*id));
     for id in founded.chain(home.groups.keys().copied().filter(|id| home.is_local(*id))) {
         let state = stored.home.groups.get(&id).cloned().unwrap_or_default();

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+
 use super::Store;
 use crate::admission::{MemoryCharge, Profile, Urgency, measure};
 use crate::types::policy::{ClassStats, Client, Method, Policy, Quota, QuotaUsage};
 use crate::types::request::At;
-use crate::types::{Command, Error, FormatVersion, Result};
+use crate::types::{Command, Error, FormatVersion, Result, version_needed};
 
 impl Store {
     /// Returns a handle for the requests of one client connection. All handles without a client count as a
@@ -36,7 +38,7 @@ impl Store {
         policy.check().map_err(Error::InvalidPolicy)?;
         let version = self.cluster_version();
         let policy = policy.clone().for_version(version);
-        let needed = policy.version_needed();
+        let needed = version_needed(&policy);
         if !self.allows(needed) {
             let change =
                 if needed > FormatVersion::V3 { "a rule with `kubernetes`" } else { "changing the policy" };
@@ -77,11 +79,18 @@ impl Store {
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
     pub async fn measure_quota(&self, quota: &Quota) -> Result<QuotaUsage> {
-        self.check_root()?;
-        let mut usage =
-            measure(&self.parts.engine, &self.parts.remote.disk, quota, &self.pacer(Method::List)).await?;
-        self.parts.remote.count_other_sets(&mut usage).await;
-        Ok(usage)
+        self.measure_quota_boxed(quota).await
+    }
+
+    fn measure_quota_boxed<'a>(&'a self, quota: &'a Quota) -> BoxFuture<'a, Result<QuotaUsage>> {
+        Box::pin(async move {
+            self.check_root()?;
+            let mut usage =
+                measure(&self.parts.engine, &self.parts.remote.disk, quota, &self.pacer(Method::List))
+                    .await?;
+            self.parts.remote.count_other_sets(&mut usage).await;
+            Ok(usage)
+        })
     }
 
     /// Limits the memory of the requests that this member is receiving or executing. Only the first call has

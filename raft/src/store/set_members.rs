@@ -1,5 +1,6 @@
 //! Adds and removes replica sets, and adds members and groups to them.
 
+use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 
 use super::Store;
@@ -70,36 +71,40 @@ impl Store {
         Ok(self.until_group_is_led(response).await)
     }
 
-    async fn change_sets(&self, command: SetCommand) -> Result<Response> {
-        self.check_root()?;
-        if !self.allows(FormatVersion::V3) {
-            return Err(Error::Version(format!(
-                "replica sets need cluster version 3, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
-                self.cluster_version()
-            )));
-        }
-        Ok(self.submit(Command::Set(command)).await?.answer)
+    fn change_sets(&self, command: SetCommand) -> BoxFuture<'_, Result<Response>> {
+        Box::pin(async move {
+            self.check_root()?;
+            if !self.allows(FormatVersion::V3) {
+                return Err(Error::Version(format!(
+                    "replica sets need cluster version 3, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
+                    self.cluster_version()
+                )));
+            }
+            Ok(self.submit(Command::Set(command)).await?.answer)
+        })
     }
 
     /// Moves all of the home group's ranges to another group, which is created if there is none. The cluster
     /// must have only one replica set.
-    async fn empty_home_group(&self) -> Result<()> {
-        let (applied, retiring) = (&self.parts.applied, self.parts.applied.retirements());
-        let running = applied
-            .numbered()
-            .1
-            .into_iter()
-            .map(|(group, _)| group)
-            .find(|group| !retiring.contains_key(group));
-        let to = match running {
-            Some(group) => group,
-            None => self.group_add().await?,
-        };
-        let ranges: Vec<_> = applied.ranges().all().filter(|(_, owner)| *owner == HOME).collect();
-        for ranges in ranges.chunks(MOVES_MAX) {
-            let moves = ranges.iter().map(|(keys, _)| RangeChange::Move { key: keys.start.clone(), to });
-            try_join_all(moves.map(|change| self.submit(Command::Range(change)))).await?;
-        }
-        Ok(())
+    fn empty_home_group(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (applied, retiring) = (&self.parts.applied, self.parts.applied.retirements());
+            let running = applied
+                .numbered()
+                .1
+                .into_iter()
+                .map(|(group, _)| group)
+                .find(|group| !retiring.contains_key(group));
+            let to = match running {
+                Some(group) => group,
+                None => self.group_add().await?,
+            };
+            let ranges: Vec<_> = applied.ranges().all().filter(|(_, owner)| *owner == HOME).collect();
+            for ranges in ranges.chunks(MOVES_MAX) {
+                let moves = ranges.iter().map(|(keys, _)| RangeChange::Move { key: keys.start.clone(), to });
+                try_join_all(moves.map(|change| self.submit(Command::Range(change)))).await?;
+            }
+            Ok(())
+        })
     }
 }

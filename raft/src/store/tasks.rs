@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use engine::log::GroupId;
+use futures_util::FutureExt as _;
 use futures_util::future;
 use tokio::sync::mpsc;
 
@@ -15,7 +16,7 @@ use crate::leader::{
 };
 use crate::replica::{Proposals, Registry, unless_retired};
 use crate::transfer::{Repairer, release_promises};
-use crate::types::HOME;
+use crate::types::{HOME, spawn};
 
 /// The queues of this member's evaluators.
 pub(super) struct Evaluators {
@@ -42,12 +43,7 @@ impl Evaluators {
             remote: parts.remote.clone(),
             to_groups: parts.router.to_groups(),
         };
-        tokio::spawn(run_home_evaluator(
-            inputs,
-            Group::clone(&parts.groups.home),
-            inbox,
-            parts.lifecycle.clone(),
-        ));
+        spawn(run_home_evaluator(inputs, Group::clone(&parts.groups.home), inbox, parts.lifecycle.clone()));
     }
 
     /// Starts the tasks of a group other than home, and makes it known to the router.
@@ -187,8 +183,8 @@ pub(super) fn spawn_until_stopped<T: Send + 'static>(
     parts: &Parts,
     task: impl Future<Output = T> + Send + 'static,
 ) {
-    let lifecycle = parts.lifecycle.clone();
-    tokio::spawn(async move { lifecycle.run(task).await });
+    let (lifecycle, task) = (parts.lifecycle.clone(), task.boxed());
+    spawn(async move { drop(lifecycle.run(task).await) });
 }
 
 fn admission(parts: &Parts) -> Admission {

@@ -15,7 +15,7 @@ use crate::consensus::{Committer, Configuration, LogReads};
 use crate::eval::{EngineView, View};
 use crate::local::identity::{Identity, Origin};
 use crate::local::{MemberRules, StoreConfig};
-use crate::state::KeyChange;
+use crate::state::{KeyChange, StoredChanges};
 use crate::types::request::{
     Compare, CompareResult, CompareTarget, LeaseGrant, Member, Put, Range, Txn, TxnOp,
 };
@@ -194,7 +194,10 @@ async fn a_watch_that_begins_while_its_revision_is_applied_is_told_of_it() {
     let _ = tokio::time::timeout(Duration::from_millis(5), stream.next()).await;
     store.parts.watch_sources.tail.push(
         first + 1,
-        Some(vec![KeyChange { revision: first + 1, sub: 0, key, put: None, previous: None }].into()),
+        Some(StoredChanges {
+            changes: vec![KeyChange { revision: first + 1, sub: 0, key, put: None, previous: None }],
+            compressed: Vec::new(),
+        }),
     );
     store.parts.shards.deliver(Vec::new(), true);
     let told = tokio::time::timeout(Duration::from_secs(1), stream.next()).await.expect("in time");

@@ -2,7 +2,22 @@
 
 use super::Store;
 use crate::types::request::Member;
-use crate::types::{Build, FormatVersion, MemberVersion};
+use crate::types::{Build, FormatVersion};
+
+/// A member's build, as known to another member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberVersion {
+    /// The member's id.
+    pub id: u64,
+    /// The member's name; empty until it has started.
+    pub name: String,
+    /// Whether the member is the local one, or is connected to it now.
+    pub is_connected: bool,
+    /// The build that the member last reported. `None` if it runs release 1068678, or has not connected since
+    /// this member started.
+    pub build: Option<Build>,
+}
 
 impl Store {
     /// The format version that the cluster uses, as far as this member has applied the log.

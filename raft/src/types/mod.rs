@@ -1,77 +1,28 @@
 //! The lowest layer: the types that all other layers exchange. It imports nothing from them.
 //!
-//! * [`request`], [`auth`] and `error` define the API's requests, responses and errors.
-//! * `command` defines the requests to a leader's evaluator, and `reply` the channel for its responses.
-//! * `lock` defines the key locks of transactions that span several raft groups.
-//! * [`policy`] defines request classes, rate limits and quotas, and `policy_check` validates them.
-//! * [`ranges`] defines the policy for automatic splits, merges and moves of key ranges, and `range_rules`
-//!   looks up and validates its rules.
-//! * [`sets`] describes replica sets, and `standby` the mark of a standby.
-//! * `version` defines the format versions. `codec` and `interval` encode peer messages.
-//! * [`space`] defines space usage reports, and `kubernetes` parses Kubernetes keys.
-//! * [`activity`] defines the reports of client load and recent events.
-//! * `budget` accounts for response memory, `dialer` opens peer connections, and `spawner` starts tasks on
-//!   shards. The owner of the store provides all three.
-//! * `counters` and `superseded` keep counts for metrics, and `monitor` connects to those of the owner.
-//! * `dictionary` defines the requests to change the compression dictionaries.
+//! `raft-base` defines those that replication needs too. This module selects the public ones, and adds the
+//! reports that only the layers above replication build.
+//!
+//! * [`request`] and [`auth`] have the API's requests and responses.
+//! * [`policy`], [`ranges`] and [`sets`] have the replicated settings, and the reports about them.
+//! * [`space`] defines space usage reports, and [`activity`] those of client load and recent events.
 
 pub mod activity;
 pub mod auth;
-mod budget;
-pub(crate) mod codec;
-mod command;
-mod counters;
-mod dialer;
-pub(crate) mod dictionary;
-mod error;
-mod frames;
-#[cfg(test)]
-pub(crate) mod golden;
-pub(crate) mod interval;
-mod kubernetes;
-mod lock;
-mod monitor;
 pub mod policy;
-mod policy_check;
-mod range_rules;
 pub mod ranges;
-mod reply;
 pub mod request;
 pub mod sets;
 pub mod space;
-mod spawner;
-mod standby;
-mod superseded;
-mod version;
 
-pub use budget::{Budget, Held};
-pub(crate) use command::{Command, Internal, Request, Response, Write};
-pub(crate) use counters::Counters;
-pub use dialer::{Connection, Dialer, Dialing};
-pub use error::{Error, Result};
-pub(crate) use frames::Frames;
-pub(crate) use kubernetes::Resource;
-pub(crate) use lock::{Lock, TxnId};
-pub use monitor::{MemberDates, Monitor};
-pub(crate) use range_rules::path_of;
-pub(crate) use reply::{Reply, Settled};
-pub(crate) use spawner::{End, Spawners};
-pub use spawner::{Spawner, Task};
-pub use standby::is_standby;
-pub use version::{Build, FormatVersion, MemberVersion};
-
-/// The group whose log defines the order of revisions.
-pub(crate) const HOME: engine::log::GroupId = 0;
-
-/// A pseudo group ID, for the handshake of a connection that carries only store transfers. It runs on the
-/// home shard.
-pub(crate) const TRANSFERS: engine::log::GroupId = u32::MAX;
-
-/// Added to a group's ID, it gives the pseudo group ID of the connection for that group's forwarded writes.
-/// An older release takes it for a group, which only selects the shard that serves the connection.
-pub(crate) const WRITES: engine::log::GroupId = 1 << 31;
-
-/// Whether `counts` holds for more than half of `voters`.
-pub(crate) fn is_majority(voters: &std::collections::BTreeSet<u64>, counts: impl Fn(u64) -> bool) -> bool {
-    2 * voters.iter().filter(|voter| counts(**voter)).count() > voters.len()
-}
+pub use raft_base::internal::types::{
+    Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberDates, Monitor, Result,
+    Spawner, Task, is_standby,
+};
+pub(crate) use raft_base::internal::types::{
+    Command, Counters, End, Frames, HOME, Internal, Lock, Reply, Request, Resource, Response, Settled,
+    Spawners, TxnId, Write, build_of, check_pins, classify_sized, codec, dictionary, divided_by, interval,
+    is_majority, is_session_change, limit_matches, load_bytes, path_of, pinned_to, required_boundaries,
+    required_revision, resource_of_key, run_on, segment_rules, spawn, spawn_on, version_needed,
+    visit_unchanged,
+};

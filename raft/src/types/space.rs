@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use sorted::internal::DynSort as _;
 
-pub use super::kubernetes::Resource;
+pub use raft_base::internal::types::Resource;
 
 /// Maximum number of rows in a usage table, and of versions in a key history. A larger limit is clamped to
 /// it.
@@ -154,7 +155,7 @@ impl Usage {
         self.api_groups.merge(other.api_groups, limit);
         self.namespaces.merge(other.namespaces, limit);
         self.largest_keys.extend(other.largest_keys);
-        self.largest_keys.sort_by(|a, b| (b.bytes, &a.key).cmp(&(a.bytes, &b.key)));
+        self.largest_keys.dyn_sort_by(|a, b| (b.bytes, &a.key).cmp(&(a.bytes, &b.key)));
         self.largest_keys.truncate(limit);
         self.unread_value_bytes_max = self.unread_value_bytes_max.max(other.unread_value_bytes_max);
     }
@@ -186,7 +187,7 @@ impl Table {
     /// Sorts the rows by size, and keeps the `limit` largest. The error margins of `unlisted` grow to cover
     /// the dropped rows.
     pub(crate) fn truncate(&mut self, limit: usize) {
-        self.rows.sort_by(|a, b| (b.1.bytes(), &a.0).cmp(&(a.1.bytes(), &b.0)));
+        self.rows.dyn_sort_by(|a, b| (b.1.bytes(), &a.0).cmp(&(a.1.bytes(), &b.0)));
         for (_, size) in self.rows.drain(limit.min(self.rows.len())..) {
             let unlisted = self.unlisted.get_or_insert_default();
             unlisted.keys_error = unlisted.keys_error.max(size.keys + size.keys_error);
@@ -216,7 +217,7 @@ impl KeyHistory {
         self.compacted = self.compacted.max(other.compacted);
         let known: Vec<i64> = self.versions.iter().map(|version| version.revision).collect();
         self.versions.extend(other.versions.into_iter().filter(|version| !known.contains(&version.revision)));
-        self.versions.sort_by_key(|version| std::cmp::Reverse(version.revision));
+        self.versions.dyn_sort_by_key(|version| std::cmp::Reverse(version.revision));
         self.has_more |= other.has_more || self.versions.len() > limit;
         self.versions.truncate(limit);
     }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 
 use engine::KeyRange;
 use parking_lot::Mutex;
+use sorted::internal::DynSort as _;
 
 use super::STEP_WATCHERS;
 use super::hub::Hub;
@@ -74,7 +75,7 @@ impl Hubs {
             let mut next = Some((0, i64::MIN));
             while let Some(from) = next {
                 next = survey.step(&hub, from, prefix);
-                survey.furthest_behind.sort_by_key(|lag| Reverse((lag.revisions, lag.queued_bytes)));
+                survey.furthest_behind.dyn_sort_by_key(|lag| Reverse((lag.revisions, lag.queued_bytes)));
                 survey.furthest_behind.truncate(limit);
                 tokio::task::yield_now().await;
             }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use engine::KeyRange;
 use engine::batch::{Decoder, Item, Malformed, Op};
+use futures_util::future::BoxFuture;
 
 use super::events::Event;
 use super::merged::{Gateway, Pages};
@@ -125,40 +126,43 @@ impl EventPieces {
     }
 
     /// Reads more changes. Returns `false` if none are left.
-    async fn read_on(&mut self) -> Result<bool> {
-        match self.change {
-            Large::Previous { .. } => return Ok(false),
-            Large::Logged(ref change) => {
-                let index = self.next.unwrap_or(change.entries.start);
-                if index == change.entries.end {
-                    return Ok(false);
+    fn read_on(&mut self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            match self.change {
+                Large::Previous { .. } => return Ok(false),
+                Large::Logged(ref change) => {
+                    let index = self.next.unwrap_or(change.entries.start);
+                    if index == change.entries.end {
+                        return Ok(false);
+                    }
+                    let (sources, large) = (Arc::clone(&self.gateway.sources), change.clone());
+                    let read = move || read_parts(&sources, &large, index);
+                    let (parts, next) = self.gateway.sources.disk.step((), read).await?;
+                    self.next = Some(next);
+                    let wanted =
+                        parts.iter().flat_map(|(_, ops)| ops).filter(|op| self.range.contains(&op.key));
+                    // Nothing is merged with them, so they need no sub revision.
+                    self.read.extend(wanted.map(|op| KeyChange::of(change.revision, 0, op)));
                 }
-                let (sources, large) = (Arc::clone(&self.gateway.sources), change.clone());
-                let read = move || read_parts(&sources, &large, index);
-                let (parts, next) = self.gateway.sources.disk.step((), read).await?;
-                self.next = Some(next);
-                let wanted = parts.iter().flat_map(|(_, ops)| ops).filter(|op| self.range.contains(&op.key));
-                // Nothing is merged with them, so they need no sub revision.
-                self.read.extend(wanted.map(|op| KeyChange::of(change.revision, 0, op)));
+                Large::Paged { revision, no_put, no_delete } => {
+                    let pages = match &mut self.pages {
+                        Some(pages) => pages,
+                        none => none.insert(Box::new(Pages::new(
+                            &self.gateway.sources,
+                            revision,
+                            &self.range,
+                            self.prev_kv,
+                        )?)),
+                    };
+                    let Some(changes) = pages.next(&self.gateway).await? else { return Ok(false) };
+                    self.read.extend(changes.into_iter().filter(|change| {
+                        let is_filtered = if change.put.is_some() { no_put } else { no_delete };
+                        !is_filtered && self.range.contains(&change.key)
+                    }));
+                }
             }
-            Large::Paged { revision, no_put, no_delete } => {
-                let pages = match &mut self.pages {
-                    Some(pages) => pages,
-                    none => none.insert(Box::new(Pages::new(
-                        &self.gateway.sources,
-                        revision,
-                        &self.range,
-                        self.prev_kv,
-                    )?)),
-                };
-                let Some(changes) = pages.next(&self.gateway).await? else { return Ok(false) };
-                self.read.extend(changes.into_iter().filter(|change| {
-                    let is_filtered = if change.put.is_some() { no_put } else { no_delete };
-                    !is_filtered && self.range.contains(&change.key)
-                }));
-            }
-        }
-        Ok(true)
+            Ok(true)
+        })
     }
 
     pub(super) fn revision(&self) -> i64 {

@@ -21,6 +21,7 @@ use engine::disk::ShadowDisk;
 use engine::{CheckpointFile, HeldCheckpoint, Place};
 use raft::Store;
 use raft::sets::{FIRST_SET, SetId, SetStatus};
+use sorted::internal::VecMap;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tonic::{Status, Streaming};
 
@@ -56,7 +57,7 @@ const WAITING_MAX: usize = 4;
 
 /// The replica sets that a backup must cover, with their member IDs: the first set, and every other set that
 /// has keys or key history.
-pub(crate) type NeededSets = BTreeMap<SetId, Vec<u64>>;
+pub(crate) type NeededSets = VecMap<SetId, Vec<u64>>;
 
 type Answer = Result<pb::CheckpointResponse, Status>;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raft::Store;
 use raft::request::{Member, MemberChange};
+use sorted::internal::DynSort as _;
 use tonic::{Request, Response, Status};
 
 use super::{Context, translate};
@@ -98,7 +99,7 @@ pub(super) fn new_member(store: &Store, urls: &[String], is_learner: bool) -> Re
     if urls.is_empty() {
         return Err(Refusal::MemberUrls.into());
     }
-    urls.sort();
+    urls.dyn_sort();
     let peer_urls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
     let now = i64::try_from(store.wall_time_ms() / 1000).unwrap_or(i64::MAX);
     Ok(Member { id: ids::added_member_id(&peer_urls, now), peer_urls, is_learner, ..Member::default() })

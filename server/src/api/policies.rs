@@ -1,11 +1,11 @@
 //! Implements the `keelsonpb.Policies` gRPC service, which gets and sets the admission policy. Not part of
 //! etcd's API.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raft::policy::{Policy, Quota, QuotaUsage};
 use raft::{Error, FormatVersion, Store};
+use sorted::internal::VecMap;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -91,7 +91,7 @@ impl PoliciesApi {
 }
 
 /// The current usage of each quota on this member, keyed by the quota's prefix.
-fn counted(store: &Store) -> BTreeMap<String, QuotaUsage> {
+fn counted(store: &Store) -> VecMap<String, QuotaUsage> {
     store.quota_usage().into_iter().map(|usage| (usage.quota.prefix.clone(), usage)).collect()
 }
 

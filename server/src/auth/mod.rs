@@ -28,6 +28,7 @@ use raft::request::At;
 use raft::{Error, Store};
 
 use crate::protocol::error::Refusal;
+use crate::util::task::spawn;
 pub(crate) use credentials::Credentials;
 use jwt::Jwt;
 pub(crate) use passwords::Passwords;
@@ -175,7 +176,7 @@ impl Logins {
             return;
         }
         let (extending, store) = (Arc::clone(&self.extending), store.asked_by(Caller::Member));
-        tokio::spawn(async move {
+        spawn(async move {
             // On failure, the next call that uses the session retries.
             let _ = store.auth_change(AuthChange::ExtendSession { id: id.clone(), until_ms }).await;
             extending.lock().remove(&id);

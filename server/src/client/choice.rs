@@ -8,12 +8,12 @@
 //!
 //! An endpoint that has not responded within [`HEAD_START`] may be stalled, so the next one is tried beside it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use sorted::internal::VecMap;
 
 use super::{Client, ClientError, ClientOptions, Connection, Result, STATUS_TIMEOUT};
 use crate::protocol::pb::etcdserverpb::{StatusRequest, StatusResponse};
@@ -74,7 +74,7 @@ pub(super) async fn connect(options: &ClientOptions, dial_timeout: Duration) -> 
         (position, ranked.await)
     };
     let (mut untried, mut running) = (options.endpoints.iter().enumerate(), FuturesUnordered::new());
-    let (mut reasons, mut fallbacks) = (BTreeMap::new(), BTreeMap::new());
+    let (mut reasons, mut fallbacks) = (VecMap::new(), VecMap::new());
     loop {
         running.extend(untried.next().map(&attempt));
         let Ok(ended) = tokio::time::timeout(HEAD_START, running.next()).await else { continue };
@@ -86,7 +86,7 @@ pub(super) async fn connect(options: &ClientOptions, dial_timeout: Duration) -> 
             Some((_, Err(error))) => return Err(error),
         }
     }
-    match fallbacks.pop_first() {
+    match fallbacks.into_iter().next() {
         Some((_, client)) => client.log_in().await,
         None => Err(ClientError::Unreachable(Vec::from_iter(reasons.into_values()).join("; "))),
     }

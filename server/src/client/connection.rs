@@ -18,6 +18,7 @@ use tower::Service;
 
 use super::endpoint::Endpoint;
 use super::{ClientError, diagnosis};
+use crate::util::task::spawn;
 
 /// The dial timeout, including the TLS handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -112,7 +113,7 @@ impl Connection {
         builder.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(ALL_WINDOWS_BYTES);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         // If the connection fails, pending requests get the error.
-        tokio::spawn(connection);
+        spawn(async { drop(connection.await) });
         Ok(Connection { sender, base, token: None })
     }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use sorted::internal::DynSort as _;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::ClientError;
@@ -43,7 +44,7 @@ impl std::fmt::Debug for ClientOptions {
 impl ClientOptions {
     /// Moves `endpoint` to the end after a failure, so that the next connection prefers the others.
     pub fn demote(&mut self, endpoint: &str) {
-        self.endpoints.sort_by_key(|other| other == endpoint);
+        self.endpoints.dyn_sort_by_key(|other| other == endpoint);
     }
 
     /// Whether any TLS option is set. If so, `host:port` and `unix://` endpoints use TLS.

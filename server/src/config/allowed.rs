@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use sorted::internal::DynSort as _;
+
 use crate::values::ValueError;
 use crate::values::url::UrlList;
 
@@ -27,7 +29,7 @@ impl Allowed {
     pub(crate) fn from_names(text: &str) -> Allowed {
         let mut names: Vec<String> =
             text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
-        names.sort();
+        names.dyn_sort();
         names.dedup();
         if names.iter().any(|name| name == "*") { Allowed::All } else { Allowed::Only(names) }
     }

@@ -1,8 +1,9 @@
 //! Parses `--auth-token`: the token type, and the options for JWT. The key files are read later.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use sorted::internal::VecMap;
 
 use super::given::{Given, broken_rule};
 use super::notice::Notice;
@@ -26,7 +27,7 @@ pub(super) fn jwt(
 ) -> Result<Option<JwtSettings>, ConfigError> {
     let broken = |reason: String| broken_rule(given, FLAG, format!("--{FLAG}: {reason}"));
     let (kind, options) = token.split_once(',').unwrap_or((token, ""));
-    let mut known = BTreeMap::new();
+    let mut known = VecMap::new();
     for option in options.split(',').filter(|_| !options.is_empty()) {
         let mut parts = option.split('=');
         let (Some(name), Some(value), None) = (parts.next(), parts.next(), parts.next()) else {

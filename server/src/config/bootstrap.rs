@@ -3,10 +3,9 @@
 //! Only for a member without data. One that has data goes by it, whatever the flags say, as etcd does; so these rules
 //! are not applied when the configuration is loaded, but when whoever knows the data directory asks.
 
-use std::collections::BTreeSet;
-
 use raft::request::Member;
 use raft::{Division, Identity, Origin};
+use sorted::internal::VecSet;
 
 use super::flags::ClusterState;
 use super::ids;
@@ -47,7 +46,7 @@ impl Config {
         {
             self.check_advertised(&listed)?;
         }
-        let mut seen = BTreeSet::new();
+        let mut seen = VecSet::new();
         if !self.initial_cluster.iter().flat_map(|member| &member.peer_urls).all(|url| seen.insert(url)) {
             return Err(ConfigError::invalid(format!(
                 "initial cluster {} has duplicate url",

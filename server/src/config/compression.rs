@@ -7,6 +7,7 @@
 //! probably meant.
 
 use engine::CompressionOptions;
+use sorted::internal::VecSet;
 
 use super::given::{Given, broken_rule};
 use super::guards::{self, EXCLUSIONS};
@@ -27,7 +28,7 @@ pub(super) fn options(
 ) -> Result<CompressionOptions, ConfigError> {
     let broken = |rule: String| Err(broken_rule(given, EXCLUSIONS, format!("--{EXCLUSIONS} {rule}")));
     let words = given.iter().filter(|one| one.flag == EXCLUSIONS).flat_map(|one| one.value.split(','));
-    let mut prefixes = std::collections::BTreeSet::new();
+    let mut prefixes = VecSet::new();
     for word in words.map(str::trim).filter(|word| !word.is_empty()) {
         let mut meant = meant_prefixes(word);
         if meant.contains(&"") {

@@ -4,10 +4,10 @@
 //! A flag wins over its variable; an empty variable sets nothing. A variable of these families that means nothing is
 //! worth a warning, since it is most often a misspelling. Notices are etcd's, word by word.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::CommandFactory;
+use sorted::internal::VecMap;
 
 use super::flags::{Flags, IGNORED, OWN_SECTION};
 use super::given::{Given, Origin};
@@ -15,7 +15,7 @@ use super::notice::Notice;
 use crate::errors::ConfigError;
 
 /// The variables that concern us, by name.
-pub(crate) type Variables = BTreeMap<String, OsString>;
+pub(crate) type Variables = VecMap<String, OsString>;
 
 /// Picks the variables of the two families.
 pub(crate) fn pick(environment: impl Iterator<Item = (OsString, OsString)>) -> Variables {
@@ -47,13 +47,13 @@ pub(crate) fn settings(
     given: &[Given],
     notices: &mut Vec<Notice>,
 ) -> Result<Vec<Given>, ConfigError> {
-    let mut flags: BTreeMap<String, String> = Flags::command()
+    let mut flags: VecMap<String, String> = Flags::command()
         .get_arguments()
         .filter_map(|argument| Some((variable_of(argument)?, argument.get_long()?.to_owned())))
         .collect();
     flags.remove(VERSION);
     let is_set = |variable: &str| variables.get(variable).is_some_and(|value| !value.is_empty());
-    let mut overridden = BTreeMap::new();
+    let mut overridden = VecMap::new();
     for (variable, flag) in flags.clone() {
         let Some(alias) = variable.strip_prefix("KEELSON_").map(|name| format!("ETCD_{name}")) else {
             continue;

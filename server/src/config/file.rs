@@ -4,10 +4,11 @@
 //! unit is nanoseconds, lists of URLs are one text with commas. The keys in `NESTED` hold mappings of their own.
 //! A key that no flag has is ignored, as by etcd, but not without a warning. So is all but the last value of a repeated key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use clap::CommandFactory;
+use sorted::internal::{DynSort as _, VecMap, VecSet};
 
 use super::flags::Flags;
 use super::given::{Given, Origin};
@@ -91,7 +92,7 @@ const NESTED: [(&str, &[(&str, &str)]); 9] = [
 ];
 
 /// What each flag takes, by its name.
-static KINDS: LazyLock<BTreeMap<String, Kind>> = LazyLock::new(|| {
+static KINDS: LazyLock<VecMap<String, Kind>> = LazyLock::new(|| {
     let kind = |argument: &clap::Arg| Some((argument.get_long()?.to_owned(), kind_of(argument)));
     Flags::command().get_arguments().filter_map(kind).collect()
 });
@@ -146,7 +147,7 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
         Origin::File(key) | Origin::FileItem(key) if key.contains('.') => 2,
         _ => 1,
     };
-    settings.sort_by_key(|one| guards::is_guard(&one.flag).then(|| rank(one)));
+    settings.dyn_sort_by_key(|one| guards::is_guard(&one.flag).then(|| rank(one)));
     Ok(settings)
 }
 
@@ -196,12 +197,12 @@ fn entries(what: &str, value: &Node, notices: &mut Vec<Notice>) -> Result<Vec<(S
     };
     // Of keys that differ in case only, etcd takes the one that sorts last.
     let mut spellings = BTreeMap::new();
-    for key in entries.iter().map(|(key, _)| key.clone()).collect::<BTreeSet<_>>() {
+    for key in entries.iter().map(|(key, _)| key.clone()).collect::<VecSet<_>>() {
         repeated.extend(spellings.insert(key.to_ascii_lowercase(), key));
     }
     // But it merges sections.
     let mut sections: Vec<_> = entries.iter().collect();
-    sections.sort_by_key(|(key, _)| key);
+    sections.dyn_sort_by_key(|(key, _)| key);
     let mut merged = BTreeMap::<_, Vec<_>>::new();
     for (key, value) in sections {
         if let Node::Mapping(inner) = value {

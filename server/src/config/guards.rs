@@ -4,6 +4,8 @@
 //! The settings are not interpreted here. Empty environment variables, and file values that etcd treats as
 //! unset, are filtered out earlier.
 
+use sorted::internal::DynSort as _;
+
 use super::given::{Given, Origin, broken_rule, setting_of};
 use super::notice::Notice;
 use crate::errors::ConfigError;
@@ -88,7 +90,7 @@ pub(super) fn names<'a>(given: &'a [Given], flag: &str) -> Option<Vec<&'a str>> 
         _ => last.value.split(',').map(str::trim).collect(),
     };
     names.retain(|name| !name.is_empty());
-    names.sort_unstable();
+    names.dyn_sort();
     names.dedup();
     Some(names)
 }

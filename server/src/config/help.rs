@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use clap::CommandFactory;
+use sorted::internal::DynSort as _;
 
 use super::environment::variable_of;
 use super::flags::Flags;
@@ -76,7 +77,7 @@ pub(crate) fn help() -> String {
         }
     }
     // Keelson's own section closes the list, after those that etcd's users know.
-    sections.sort_by_key(|section| *section == super::flags::OWN_SECTION);
+    sections.dyn_sort_by_key(|section| *section == super::flags::OWN_SECTION);
     for section in sections {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{section}:");

@@ -6,6 +6,7 @@
 //! big-endian each.
 
 use sha1::{Digest, Sha1};
+use sorted::internal::DynSort as _;
 
 /// The id of a member that the cluster starts with.
 pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
@@ -24,7 +25,7 @@ pub fn added_member_id(peer_urls: &[String], unix_seconds: i64) -> u64 {
 /// The id of the cluster that starts with these members.
 pub fn cluster_id(member_ids: &[u64]) -> u64 {
     let mut sorted = member_ids.to_vec();
-    sorted.sort_unstable();
+    sorted.dyn_sort();
     let mut hash = Sha1::new();
     for id in sorted {
         hash.update(id.to_be_bytes());
@@ -34,7 +35,7 @@ pub fn cluster_id(member_ids: &[u64]) -> u64 {
 
 fn hash_of_urls(peer_urls: &[String]) -> Sha1 {
     let mut sorted: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    sorted.sort_unstable();
+    sorted.dyn_sort();
     let mut hash = Sha1::new();
     for url in sorted {
         hash.update(url);

@@ -9,11 +9,11 @@
 //! * A match of the URLs' text takes precedence over a match of resolved addresses. An ambiguous match counts
 //!   as no match, because behind a proxy all members may have the same address.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use crate::values::url::Url;
@@ -58,7 +58,7 @@ impl Resolver {
         let mut pairs = vec![None; ours.len()];
         let mut resolver = Resolver::OFFLINE;
         for round in 0.. {
-            let mut names = Names { resolver, found: BTreeMap::new(), has_failed: false };
+            let mut names = Names { resolver, found: VecMap::new(), has_failed: false };
             for (index, urls) in ours.iter().enumerate() {
                 let free =
                     (0..theirs.len()).filter(|at| pairs[index].is_none() && !pairs.contains(&Some(*at)));
@@ -85,7 +85,7 @@ impl Resolver {
 /// The cached DNS lookups of one attempt to compare URLs.
 struct Names {
     resolver: Resolver,
-    found: BTreeMap<String, Vec<IpAddr>>,
+    found: VecMap<String, Vec<IpAddr>>,
     has_failed: bool,
 }
 

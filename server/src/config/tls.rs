@@ -7,6 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
+use sorted::internal::DynSort as _;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::flags::Flags;
@@ -422,7 +423,7 @@ fn years(flags: &Flags, given: &[Given]) -> Result<u32, ConfigError> {
 /// The hosts that a certificate for these listeners must name.
 fn hosts<'a>(listeners: impl Iterator<Item = &'a ListenUrl>) -> Vec<String> {
     let mut hosts: Vec<String> = listeners.filter_map(ListenUrl::host).map(str::to_owned).collect();
-    hosts.sort();
+    hosts.dyn_sort();
     hosts.dedup();
     hosts
 }

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use sorted::internal::DynSort as _;
+
 pub(super) use ::yaml::Node;
 
 use super::notice::Notice;
@@ -67,7 +69,7 @@ pub(super) fn resolve(entries: &[(String, Node)], repeated: &mut Vec<String>) ->
     let mut resolved = BTreeMap::new();
     merge(entries, None, &mut resolved, repeated);
     let mut resolved: Vec<_> = resolved.into_iter().collect();
-    resolved.sort_by_key(|(_, (position, _))| *position);
+    resolved.dyn_sort_by_key(|(_, (position, _))| *position);
     resolved.into_iter().map(|(key, (_, value))| (key.clone(), value.clone())).collect()
 }
 

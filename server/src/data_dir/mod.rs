@@ -16,6 +16,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use engine::disk::{DirDisk, Disk as _};
+use sorted::internal::DynSort as _;
 
 use crate::errors::ServeError;
 
@@ -110,7 +111,7 @@ pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
         let name = entry.map_err(|error| failed(path, &error))?.file_name();
         names.push(name.to_string_lossy().into_owned());
     }
-    names.sort();
+    names.dyn_sort();
     match strangers(&names) {
         None => {
             let is_known = |name: &str| ["lost+found", etcd_guard::GUARD].contains(&name);

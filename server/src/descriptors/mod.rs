@@ -28,6 +28,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::runtime::stream::Stream;
+use crate::util::task::spawn;
 use accepted::Shared;
 pub(crate) use accepted::{Accepted, Slot};
 pub(crate) use ledger::Class;
@@ -56,7 +57,7 @@ impl Budget {
             taken: Notify::new(),
             warned_at: Mutex::new(None),
         });
-        tokio::spawn(Arc::clone(&budget).keep_counting());
+        spawn(Arc::clone(&budget).keep_counting());
         budget
     }
 

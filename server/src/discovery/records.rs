@@ -4,7 +4,6 @@
 //! SRV records have no member names, and member IDs do not depend on names. This member is recognized by its
 //! advertised address. The other members get numbers as placeholder names until they publish their own.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use domain::base::iana::{Class, Rcode, Rtype};
@@ -12,6 +11,7 @@ use domain::base::name::Name;
 use domain::rdata::Srv;
 use domain::resolv::StubResolver;
 use domain::resolv::stub::conf::ResolvConf;
+use sorted::internal::{DynSort as _, VecSet};
 
 use super::DiscoveryError;
 use crate::net::dns;
@@ -84,7 +84,7 @@ impl Records {
             is_listed |= is_mine;
         }
         for member in &mut members {
-            member.peer_urls.sort();
+            member.peer_urls.dyn_sort();
         }
         if is_listed { Ok(members) } else { Err(DiscoveryError::NotListed(myself.name.clone())) }
     }
@@ -113,8 +113,8 @@ async fn targets_at(
     if targets.is_empty() { Err("no records".to_owned()) } else { Ok(targets) }
 }
 
-async fn addresses_of(urls: &[Url]) -> BTreeSet<SocketAddr> {
-    let mut all = BTreeSet::new();
+async fn addresses_of(urls: &[Url]) -> VecSet<SocketAddr> {
+    let mut all = VecSet::new();
     for url in urls {
         if !url.scheme().is_unix() {
             all.extend(addresses(url.host(), url.port()).await);

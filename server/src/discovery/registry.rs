@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use sorted::internal::DynSort as _;
 
 use super::DiscoveryError;
 use crate::client::{Client, ClientError, ClientOptions, interval};
@@ -114,7 +115,7 @@ impl Registry {
         let request = pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() };
         let answer = self.in_time(client.kv().range(request)).await?;
         let mut entries: Vec<Entry> = answer.kvs.into_iter().filter_map(Entry::read).collect();
-        entries.sort_by_key(|entry| entry.created);
+        entries.dyn_sort_by_key(|entry| entry.created);
         Ok((entries, answer.header.map_or(0, |header| header.revision)))
     }
 

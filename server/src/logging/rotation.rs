@@ -21,6 +21,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
+use sorted::internal::DynSort as _;
 
 use super::time::seconds;
 use crate::values::ValueError;
@@ -248,7 +249,7 @@ impl Backups {
                 found.push((time.to_owned(), name));
             }
         }
-        found.sort();
+        found.dyn_sort();
         found.reverse();
         Ok(found)
     }
@@ -286,7 +287,7 @@ mod tests {
             .expect("it is there")
             .map(|entry| entry.expect("readable").file_name().to_string_lossy().into_owned())
             .collect();
-        names.sort();
+        names.dyn_sort();
         names
     }
 
@@ -378,7 +379,7 @@ mod tests {
             };
             backups.tidy().expect("tidied");
             let mut want: Vec<String> = want.iter().chain(&others).map(|&name| name.to_owned()).collect();
-            want.sort();
+            want.dyn_sort();
             assert_eq!(names(directory.path()), want, "{json}: {why}");
         }
     }

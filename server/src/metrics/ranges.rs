@@ -5,12 +5,12 @@
 //! are exported only with `--metrics=extensive`, and only the [`TOP`] largest and the [`TOP`] busiest.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use raft::Store;
 use raft::ranges::{ActionCounts, RangeStats};
+use sorted::internal::{DynSort as _, VecMap, VecSet};
 
 use super::family::{Family, counter, described, filled, gauge};
 use crate::config::MetricsDetail;
@@ -113,7 +113,7 @@ impl Owner {
 }
 
 fn owners(ranges: &[RangeStats]) -> Vec<Owner> {
-    let mut owners = BTreeMap::new();
+    let mut owners = VecMap::new();
     for range in ranges {
         let owner = owners.entry(range.group).or_insert(Owner { group: range.group, ..Owner::default() });
         owner.ranges += 1;
@@ -127,10 +127,10 @@ fn owners(ranges: &[RangeStats]) -> Vec<Owner> {
 fn top(ranges: &[RangeStats]) -> Vec<RangeStats> {
     let highest = |figure: fn(&RangeStats) -> u64| {
         let mut order: Vec<usize> = (0..ranges.len()).collect();
-        order.sort_by_key(|&index| Reverse((figure(&ranges[index]), ranges[index].bytes)));
+        order.dyn_sort_by_key(|&index| Reverse((figure(&ranges[index]), ranges[index].bytes)));
         order.into_iter().take(TOP)
     };
-    let chosen: BTreeSet<usize> =
+    let chosen: VecSet<usize> =
         highest(|range| range.bytes).chain(highest(|range| range.writes_per_second)).collect();
     chosen.into_iter().map(|index| ranges[index].clone()).collect()
 }
@@ -161,7 +161,7 @@ mod tests {
         };
         let chosen = top(&(0..1000).map(range).collect::<Vec<_>>());
         assert!(chosen.iter().map(|range| range.bytes).eq((0..32).chain(968..1000)));
-        let labels: BTreeSet<String> = chosen.iter().map(|range| label(&range.start)).collect();
+        let labels: VecSet<String> = chosen.iter().map(|range| label(&range.start)).collect();
         assert_eq!(labels.len(), 2 * TOP);
         assert!(labels.iter().all(|label| label.len() < 150 && label.starts_with("\\nkk")), "{labels:?}");
     }

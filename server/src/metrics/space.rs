@@ -3,7 +3,6 @@
 //! A scrape never waits: it gets the last result, and starts the next measurement unless there was one within
 //! [`PAUSE`]. A member that nobody scrapes measures nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use raft::space::{Resource, Size, Usage, UsageQuery};
+use sorted::internal::VecMap;
 use tokio::sync::Notify;
 
 use super::family::{Family, described, filled, gauge};
@@ -95,7 +95,7 @@ fn series<const COLUMN: usize>((resource, columns): &Row) -> Vec<Metric> {
 
 fn rows(usage: &Usage) -> Vec<Row> {
     let columns = |size: &Size| [size.keys, size.live_bytes, size.history_bytes];
-    let (mut rows, mut other) = (BTreeMap::<String, [u64; 3]>::new(), columns(&usage.total));
+    let (mut rows, mut other) = (VecMap::<String, [u64; 3]>::new(), columns(&usage.total));
     for (path, size) in &usage.resources.rows {
         let Some(label) = label(path) else { continue };
         let sums = rows.entry(label).or_default();

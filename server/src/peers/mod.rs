@@ -34,6 +34,7 @@ use crate::net::dial::first;
 use crate::runtime::stream::Stream;
 use crate::runtime::thread;
 use crate::tls::Tls;
+use crate::util::task::spawn;
 
 /// The HTTP path that is upgraded to raft's stream.
 pub(crate) const PATH: &str = "/keelson/raft";
@@ -200,7 +201,7 @@ where
 {
     request.headers_mut().insert(header::HOST, host(url)?);
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    tokio::spawn(connection.with_upgrades());
+    spawn(async { drop(connection.with_upgrades().await) });
     sender.send_request(request).await.map_err(io_error)
 }
 
@@ -231,7 +232,7 @@ pub(crate) fn upgrade<F: Future<Output = ()> + Send>(
     let slot = request.extensions_mut().remove::<Slot>();
     let admitted = move || slot.iter().for_each(Slot::identified_as_peer);
     let upgraded = hyper::upgrade::on(request);
-    tokio::spawn(async move {
+    spawn(async move {
         match upgraded.await {
             Ok(connection) => serve(TokioIo::new(connection), Box::new(admitted)).await,
             Err(error) => tracing::debug!(%error, "peer disconnected before the handshake"),

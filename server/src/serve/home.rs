@@ -27,6 +27,7 @@ use crate::runtime::shard_threads::{self, ShardThreads};
 use crate::settings::Settings;
 use crate::util::clock;
 use crate::util::flag::FlagPole;
+use crate::util::task::spawn;
 
 /// How long a member that has ended waits for its background threads.
 const THREADS_WAIT: Duration = Duration::from_secs(30);
@@ -114,7 +115,7 @@ async fn serve(
         })
     };
     life::live_once(start, force, accept, |mut member| {
-        tokio::spawn(super::directory_size::keep_measuring(
+        spawn(super::directory_size::keep_measuring(
             Arc::clone(&disk),
             Arc::clone(&member.metrics.disk),
         ));
@@ -127,7 +128,7 @@ async fn serve(
         let routes = switch::router(member.store(), &*disk);
         member = member.with_peer_routes(routes);
         if let Some(auto_join) = auto_join {
-            tokio::spawn(promote_self(member.store().clone()));
+            spawn(promote_self(member.store().clone()));
             let routes = Admission::router(member.store(), &settings, auto_join);
             member = member.with_peer_routes(routes);
         } else {
@@ -173,7 +174,7 @@ async fn serve_all(
         }));
     }
     let home = shard::serve(&member, arrivals, settings.release_memory);
-    let home = tokio::spawn(home);
+    let home = spawn(home);
     let addresses = listeners.iter().filter_map(|listener| listener.socket_address()).collect();
     let (for_peers, for_clients): (Vec<_>, Vec<_>) =
         listeners.into_iter().partition(|listener| listener.surface == Surface::Peer);
@@ -197,7 +198,7 @@ async fn serve_all(
     probes.set(true);
     for listener in for_clients {
         announce(&listener);
-        tokio::spawn(accept(listener, giving(&senders), Arc::clone(&budget), member.stopping()));
+        spawn(accept(listener, giving(&senders), Arc::clone(&budget), member.stopping()));
     }
     let (cluster_id, member_id) = member.ids();
     tracing::info!(

@@ -20,11 +20,16 @@ use crate::http as pages;
 use crate::runtime::executor::Executor;
 use crate::settings::ListenSettings;
 use crate::util::flag::{Flag, FlagPole};
+use crate::util::task::spawn;
 
 /// Pause after a failed accept, which is most likely due to a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const CLIENT_SURFACES: [Surface; 3] = [Surface::Client, Surface::Grpc, Surface::Http];
+
+/// Responds to a request without a store. It is a trait object, since hyper's whole server is generated for
+/// each type of service.
+type Respond = Arc<dyn Fn(&mut Request<Incoming>) -> axum::response::Response + Send + Sync>;
 
 /// All listeners, and the budget that their connections share.
 #[derive(Clone)]
@@ -53,9 +58,7 @@ impl Listeners {
 
     /// Responds to probes as a member without a store, until the returned flag is raised or dropped.
     pub(super) fn serve_probes(&self, listen: &ListenSettings) -> FlagPole {
-        self.serve_early(&[Surface::Metrics, Surface::Status], listen, |request| {
-            pages::without_store(request.uri().path())
-        })
+        self.serve_early(&[Surface::Metrics, Surface::Status], listen, Arc::new(without_store))
     }
 
     /// Serves peers with `respond` until the returned flags are dropped. Clients are rejected meanwhile, so
@@ -63,21 +66,15 @@ impl Listeners {
     pub(super) fn serve_only_peers(
         &self,
         listen: &ListenSettings,
-        respond: impl Fn(&mut Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
+        respond: impl Fn(&mut Request<Incoming>) -> axum::response::Response + Send + Sync + 'static,
     ) -> [FlagPole; 2] {
-        let clients =
-            self.serve_early(&CLIENT_SURFACES, listen, |request| pages::without_store(request.uri().path()));
-        [self.serve_early(&[Surface::Peer], listen, respond), clients]
+        let clients = self.serve_early(&CLIENT_SURFACES, listen, Arc::new(without_store));
+        [self.serve_early(&[Surface::Peer], listen, Arc::new(respond)), clients]
     }
 
     /// Serves the listeners of `surfaces` with `respond` until the returned flag is raised or dropped. The
     /// store may take long to open, while the member waits for its peers or copies their data.
-    fn serve_early(
-        &self,
-        surfaces: &[Surface],
-        listen: &ListenSettings,
-        respond: impl Fn(&mut Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
-    ) -> FlagPole {
+    fn serve_early(&self, surfaces: &[Surface], listen: &ListenSettings, respond: Respond) -> FlagPole {
         let (ended, shedding) = (FlagPole::new(), FlagPole::new());
         shedding.set(true);
         for listener in self.bound.iter().filter(|listener| surfaces.contains(&listener.surface)) {
@@ -97,12 +94,16 @@ impl Listeners {
                     move |_| service_fn(answer),
                     over.clone(),
                 );
-                tokio::spawn(connection);
+                spawn(connection);
             };
-            tokio::spawn(accept(Arc::clone(listener), serve, Arc::clone(&self.budget), ended.flag()));
+            spawn(accept(Arc::clone(listener), serve, Arc::clone(&self.budget), ended.flag()));
         }
         ended
     }
+}
+
+fn without_store(request: &mut Request<Incoming>) -> axum::response::Response {
+    pages::without_store(request.uri().path())
 }
 
 pub(super) fn announce(listener: &Listener) {

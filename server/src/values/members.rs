@@ -1,6 +1,6 @@
 //! Parses the `NAME=URL` member lists of `--initial-cluster` and of a discovery registry.
 
-use std::collections::BTreeMap;
+use sorted::internal::{DynSort as _, VecMap};
 
 use super::ValueError;
 use super::url::Url;
@@ -16,7 +16,7 @@ pub struct InitialMember {
 
 /// Reads `NAME=URL` pairs; a name that occurs again has one more URL. Members are sorted by name.
 pub(crate) fn parse_members(text: &str) -> Result<Vec<InitialMember>, ValueError> {
-    let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
+    let mut members: VecMap<String, Vec<Url>> = VecMap::new();
     for pair in text.split(',').filter(|pair| !pair.is_empty()) {
         let (name, url) = pair.split_once('=').unwrap_or((pair, ""));
         members.entry(name.to_owned()).or_default().push(url.parse()?);
@@ -24,7 +24,7 @@ pub(crate) fn parse_members(text: &str) -> Result<Vec<InitialMember>, ValueError
     Ok(members
         .into_iter()
         .map(|(name, mut peer_urls)| {
-            peer_urls.sort();
+            peer_urls.dyn_sort();
             InitialMember { name, peer_urls }
         })
         .collect())

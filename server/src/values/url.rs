@@ -11,6 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use sorted::internal::DynSort as _;
+
 use super::ValueError;
 
 /// How a URL is spoken to.
@@ -163,7 +165,7 @@ impl FromStr for UrlList {
             return Ok(UrlList::default());
         }
         let mut urls = text.split(',').map(Url::from_str).collect::<Result<Vec<_>, _>>()?;
-        urls.sort();
+        urls.dyn_sort();
         urls.dedup();
         Ok(UrlList(urls))
     }

@@ -13,14 +13,16 @@ mod place;
 mod probe;
 mod tiebreakers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::router::Router;
@@ -50,7 +52,7 @@ pub(crate) struct Leaders {
     /// Whether this member was removed and now votes only in the home group, so that it should hand over that
     /// group too.
     leaves_home: AtomicBool,
-    planned: Mutex<BTreeMap<GroupId, Planned>>,
+    planned: Mutex<VecMap<GroupId, Planned>>,
 }
 
 /// A pending leadership transfer. It is kept only as long as every check still chooses to move the group.
@@ -82,9 +84,11 @@ impl Leaders {
     }
 
     /// Hands over all groups before a clean stop, and takes none back.
-    pub(crate) async fn stop(&self) {
-        self.probe.is_stopping.store(true, Ordering::Relaxed);
-        self.hand_over().await;
+    pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.probe.is_stopping.store(true, Ordering::Relaxed);
+            self.hand_over().await;
+        })
     }
 
     /// Transfers leadership of the home group away from this member, after its removal from the cluster.
@@ -194,7 +198,7 @@ impl Leaders {
         });
         let candidates: BTreeSet<u64> = groups.iter().flat_map(|group| &group.candidates).copied().collect();
         let request = |id| async move { (id, probe.request(id, self.election / 4).await) };
-        let mut peers = BTreeMap::new();
+        let mut peers = VecMap::new();
         for (id, response) in join_all(candidates.into_iter().map(request)).await {
             if response.is_none() {
                 // Drop the preference, since the member may have just failed.

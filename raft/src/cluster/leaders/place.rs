@@ -4,10 +4,11 @@
 //! Members of different releases must apply the same conditions for [`Reason::Fitter`] and
 //! [`Reason::Preferred`], or they would pass a group's leadership back and forth.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use engine::log::GroupId;
+use sorted::internal::VecMap;
 
 use super::fitness::is_stall;
 use super::probe::{Fitness, Probed, is_majority};
@@ -24,7 +25,7 @@ pub(super) struct View {
     /// The member is stopping, or has withdrawn with a full disk.
     pub(super) is_leaving: bool,
     pub(super) groups: Vec<LedGroup>,
-    pub(super) peers: BTreeMap<u64, Probed>,
+    pub(super) peers: VecMap<u64, Probed>,
 }
 
 /// A group that this member leads.
@@ -59,7 +60,7 @@ pub(super) enum Reason {
 }
 
 /// Chooses a new leader for each group whose leadership should move.
-pub(super) fn place(view: &View) -> BTreeMap<GroupId, (u64, Reason)> {
+pub(super) fn place(view: &View) -> VecMap<GroupId, (u64, Reason)> {
     view.groups.iter().filter_map(|group| Some((group.id, successor(view, group)?))).collect()
 }
 

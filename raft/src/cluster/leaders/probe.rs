@@ -6,7 +6,7 @@
 //! included in that value, so that all releases rank candidates alike and never pass leadership back and
 //! forth.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,13 +14,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use super::Tiebreakers;
 use crate::replica::{AppliedState, Availability, SyncTimes};
 use crate::transport::{Lane, Links, kinds};
-use crate::types::codec;
 use crate::types::sets::FIRST_SET;
+use crate::types::{codec, spawn};
 
 /// When members are ranked, a difference of up to this many applied home log entries is ignored.
 const APPLIED_SLACK: u64 = 100;
@@ -110,7 +111,7 @@ pub(crate) struct ReachabilityProbe {
     pub(super) is_stopping: Arc<AtomicBool>,
     /// The last term in which an operator has requested this member as the home leader; 0 for none.
     pub(super) requested_term: Arc<AtomicU64>,
-    polls: Arc<Mutex<BTreeMap<u64, Poll>>>,
+    polls: Arc<Mutex<VecMap<u64, Poll>>>,
 }
 
 /// The state of [`ReachabilityProbe::recent`] for one peer.
@@ -244,7 +245,7 @@ impl ReachabilityProbe {
         if !poll.is_running && within(election / 8).is_none() {
             poll.is_running = true;
             let probe = self.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 let last = probe.request(member, election).await.map(|probed| (Instant::now(), probed));
                 probe.polls.lock().insert(member, Poll { is_running: false, last });
             });

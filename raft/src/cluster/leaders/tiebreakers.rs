@@ -5,8 +5,10 @@
 //! the peers that it has not reached since its start, and those of earlier releases. So members may disagree
 //! on who is a tiebreaker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use sorted::internal::{DynSort as _, VecMap};
 
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links};
@@ -34,9 +36,9 @@ impl Tiebreakers {
         Tiebreakers::among(voters.into_iter().filter_map(|voter| Some((voter, timeout(voter)?))).collect())
     }
 
-    fn among(mut timeouts: BTreeMap<u64, Duration>) -> Tiebreakers {
+    fn among(mut timeouts: VecMap<u64, Duration>) -> Tiebreakers {
         let mut sorted = Vec::from_iter(timeouts.values().copied());
-        sorted.sort_unstable();
+        sorted.dyn_sort();
         let median = sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or_default();
         timeouts.retain(|_, timeout| *timeout / TIMEOUT_FACTOR >= median);
         Tiebreakers { members: timeouts.into_keys().collect(), median }

@@ -27,11 +27,12 @@
 mod step;
 mod votes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::log::GroupId;
+use sorted::internal::VecMap;
 
 use super::leaders::Leaders;
 use super::router::Router;
@@ -159,7 +160,7 @@ impl Reconciler {
     }
 
     /// Confirms that `members` is current. The leader of a group other than home may lag behind the home log.
-    async fn are_members(&self, id: GroupId, members: &BTreeMap<u64, Member>) -> bool {
+    async fn are_members(&self, id: GroupId, members: &VecMap<u64, Member>) -> bool {
         self.router.confirm().await.is_ok() && self.applied.roles_in(id) == *members
     }
 

@@ -1,7 +1,9 @@
 //! Computes the next raft configuration change toward the desired member list. It is a pure function, so a
 //! new leader resumes an interrupted change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use sorted::internal::VecMap;
 
 use crate::consensus::{Configuration, Progress};
 use crate::types::request::Member;
@@ -52,7 +54,7 @@ impl Of<'_> {
 pub(super) fn next(
     of: Of<'_>,
     leader: u64,
-    wanted: &BTreeMap<u64, Member>,
+    wanted: &VecMap<u64, Member>,
     now: &Configuration,
     progress: impl Fn(u64) -> Option<Progress>,
 ) -> Next {
@@ -112,7 +114,7 @@ mod tests {
 
     use super::*;
 
-    fn wanted(voters: &[u64], learners: &[u64]) -> BTreeMap<u64, Member> {
+    fn wanted(voters: &[u64], learners: &[u64]) -> VecMap<u64, Member> {
         let member = |is_learner| move |&id: &u64| (id, Member { id, is_learner, ..Member::default() });
         voters.iter().map(member(false)).chain(learners.iter().map(member(true))).collect()
     }
@@ -187,7 +189,7 @@ mod tests {
         ) {
             // Learners never become of voters.
             let is_learner = |id: u64, learns: bool| learns && !voters.contains(&id);
-            let members: BTreeMap<u64, Member> = members.into_iter()
+            let members: VecMap<u64, Member> = members.into_iter()
                 .map(|(id, learns)| (id, Member { id, is_learner: is_learner(id, learns), ..Member::default() }))
                 .collect();
             let voting: BTreeSet<u64> = members.values().filter(|member| !member.is_learner).map(|member| member.id).collect();

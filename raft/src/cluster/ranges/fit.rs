@@ -2,6 +2,7 @@
 //! queued. The home leader checks again for each slice (the part of the range that moves in one step).
 
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 use futures_util::future::{join, join_all};
 
 use super::RangeManager;
@@ -15,26 +16,30 @@ impl RangeManager {
     ///
     /// # Errors
     /// [`Error::SetChange`] if the range does not fit.
-    pub(crate) async fn check_fit(&self, key: &[u8], group: GroupId) -> Result<()> {
-        let placement = self.io.applied.placement();
-        let (from, to) =
-            (placement.sets.of_group(placement.ranges.owner(key)), placement.sets.of_group(group));
-        if from == to || !self.usable_groups().contains(&group) {
-            return Ok(());
-        }
-        let source = async {
-            if from == placement.own_set {
-                self.serve_summary(false).await
-            } else {
-                self.summary_of(from, false).await
+    pub(crate) fn check_fit<'a>(&'a self, key: &'a [u8], group: GroupId) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let placement = self.io.applied.placement();
+            let (from, to) =
+                (placement.sets.of_group(placement.ranges.owner(key)), placement.sets.of_group(group));
+            if from == to || !self.usable_groups().contains(&group) {
+                return Ok(());
             }
-        };
-        let (Some(source), Some(room)) = join(source, self.io.remote.room(to)).await else { return Ok(()) };
-        let range = source.range(&placement.ranges.around(key));
-        match range.and_then(|range| room.shortage(range.bytes, Room::START_PERCENT)) {
-            Some(shortage) => Err(Error::SetChange(format!("the range does not fit: {shortage}"))),
-            None => Ok(()),
-        }
+            let source = async {
+                if from == placement.own_set {
+                    self.serve_summary(false).await
+                } else {
+                    self.summary_of(from, false).await
+                }
+            };
+            let (Some(source), Some(room)) = join(source, self.io.remote.room(to)).await else {
+                return Ok(());
+            };
+            let range = source.range(&placement.ranges.around(key));
+            match range.and_then(|range| room.shortage(range.bytes, Room::START_PERCENT)) {
+                Some(shortage) => Err(Error::SetChange(format!("the range does not fit: {shortage}"))),
+                None => Ok(()),
+            }
+        })
     }
 
     /// The range summaries of the sets that respond. Each has the size and capacity of the whole set, from

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use engine::KeyRange;
+use sorted::internal::DynSort as _;
 use tokio::time::Instant;
 
 use super::plan::{LOAD_UNIT, Point};
@@ -44,7 +45,7 @@ impl LoadWindow {
             self.start = Some(now);
             return;
         };
-        samples.sort_by(|a, b| a.key.cmp(&b.key));
+        samples.dyn_sort_by(|a, b| a.key.cmp(&b.key));
         self.periods.push_back((now, samples));
         while let Some((end, _)) = self.periods.front()
             && (self.periods.len() > PERIODS as usize || now - *end >= window)
@@ -77,7 +78,7 @@ impl LoadWindow {
                 }
             }
         }
-        points.sort_by(|a, b| a.key.cmp(&b.key));
+        points.dyn_sort_by(|a, b| a.key.cmp(&b.key));
         Load { writes: self.per_second(writes * LOAD_UNIT), bytes_per_second: self.per_second(bytes), points }
     }
 

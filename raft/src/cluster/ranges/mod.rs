@@ -31,7 +31,9 @@ use std::sync::Arc;
 
 use engine::Engine;
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 
 use super::router::Router;
 use crate::consensus::GroupSet;
@@ -45,7 +47,6 @@ use crate::types::request::RetirementStage;
 use crate::types::{FormatVersion, HOME, Result};
 use engine::KeyRange;
 use plan::{Plan, SetView, plan_sets};
-use std::collections::BTreeMap;
 use summary::RangeSummary;
 use survey::Conditions;
 use survey::{Report, Survey};
@@ -104,49 +105,54 @@ impl RangeManager {
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
-    pub(crate) async fn stats(&self) -> Result<Vec<RangeStats>> {
-        let Report { mut stats, own, .. } = self.report(REQUEST_MEASUREMENTS).await?;
-        let (summaries, placement) = (self.with_other_sets(own, false).await, self.io.applied.placement());
-        for stats in stats.iter_mut().filter(|stats| !placement.is_own(stats.group)) {
-            let set = placement.sets.of_group(stats.group);
-            let summary = summaries.get(&set).ok_or(Error::SetUnavailable(set))?;
-            // A range that has only just changed is not measured yet.
-            if let Some(range) =
-                summary.range(&KeyRange { start: stats.start.clone(), end: stats.end.clone() })
-            {
-                (stats.keys, stats.bytes) = (range.count, range.bytes);
-                (stats.writes_per_second, stats.write_bytes_per_second) =
-                    (range.writes_per_second, range.write_bytes_per_second);
+    pub(crate) fn stats(&self) -> BoxFuture<'_, Result<Vec<RangeStats>>> {
+        Box::pin(async move {
+            let Report { mut stats, own, .. } = self.report(REQUEST_MEASUREMENTS).await?;
+            let (summaries, placement) =
+                (self.with_other_sets(own, false).await, self.io.applied.placement());
+            for stats in stats.iter_mut().filter(|stats| !placement.is_own(stats.group)) {
+                let set = placement.sets.of_group(stats.group);
+                let summary = summaries.get(&set).ok_or(Error::SetUnavailable(set))?;
+                // A range that has only just changed is not measured yet.
+                if let Some(range) =
+                    summary.range(&KeyRange { start: stats.start.clone(), end: stats.end.clone() })
+                {
+                    (stats.keys, stats.bytes) = (range.count, range.bytes);
+                    (stats.writes_per_second, stats.write_bytes_per_second) =
+                        (range.writes_per_second, range.write_bytes_per_second);
+                }
             }
-        }
-        Ok(stats)
+            Ok(stats)
+        })
     }
 
     /// Computes the current plan of splits, merges and moves, without executing it.
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
-    pub(crate) async fn plan(&self) -> Result<RangePlan> {
-        if !self.has_groups() {
-            let inactive = Some("the cluster has one raft group".to_owned());
-            return Ok(RangePlan { inactive, ..RangePlan::default() });
-        }
-        let Report { policy, mut plan, own, .. } = self.report(REQUEST_MEASUREMENTS).await?;
-        let between = self.plan_between_sets(&policy, own).await;
-        plan.actions.extend(between.actions);
-        plan.notes.extend(between.notes);
-        plan.notes.extend(self.io.applied.placement().sets.abandoned.values().cloned());
-        let retirements = self.io.applied.retirements().into_iter();
-        let draining = retirements.filter(|(_, stage)| *stage == RetirementStage::Draining).map(|(group, _)| {
+    pub(crate) fn plan(&self) -> BoxFuture<'_, Result<RangePlan>> {
+        Box::pin(async move {
+            if !self.has_groups() {
+                let inactive = Some("the cluster has one raft group".to_owned());
+                return Ok(RangePlan { inactive, ..RangePlan::default() });
+            }
+            let Report { policy, mut plan, own, .. } = self.report(REQUEST_MEASUREMENTS).await?;
+            let between = self.plan_between_sets(&policy, own).await;
+            plan.actions.extend(between.actions);
+            plan.notes.extend(between.notes);
+            plan.notes.extend(self.io.applied.placement().sets.abandoned.values().cloned());
+            let retirements = self.io.applied.retirements().into_iter();
+            let draining = retirements.filter(|(_, stage)| *stage == RetirementStage::Draining).map(|(group, _)| {
             format!("group {group} is draining; it is retired once its ranges have moved and every member has its log")
         });
-        let actions = plan.actions.into_iter();
-        Ok(RangePlan {
-            inactive: self.why_inactive(&policy).map(str::to_owned),
-            actions: actions
-                .map(|planned| PlannedAction { action: planned.action, reason: planned.reason })
-                .collect(),
-            notes: draining.chain(plan.notes).collect(),
+            let actions = plan.actions.into_iter();
+            Ok(RangePlan {
+                inactive: self.why_inactive(&policy).map(str::to_owned),
+                actions: actions
+                    .map(|planned| PlannedAction { action: planned.action, reason: planned.reason })
+                    .collect(),
+                notes: draining.chain(plan.notes).collect(),
+            })
         })
     }
 
@@ -173,7 +179,7 @@ impl RangeManager {
             );
             return Plan { notes: vec![note], ..Plan::default() };
         }
-        let (mut sets, mut notes) = (BTreeMap::new(), Vec::new());
+        let (mut sets, mut notes) = (VecMap::new(), Vec::new());
         for set in placement.sets.ids() {
             let owned = placement
                 .ranges

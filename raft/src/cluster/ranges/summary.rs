@@ -1,14 +1,15 @@
 //! Defines the measurements of its ranges and groups that a replica set sends to the other sets, which cannot
 //! measure them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use sorted::internal::VecMap;
 
 use super::{REQUEST_MEASUREMENTS, RangeManager};
 use crate::transport::kinds;
@@ -16,7 +17,7 @@ use crate::types::sets::SetId;
 use crate::types::{Result, codec, interval};
 
 /// The summary of each replica set. A set that did not respond is missing.
-pub(crate) type Summaries = BTreeMap<SetId, SetSummary>;
+pub(crate) type Summaries = VecMap<SetId, SetSummary>;
 
 /// The ranges, groups and space of one replica set, as one of its members sees them. The field order is part
 /// of the wire format.
@@ -24,7 +25,7 @@ pub(crate) type Summaries = BTreeMap<SetId, SetSummary>;
 pub(crate) struct SetSummary {
     /// The set's own ranges, in key order.
     pub(crate) ranges: Vec<RangeSummary>,
-    pub(crate) groups: BTreeMap<GroupId, GroupSummary>,
+    pub(crate) groups: VecMap<GroupId, GroupSummary>,
     /// Bytes that count against the member's quota.
     pub(crate) db_bytes: u64,
     /// The member's backend quota; 0 for none.
@@ -69,9 +70,11 @@ impl RangeManager {
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
-    pub(crate) async fn summaries(&self) -> Result<Summaries> {
-        let own = self.report(REQUEST_MEASUREMENTS).await?.own;
-        Ok(self.with_other_sets(own, false).await)
+    pub(crate) fn summaries(&self) -> BoxFuture<'_, Result<Summaries>> {
+        Box::pin(async move {
+            let own = self.report(REQUEST_MEASUREMENTS).await?.own;
+            Ok(self.with_other_sets(own, false).await)
+        })
     }
 
     pub(super) async fn with_other_sets(&self, own: Vec<RangeSummary>, is_periodic: bool) -> Summaries {

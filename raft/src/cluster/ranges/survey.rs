@@ -8,12 +8,13 @@
 //! measurements, and for ranges that are new, have changed much or are to be split. The other sizes are
 //! extrapolated from the number of keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
+use sorted::internal::{DynSort as _, VecMap};
 use tokio::time::Instant;
 
 use super::RangeInputs;
@@ -26,7 +27,7 @@ use crate::remote::Remote;
 use crate::state::{Placement, Ranges, meet};
 use crate::types::ranges::{RangePolicy, RangeStats};
 use crate::types::sets::FIRST_SET;
-use crate::types::{HOME, Result};
+use crate::types::{HOME, Result, pinned_to};
 
 /// The measurements and ages of the ranges, as input for the planner.
 #[derive(Default)]
@@ -35,16 +36,16 @@ pub(super) struct Survey {
     /// The tracked ranges, in key order.
     ranges: Vec<Tracked>,
     /// Each group's leader and preferred leader, and the time at which either last changed.
-    leaders: BTreeMap<GroupId, ((u64, u64), Instant)>,
+    leaders: VecMap<GroupId, ((u64, u64), Instant)>,
     conditions: Conditions,
 }
 
 /// Since when each condition of the last plan has held.
 #[derive(Default)]
-pub(super) struct Conditions(BTreeMap<Condition, Instant>);
+pub(super) struct Conditions(VecMap<Condition, Instant>);
 
 impl Conditions {
-    pub(super) fn held(&self) -> BTreeMap<Condition, Duration> {
+    pub(super) fn held(&self) -> VecMap<Condition, Duration> {
         self.0.iter().map(|(condition, since)| (condition.clone(), since.elapsed())).collect()
     }
 
@@ -167,7 +168,7 @@ impl Survey {
         let (mut index, revision) =
             (IndexReader::new(&remote.engine, &remote.disk), remote.engine.revision());
         let mut oldest_first: Vec<&mut Tracked> = self.ranges.iter_mut().collect();
-        oldest_first.sort_by_key(|range| range.size.1);
+        oldest_first.dyn_sort_by_key(|range| range.size.1);
         for (place, range) in oldest_first.into_iter().enumerate() {
             if range.count.1 != revision {
                 range.count = (index.count(&range.keys).await?, revision);
@@ -205,7 +206,7 @@ impl Survey {
             writes_per_second: (load.writes + LOAD_UNIT / 2) / LOAD_UNIT,
             write_bytes_per_second: load.bytes_per_second,
             is_automatic,
-            pinned_to: policy.pinned_to(keys),
+            pinned_to: pinned_to(policy, keys),
         };
         let view = RangeView {
             keys: keys.clone(),
@@ -229,7 +230,7 @@ impl Survey {
         map: &Ranges,
         usable: &BTreeSet<GroupId>,
         now: Instant,
-    ) -> BTreeMap<GroupId, GroupView> {
+    ) -> VecMap<GroupId, GroupView> {
         self.leaders.retain(|id, _| usable.contains(id));
         let view = |&id: &GroupId| {
             let leader = io.groups.get(id).map_or(0, |group| group.status().leader);

@@ -4,6 +4,8 @@
 //! A renewal does not depend on the disk of a member that no longer leads. Lease time runs on while the other
 //! members commit, so waiting for that disk would let the lease expire.
 
+use futures_util::future::BoxFuture;
+
 use super::{RETRY_PAUSE, Router};
 use crate::transport::kinds;
 use crate::types::request::{At, LeaseStatus};
@@ -34,29 +36,31 @@ impl Router {
     ///
     /// # Errors
     /// [`Error::Timeout`], [`Error::Stopped`].
-    pub(crate) async fn time_to_live(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
-        if self.io.leadership.leads_alone() {
-            return self.lease_status(id, with_keys).await;
-        }
-        self.with_timeout(async {
-            loop {
-                let result = match self.home().leader() {
-                    Some(leader) if leader == self.home().member() => {
-                        self.time_to_live_as_leader(id, with_keys).await
-                    }
-                    Some(leader) => self.forward(leader, kinds::TIME_TO_LIVE, &(id, with_keys)).await,
-                    None => Err(Error::NoLeader),
-                };
-                match result {
-                    // Nothing is written, so a lost response is a reason to retry too.
-                    Err(Error::NoLeader | Error::LeaderChanged) => {
-                        self.home().leader_changed_within(RETRY_PAUSE).await
-                    }
-                    result => return result,
-                }
+    pub(crate) fn time_to_live(&self, id: i64, with_keys: bool) -> BoxFuture<'_, Result<At<LeaseStatus>>> {
+        Box::pin(async move {
+            if self.io.leadership.leads_alone() {
+                return self.lease_status(id, with_keys).await;
             }
+            self.with_timeout(async {
+                loop {
+                    let result = match self.home().leader() {
+                        Some(leader) if leader == self.home().member() => {
+                            self.time_to_live_as_leader(id, with_keys).await
+                        }
+                        Some(leader) => self.forward(leader, kinds::TIME_TO_LIVE, &(id, with_keys)).await,
+                        None => Err(Error::NoLeader),
+                    };
+                    match result {
+                        // Nothing is written, so a lost response is a reason to retry too.
+                        Err(Error::NoLeader | Error::LeaderChanged) => {
+                            self.home().leader_changed_within(RETRY_PAUSE).await
+                        }
+                        result => return result,
+                    }
+                }
+            })
+            .await
         })
-        .await
     }
 
     pub(super) async fn time_to_live_as_leader(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use engine::Engine;
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -147,13 +148,12 @@ impl Router {
         let is_divided = self.io.applied.is_divided();
         // Without authentication a write needs no check.
         if is_divided && (command.as_write().is_none() || self.io.applied.auth().is_enabled()) {
-            self.with_timeout(Box::pin(self.check_across_sets(command))).await?;
+            self.with_timeout(self.check_across_sets(command)).await?;
         }
         if (is_divided || !self.io.group_queues.is_empty())
             && let Some(write) = command.as_write()
         {
-            // Boxed, as below, so that the future of a request on the fast path stays small.
-            return self.with_timeout(Box::pin(self.submit_to_owner(command, write, shard))).await;
+            return self.with_timeout(self.submit_to_owner(command, write, shard)).await;
         }
         if self.io.leadership.leads_alone() {
             let result = self.evaluate_here(HOME, &self.io.home_queue, command.clone(), shard).await;
@@ -163,7 +163,17 @@ impl Router {
                 result
             };
         }
-        self.with_timeout(Box::pin(async {
+        self.with_timeout(self.submit_to_home(command, shard)).await
+    }
+
+    /// Submits `command` to the home group's leader, retrying across leader changes. Boxed, like the other
+    /// routes, so that the future of a request on the fast path stays small.
+    fn submit_to_home<'a>(
+        &'a self,
+        command: &'a Command,
+        shard: usize,
+    ) -> BoxFuture<'a, Result<At<Response>>> {
+        Box::pin(async move {
             loop {
                 match self.try_home(command, shard).await {
                     Err(Error::NoLeader) if self.io.lifecycle.is_stopping() => return Err(Error::Stopped),
@@ -171,8 +181,7 @@ impl Router {
                     result => return result,
                 }
             }
-        }))
-        .await
+        })
     }
 
     /// Submits a request to this member's home evaluator, from a task on the home shard.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 
 use super::{RETRY_PAUSE, Router};
 use crate::consensus::Group;
@@ -22,42 +23,46 @@ use tokio::time::Instant;
 
 impl Router {
     /// Submits `command` to the group that owns its keys. `write` is the write that `command` contains.
-    pub(super) async fn submit_to_owner(
-        &self,
-        command: &Command,
-        write: &Write,
+    pub(super) fn submit_to_owner<'a>(
+        &'a self,
+        command: &'a Command,
+        write: &'a Write,
         shard: usize,
-    ) -> Result<At<Response>> {
-        let (mut is_across, started) = (false, Instant::now());
-        loop {
-            let (owner, is_decidable) = self.owner_of(write);
-            // The rare paths are boxed, so that the future of an ordinary write stays small.
-            let result = match owner {
-                Some(HOME) => self.try_home(command, shard).await,
-                Some(group) if is_decidable && !is_across => self.try_group(group, command, shard).await,
-                _ => Box::pin(async { self.try_home(&command.clone().across(), shard).await }).await,
-            };
-            match result {
-                Ok(At { answer: Response::Home, .. }) => is_across = true,
-                Ok(At { answer: Response::Nothing, .. }) => {
-                    if let Some(response) = Box::pin(self.serve_as_read(command.caller(), write)).await? {
-                        return Ok(response);
+    ) -> BoxFuture<'a, Result<At<Response>>> {
+        Box::pin(async move {
+            let (mut is_across, started) = (false, Instant::now());
+            loop {
+                let (owner, is_decidable) = self.owner_of(write);
+                // The rare paths are boxed, so that the future of an ordinary write stays small.
+                let result = match owner {
+                    Some(HOME) => self.try_home(command, shard).await,
+                    Some(group) if is_decidable && !is_across => self.try_group(group, command, shard).await,
+                    _ => Box::pin(async { self.try_home(&command.clone().across(), shard).await }).await,
+                };
+                match result {
+                    Ok(At { answer: Response::Home, .. }) => is_across = true,
+                    Ok(At { answer: Response::Nothing, .. }) => {
+                        if let Some(response) = Box::pin(self.serve_as_read(command.caller(), write)).await? {
+                            return Ok(response);
+                        }
                     }
-                }
-                Err(Error::NoLeader) if self.io.lifecycle.is_stopping() => return Err(Error::Stopped),
-                Err(Error::NoLeader) => {
-                    if let Some(group) =
-                        owner.filter(|_| self.io.applied.is_divided() && self.home().leader().is_some())
-                        && started.elapsed() >= self.io.remote.patience
-                    {
-                        return Err(Error::SetUnavailable(self.io.applied.placement().sets.of_group(group)));
+                    Err(Error::NoLeader) if self.io.lifecycle.is_stopping() => return Err(Error::Stopped),
+                    Err(Error::NoLeader) => {
+                        if let Some(group) =
+                            owner.filter(|_| self.io.applied.is_divided() && self.home().leader().is_some())
+                            && started.elapsed() >= self.io.remote.patience
+                        {
+                            return Err(Error::SetUnavailable(
+                                self.io.applied.placement().sets.of_group(group),
+                            ));
+                        }
+                        let group = owner.and_then(|owner| self.io.groups.get(owner));
+                        group.as_deref().unwrap_or(self.home()).leader_changed_within(RETRY_PAUSE).await;
                     }
-                    let group = owner.and_then(|owner| self.io.groups.get(owner));
-                    group.as_deref().unwrap_or(self.home()).leader_changed_within(RETRY_PAUSE).await;
+                    result => return result,
                 }
-                result => return result,
             }
-        }
+        })
     }
 
     /// The group that owns all keys of a write, if one does, and whether it can decide the write without the

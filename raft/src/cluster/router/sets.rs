@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
@@ -16,7 +17,7 @@ use crate::leader::set_without_quorum;
 use crate::types::auth::{Access, Caller};
 use crate::types::request::MemberChange;
 use crate::types::sets::{FIRST_SET, SetCommand, SetId};
-use crate::types::{Command, Error, Result};
+use crate::types::{Command, Error, Result, is_session_change};
 
 impl Router {
     /// Runs the checks of `command` that involve other replica sets: their availability, and permissions on
@@ -24,34 +25,36 @@ impl Router {
     ///
     /// # Errors
     /// Those of [`Router::check_lease`]; [`Error::SetUnavailable`]; [`Error::SetChange`].
-    pub(super) async fn check_across_sets(&self, command: &Command) -> Result<()> {
-        let leases = match command.without_caller() {
-            // An auth change pauses all writes until every group has locked, so it is not attempted while a
-            // group is unavailable.
-            Command::Auth(change) if !change.is_session() => {
-                let owners = self.io.applied.placement().ranges.owners().collect();
-                return self.check_leaders(owners).await;
+    pub(super) fn check_across_sets<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let leases = match command.without_caller() {
+                // An auth change pauses all writes until every group has locked, so it is not attempted while a
+                // group is unavailable.
+                Command::Auth(change) if !is_session_change(change) => {
+                    let owners = self.io.applied.placement().ranges.owners().collect();
+                    return self.check_leaders(owners).await;
+                }
+                Command::Member(MemberChange::Remove(id) | MemberChange::Promote(id))
+                    if self.io.applied.member(*id).is_some() =>
+                {
+                    return self.check_quorum(self.io.applied.placement().sets.of_member(*id)).await;
+                }
+                Command::Set(SetCommand::AddMember(_, set)) => return self.check_quorum(*set).await,
+                _ if !self.io.applied.auth().is_enabled() => return Ok(()),
+                Command::Write(write) => Touched::by(write).leases,
+                Command::LeaseRenew(id) => return self.check_renewal(command.caller(), *id).await,
+                // The home leader checks a revocation once it has the keys.
+                _ => return Ok(()),
+            };
+            if leases.is_empty() || self.is_exempt(command.caller()) {
+                return Ok(());
             }
-            Command::Member(MemberChange::Remove(id) | MemberChange::Promote(id))
-                if self.io.applied.member(*id).is_some() =>
-            {
-                return self.check_quorum(self.io.applied.placement().sets.of_member(*id)).await;
+            self.io.confirmer.confirm().await?;
+            for lease in leases {
+                self.check_lease(command.caller(), Access::Write, lease).await?;
             }
-            Command::Set(SetCommand::AddMember(_, set)) => return self.check_quorum(*set).await,
-            _ if !self.io.applied.auth().is_enabled() => return Ok(()),
-            Command::Write(write) => Touched::by(write).leases,
-            Command::LeaseRenew(id) => return self.check_renewal(command.caller(), *id).await,
-            // The home leader checks a revocation once it has the keys.
-            _ => return Ok(()),
-        };
-        if leases.is_empty() || self.is_exempt(command.caller()) {
-            return Ok(());
-        }
-        self.io.confirmer.confirm().await?;
-        for lease in leases {
-            self.check_lease(command.caller(), Access::Write, lease).await?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Whether the caller has `access` to the keys of a lease in all sets.

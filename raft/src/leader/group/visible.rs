@@ -35,7 +35,7 @@
 //! Quota usage is published before `numbered`. Between the two a batch counts twice, but none of its
 //! responses has been sent yet.
 
-use std::collections::BTreeSet;
+use sorted::internal::VecSet;
 
 use super::GroupEvaluator;
 use crate::types::TxnId;
@@ -45,7 +45,7 @@ use crate::types::request::Alarm;
 /// machine holds the state's lock for whole batches.
 #[derive(Default)]
 pub(super) struct Visible {
-    pub(super) alarms: BTreeSet<Alarm>,
+    pub(super) alarms: VecSet<Alarm>,
     /// The compaction revision; −1 before the first compaction.
     pub(super) compacted: i64,
     /// The applied index. The compressor uses no dictionary that was superseded by then.

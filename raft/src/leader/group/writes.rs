@@ -17,6 +17,7 @@ use crate::eval::{
 };
 use crate::leader::admission::{Demand, Fill};
 use crate::leader::cold::ColdRead;
+use crate::local::response_bytes_max;
 use crate::replica::{Miss, ReadKind};
 use crate::state::{BEFORE, is_single};
 use crate::types::auth::Caller;
@@ -121,7 +122,7 @@ impl GroupEvaluator {
             compacted: self.visible.compacted,
             lease_exists: &|_| true,
             holds_up: true,
-            response_bytes_max: self.io.config.response_bytes_max(),
+            response_bytes_max: response_bytes_max(&self.io.config),
         };
         (!deletes_many(&view, write, self.io.config.part_keys)).then(|| evaluate(&view, write, &context))
     }

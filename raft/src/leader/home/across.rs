@@ -10,10 +10,11 @@ use super::HomeEvaluator;
 use super::batch::Building;
 use super::machines::{Ended, Release};
 use crate::eval::{EngineView, Layered, is_refuted};
+use crate::local::request_ms;
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Command, Error, Reply, Result, Settled, Write};
+use crate::types::{Command, Error, Reply, Result, Settled, Write, is_session_change};
 
 impl HomeEvaluator {
     /// The keys that a command other than a write must lock; `None` if it concerns no other group.
@@ -24,7 +25,9 @@ impl HomeEvaluator {
         match command {
             Command::LeaseRevoke(id) if self.lessor.exists(*id) => self.keys_of_revocation(*id),
             // A change that is rejected, or has no effect, needs no lock.
-            Command::Auth(change) if !change.is_session() && self.auth.clone().apply(change) == Ok(true) => {
+            Command::Auth(change)
+                if !is_session_change(change) && self.auth.clone().apply(change) == Ok(true) =>
+            {
                 Ok(Some(vec![KeyRange::all()]))
             }
             Command::Range(RangeChange::Move { key, to })
@@ -63,7 +66,7 @@ impl HomeEvaluator {
         let time = if self.layout.sets.is_divided() {
             self.io.remote.patience
         } else {
-            Duration::from_millis(self.io.config.request_ms())
+            Duration::from_millis(request_ms(&self.io.config))
         };
         let deadline = Instant::now() + time;
         self.across.set_version(self.io.applied.cluster_version());
@@ -73,7 +76,7 @@ impl HomeEvaluator {
     /// Rejects the waiting writes that have less than a fifth of the request timeout left to take their
     /// locks.
     pub(super) fn shed_waiting(&mut self, now: Instant) {
-        let replies = self.across.shed(now + Duration::from_millis(self.io.config.request_ms() / 5));
+        let replies = self.across.shed(now + Duration::from_millis(request_ms(&self.io.config) / 5));
         if !replies.is_empty() {
             let reject = |reply| (reply, Settled::failed(Error::TooManyRequests));
             self.io.shards.respond(replies.into_iter().map(reject).collect());

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use engine::KeyRange;
+use sorted::internal::DynSort as _;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
@@ -15,6 +16,7 @@ use super::turn::as_received;
 use crate::eval::Fetched;
 use crate::leader::cold::ColdRead;
 use crate::leader::terms::BATCH_BYTES;
+use crate::local::response_bytes_max;
 use crate::replica::ReadKind;
 use crate::types::request::RangeChange;
 use crate::types::{Command, Counters, Error, Frames, Response, Result};
@@ -62,7 +64,7 @@ impl HomeEvaluator {
         // Revocations come first: they read attachments from the applied state, and change none of another
         // lease.
         let revokes = |number: &u64| self.across.get(*number).expect("it runs").revokes().is_some();
-        due.sort_by_key(|(number, _)| !revokes(number));
+        due.dyn_sort_by_key(|(number, _)| !revokes(number));
         for (number, _) in &due {
             let Some(lease) = self.across.get(*number).expect("it runs").revokes() else { break };
             self.settle_attachments(lease, &mut batch).await?;
@@ -127,7 +129,7 @@ impl HomeEvaluator {
                 let read = ColdRead { miss, dry_run: Some(command) };
                 let load = read.load(&self.io.engine, &self.io.config, preloaded);
                 let supply = std::mem::take(&mut self.fetches.current);
-                self.fetches.running.spawn(async move { Arrival::Preloaded(number, load.await, supply) });
+                self.fetches.spawn(async move { Arrival::Preloaded(number, load.await, supply) });
                 self.across.set_supply(number, Supply::Awaited);
                 return Ok(());
             }
@@ -158,7 +160,7 @@ impl HomeEvaluator {
                 // Batches in flight may change the same keys.
                 self.propose_and_drain(batch).await?;
                 self.large =
-                    Some(LargeDeletion::new(keys, reply, Some(number), self.io.config.response_bytes_max()));
+                    Some(LargeDeletion::new(keys, reply, Some(number), response_bytes_max(&self.io.config)));
                 self.across.defer(number);
                 return Ok(());
             }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{KeyRange, Preloaded, Space};
+use futures_util::FutureExt as _;
 use futures_util::future::{try_join, try_join_all};
 use tokio::task::JoinSet;
 
@@ -57,6 +58,13 @@ pub(super) struct Fetches {
     /// The revision of the last large revocation. Older views are outdated.
     pub(super) revoked_at: i64,
     pub(super) expiry: ExpiryReads,
+}
+
+impl Fetches {
+    /// Starts a fetch. It is boxed, so that tokio generates one type of task for all fetches.
+    pub(super) fn spawn(&mut self, fetch: impl Future<Output = Arrival> + Send + 'static) {
+        self.running.spawn(fetch.boxed());
+    }
 }
 
 /// The state of the disk reads for the next expired lease.
@@ -110,7 +118,7 @@ impl HomeEvaluator {
                 let shares = shares_needed(&self.io.usage, write, |key| {
                     self.layout.sets.of_group(self.layout.ranges.owner(key))
                 });
-                self.fetches.running.spawn(async move {
+                self.fetches.spawn(async move {
                     let shares = shares
                         .into_iter()
                         .map(|(set, prefixes)| remote.fetch_shares(set, Vec::from_iter(prefixes)));
@@ -122,7 +130,7 @@ impl HomeEvaluator {
             }
             (&Command::LeaseRevoke(id), Supply::Nothing) => {
                 let most = self.io.config.part_keys;
-                self.fetches.running.spawn(async move {
+                self.fetches.spawn(async move {
                     let fetched = remote.attached_up_to(id, most).await;
                     Arrival::Supply(number, fetched.map_or_else(Supply::Failed, Supply::Attached))
                 });

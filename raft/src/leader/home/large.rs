@@ -59,14 +59,14 @@ impl HomeEvaluator {
             Ok(DeletionStep::Fetch(rest, page)) => {
                 let remote = Arc::clone(&self.io.remote);
                 let holder = self.layout.sets.of_group(self.layout.ranges.owner(&rest.start));
-                self.fetches.running.spawn(async move {
+                self.fetches.spawn(async move {
                     let rows = remote.at_newest(|revision| remote.page(&rest, revision, page));
                     Arrival::Part(remote.unless_lost(&[holder], rows).await.map(|rows| rows.answer))
                 });
             }
             Ok(DeletionStep::FetchAttached(lease, rest)) => {
                 let remote = Arc::clone(&self.io.remote);
-                self.fetches.running.spawn(async move {
+                self.fetches.spawn(async move {
                     let rows = remote.at_newest(|revision| remote.attached_page(lease, &rest, revision));
                     Arrival::Part(rows.await.map(|rows| rows.answer))
                 });

@@ -133,7 +133,7 @@ impl HomeEvaluator {
                 Err(miss) => {
                     let read = ColdRead { miss, dry_run: Some(Command::LeaseRevoke(id)) };
                     let load = read.load(&self.io.engine, &self.io.config, preloaded);
-                    self.fetches.running.spawn(async { Arrival::Expiry(load.await) });
+                    self.fetches.spawn(async { Arrival::Expiry(load.await) });
                     self.fetches.expiry = ExpiryReads::Awaited;
                     break;
                 }

@@ -44,10 +44,10 @@ mod sets;
 mod turn;
 mod writes;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine::Engine;
+use sorted::internal::VecSet;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -100,7 +100,7 @@ struct HomeEvaluator {
     quotas: QuotaGuard,
     revision: i64,
     compacted: i64,
-    alarms: BTreeSet<Alarm>,
+    alarms: VecSet<Alarm>,
     auth: Auth,
     layout: Layout,
     batcher: Batcher<Proposed>,
@@ -138,7 +138,7 @@ pub(crate) async fn run_home_evaluator(
         quotas: QuotaGuard::default(),
         revision: 0,
         compacted: -1,
-        alarms: BTreeSet::new(),
+        alarms: VecSet::new(),
         auth: Auth::default(),
         layout: Layout::default(),
         batcher: Batcher::new(Instant::now()),

@@ -115,7 +115,7 @@ impl HomeEvaluator {
             MoveStep::Lock(keys) => self.lock_slice(keys, Ok((Vec::new(), None))),
             MoveStep::FindBounds(keys, to) => {
                 let (rows, set) = (self.read_slice(keys.clone(), false), self.layout.sets.of_group(to));
-                self.fetches.running.spawn(check_slice(Arc::clone(&self.io.remote), keys, (to, set), rows));
+                self.fetches.spawn(check_slice(Arc::clone(&self.io.remote), keys, (to, set), rows));
             }
         }
         Ok(())
@@ -140,7 +140,7 @@ impl HomeEvaluator {
     pub(super) fn fetch_slice(&mut self, number: u64) -> bool {
         let Some(slice) = self.slice_of(number).filter(|slice| slice.from != slice.to) else { return false };
         let rows = self.read_slice(slice.keys, true);
-        self.fetches.running.spawn(async move { Arrival::SliceRows(number, rows.await) });
+        self.fetches.spawn(async move { Arrival::SliceRows(number, rows.await) });
         true
     }
 
@@ -156,7 +156,7 @@ impl HomeEvaluator {
         slice.live = rows.iter().map(|row| (row.key.clone(), row.lease)).collect();
         slice.bytes = rows.iter().map(SentRow::size).sum::<usize>() as u64;
         let sent = self.io.to_groups.clone().call(slice.group, Command::Receive(slice.txn, rows));
-        self.fetches.running.spawn(async move { Arrival::SliceSent(number, sent.await) });
+        self.fetches.spawn(async move { Arrival::SliceSent(number, sent.await) });
         self.mover.rows_sent(number, slice);
     }
 

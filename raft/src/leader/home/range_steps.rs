@@ -10,7 +10,7 @@ use engine::KeyRange;
 use super::HomeEvaluator;
 use crate::state::{Note, Placed};
 use crate::types::ranges::{RangeAction, RangePolicy, Step};
-use crate::types::{Error, FormatVersion, Result};
+use crate::types::{Error, FormatVersion, Result, check_pins};
 
 impl HomeEvaluator {
     pub(super) fn set_range_policy(&mut self, json: &str, notes: &mut Vec<Note>) -> Result<()> {
@@ -18,7 +18,7 @@ impl HomeEvaluator {
             serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
         policy
             .check()
-            .and_then(|()| policy.check_pins(|group| self.layout.check_target(group).is_ok()))
+            .and_then(|()| check_pins(&policy, |group| self.layout.check_target(group).is_ok()))
             .map_err(Error::InvalidPolicy)?;
         self.check_version_3()?;
         tracing::info!(
@@ -57,6 +57,7 @@ impl HomeEvaluator {
                 self.prefer_leader(group, member, notes)?;
                 notes.push(self.layout.place(Placed::AutomaticLeader(group)));
             }
+            action => unreachable!("`is_current` has accepted an unknown action: {action}"),
         }
         Ok(())
     }
@@ -87,6 +88,7 @@ impl HomeEvaluator {
                 RangeAction::Lead { group, .. } => self.io.applied.group(*group).is_some_and(|state| {
                     state.leader == 0 || self.io.applied.ranges().automatic.leaders.contains(group)
                 }),
+                action => unreachable!("an action has no preconditions: {action}"),
             }
     }
 

@@ -8,9 +8,8 @@
 //! were assigned revisions, unless the set is removed too, or the member is a standby that is down. No member
 //! could get those entries afterwards.
 
-use std::collections::BTreeMap;
-
 use engine::log::GroupId;
+use sorted::internal::VecMap;
 
 use super::HomeEvaluator;
 use crate::state::Note;
@@ -81,7 +80,7 @@ impl HomeEvaluator {
             self.layout.check_target(**to).is_ok()
                 && self.layout.sets.of_group(**to) == self.layout.sets.of_group(group)
         };
-        let mut counts: BTreeMap<GroupId, usize> = targets.filter(is_target).map(|to| (*to, 0)).collect();
+        let mut counts: VecMap<GroupId, usize> = targets.filter(is_target).map(|to| (*to, 0)).collect();
         let mut owned = Vec::new();
         for (keys, owner) in self.layout.ranges.all() {
             if let Some(count) = counts.get_mut(&owner) {

@@ -7,9 +7,8 @@
 //! A set that holds no keys at any readable revision is removed in one batch, with its groups and members.
 //! Those members need not be reachable.
 
-use std::collections::BTreeSet;
-
 use engine::log::GroupId;
+use sorted::internal::VecSet;
 
 use super::HomeEvaluator;
 use crate::local::identity::Division;
@@ -81,7 +80,7 @@ impl HomeEvaluator {
         let Some(set) = members.first().map(|member| self.layout.sets.of_member(member.id)) else {
             return false;
         };
-        let wanted: BTreeSet<_> = members.iter().map(|member| (member.id, &member.peer_urls)).collect();
+        let wanted: VecSet<_> = members.iter().map(|member| (member.id, &member.peer_urls)).collect();
         let known = self.io.applied.serving_members_of(set);
         set != FIRST_SET && known.values().map(|member| (member.id, &member.peer_urls)).eq(wanted)
     }

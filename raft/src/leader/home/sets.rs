@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::HomeEvaluator;
+use crate::local::{founding_sets, initial_groups};
 use crate::state::{Note, SetNote};
 use crate::types::request::MemberChange;
 use crate::types::sets::SetCommand;
@@ -15,7 +16,7 @@ impl HomeEvaluator {
     pub(super) fn create_initial_sets(&mut self, notes: &mut Vec<Note>) -> Response {
         let config = Arc::clone(&self.io.config);
         notes.push(Note::ClusterVersion(FormatVersion::V3));
-        let founding = SetNote::founding(config.identity.founding_sets(), config.identity.initial_groups());
+        let founding = SetNote::founding(founding_sets(&config.identity), initial_groups(&config.identity));
         notes.extend(founding.into_iter().map(|note| self.change_sets(note)));
         Response::Done
     }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{KeyRange, Revision};
+use futures_util::future::BoxFuture;
 use futures_util::future::{join_all, try_join_all};
+use sorted::internal::DynSort as _;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Histories;
@@ -21,6 +23,9 @@ use crate::state::Sets;
 use crate::types::request::KeyValue;
 use crate::types::sets::SetId;
 use crate::types::{Error, Result};
+
+/// Changes in the order of their revisions, each with its replica set.
+type Changes = Vec<(SetId, SentChange)>;
 
 /// Pause before retrying a replica set whose member has reached its limit of history sessions.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
@@ -143,38 +148,42 @@ impl Merged {
     }
 
     /// The next changes of all sets, oldest first; `None` at the end.
-    pub(in crate::read) async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
-        let Some(mut changes) = self.merge(true).await? else { return Ok(None) };
-        let superseded =
-            try_join_all(self.streams.iter_mut().map(|stream| stream.superseded(&changes))).await?;
-        for at in superseded.into_iter().flatten() {
-            changes[at].1.is_newest = false;
-        }
-        Ok(Some(changes.into_iter().map(|(_, change)| past_change(change)).collect()))
+    pub(in crate::read) fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<PastChange>>>> {
+        Box::pin(async move {
+            let Some(mut changes) = self.merge(true).await? else { return Ok(None) };
+            let superseded =
+                try_join_all(self.streams.iter_mut().map(|stream| stream.superseded(&changes))).await?;
+            for at in superseded.into_iter().flatten() {
+                changes[at].1.is_newest = false;
+            }
+            Ok(Some(changes.into_iter().map(|(_, change)| past_change(change)).collect()))
+        })
     }
 
     /// Merges the sets' pages in revision order until one set needs its next page. Returns each change with
     /// its set; `None` at the end of the history.
-    async fn merge(&mut self, has_values: bool) -> Result<Option<Vec<(SetId, SentChange)>>> {
-        try_join_all(self.streams.iter_mut().map(|stream| stream.fetch(has_values))).await?;
-        let mut changes = Vec::new();
-        loop {
-            let waiting = self.streams.iter_mut().filter(|stream| !stream.page.is_empty());
-            let Some(stream) = waiting.min_by_key(|stream| stream.page[0].row.modified) else { break };
-            let change = stream.page.pop_front().expect("its page is not empty");
-            let (main, sub) = change.row.modified;
-            if self.position.replace((main, sub)) >= Some((main, sub)) {
-                let set = stream.set;
-                return Err(Error::Storage(format!(
-                    "replica set {set} and another one both have change {sub} of revision {main}"
-                )));
+    fn merge(&mut self, has_values: bool) -> BoxFuture<'_, Result<Option<Changes>>> {
+        Box::pin(async move {
+            try_join_all(self.streams.iter_mut().map(|stream| stream.fetch(has_values))).await?;
+            let mut changes = Vec::new();
+            loop {
+                let waiting = self.streams.iter_mut().filter(|stream| !stream.page.is_empty());
+                let Some(stream) = waiting.min_by_key(|stream| stream.page[0].row.modified) else { break };
+                let change = stream.page.pop_front().expect("its page is not empty");
+                let (main, sub) = change.row.modified;
+                if self.position.replace((main, sub)) >= Some((main, sub)) {
+                    let set = stream.set;
+                    return Err(Error::Storage(format!(
+                        "replica set {set} and another one both have change {sub} of revision {main}"
+                    )));
+                }
+                changes.push((stream.set, change));
+                if stream.page.is_empty() && !stream.is_last {
+                    break;
+                }
             }
-            changes.push((stream.set, change));
-            if stream.page.is_empty() && !stream.is_last {
-                break;
-            }
-        }
-        Ok((!changes.is_empty()).then_some(changes))
+            Ok((!changes.is_empty()).then_some(changes))
+        })
     }
 }
 
@@ -235,7 +244,7 @@ fn gained(sets: &Sets, set: SetId, revision: i64) -> Vec<KeyRange> {
 }
 
 fn union(mut intervals: Vec<KeyRange>) -> Vec<KeyRange> {
-    intervals.sort_by(|a, b| a.start.cmp(&b.start));
+    intervals.dyn_sort_by(|a, b| a.start.cmp(&b.start));
     intervals.dedup_by(|next, last| {
         let touches = last.end.as_ref().is_none_or(|end| next.start <= *end);
         if touches {

@@ -15,7 +15,7 @@ use super::part::Part;
 use super::protocol::{Opening, SESSION_IDLE_MAX, Span, Step, Stepped};
 use crate::admission::Pacer;
 use crate::remote::Remote;
-use crate::types::Result;
+use crate::types::{Result, spawn};
 
 /// Maximum number of open sessions, over all gateways. Further ones are rejected.
 const SESSIONS_MAX: usize = 16;
@@ -54,7 +54,7 @@ impl HistorySessions {
             }
             let (used, uses) = mpsc::channel(1);
             open.insert(id, Session { part: Arc::new(part.into()), used });
-            tokio::spawn(expire(Arc::downgrade(&self.open), id, uses));
+            spawn(expire(Arc::downgrade(&self.open), id, uses));
         }
         Some(opening)
     }

@@ -17,7 +17,7 @@ use super::protocol::{Opening, SESSION_IDLE_MAX, Span, Step, Stepped};
 use crate::admission::Pacer;
 use crate::transport::{Link, kinds};
 use crate::types::sets::SetId;
-use crate::types::{Error, Result, codec};
+use crate::types::{Error, Result, codec, spawn};
 
 /// Maximum number of times that one step reopens a lost session.
 const REOPENINGS_MAX: usize = 3;
@@ -82,7 +82,7 @@ impl Session {
         let session = matches!(opening, Opening::Open { .. }).then(|| {
             let link = remote.link(member);
             let (_open, closed) = oneshot::channel();
-            tokio::spawn(keep_alive(link.clone(), number, closed));
+            spawn(keep_alive(link.clone(), number, closed));
             Session { histories: Arc::clone(histories), set, span, member, link, number, _open }
         });
         Ok((opening, session))

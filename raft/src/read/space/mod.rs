@@ -24,8 +24,8 @@ use engine::{Engine, KeptVersion, KeyRange, Survey};
 
 use crate::admission::Pacer;
 use crate::replica::DiskReads;
-use crate::types::Result;
-use crate::types::space::{KEY_BYTES_MAX, LargeKey, ROWS_MAX, Resource, Size, Usage, UsageQuery};
+use crate::types::space::{KEY_BYTES_MAX, LargeKey, ROWS_MAX, Size, Usage, UsageQuery};
+use crate::types::{Result, resource_of_key};
 use sample::{Draw, Population, Sample};
 use tally::{Amount, Tally};
 
@@ -153,7 +153,7 @@ impl<'q> Tallies<'q> {
         self.total.add(b"", amount);
         self.prefixes.add(&key[..row_len(&self.query.prefix, key)], amount);
         let below = key.strip_prefix(&self.query.kubernetes_prefix[..]);
-        if let Some((resource, namespace)) = below.and_then(Resource::of_key) {
+        if let Some((resource, namespace)) = below.and_then(resource_of_key) {
             self.resources.add(resource.path, amount);
             self.api_groups.add(resource.api_group(), amount);
             namespace.into_iter().for_each(|namespace| self.namespaces.add(namespace, amount));
@@ -212,7 +212,7 @@ fn row_len(prefix: &[u8], key: &[u8]) -> usize {
 /// The length of the longest prefix of `key` that names a row. Each such prefix is a separately sampled
 /// stratum.
 fn stratum_len(query: &UsageQuery, key: &[u8]) -> usize {
-    let found = key.strip_prefix(&query.kubernetes_prefix[..]).and_then(Resource::of_key);
+    let found = key.strip_prefix(&query.kubernetes_prefix[..]).and_then(resource_of_key);
     let of_resource =
         found.map_or(0, |(resource, _)| query.kubernetes_prefix.len() + resource.path.len() + 1);
     of_resource.max(row_len(&query.prefix, key))

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use engine::{BlockId, BlockSummary, KeyRange};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use sorted::internal::DynSort as _;
 
 /// Maximum number of strata that are sampled separately. The smaller strata are pooled into one more.
 const STRATA_MAX: usize = 64;
@@ -121,7 +122,7 @@ impl Population {
         let mut random = SmallRng::seed_from_u64(0);
         let mut bytes_left: u64 = strata.iter().map(|(_, blocks)| bytes_of(blocks)).sum();
         // Budget that a small stratum does not need goes to the larger ones.
-        strata.sort_by_key(|(_, blocks)| blocks.len());
+        strata.dyn_sort_by_key(|(_, blocks)| blocks.len());
         for (strata_left, (prefix, blocks)) in (1..=strata.len()).rev().zip(strata) {
             let bytes = bytes_of(&blocks);
             let share = f64::midpoint(bytes as f64 / bytes_left.max(1) as f64, 1.0 / strata_left as f64);
@@ -158,7 +159,7 @@ impl Sample {
             return self.take_all(blocks);
         }
         // Neighbours in a table are alike, which is what makes the error small.
-        blocks.sort_unstable_by_key(|block| block.id);
+        blocks.dyn_sort_by_key(|block| block.id);
         let step = bytes_of(&blocks) as f64 / draws as f64;
         let mut points = (0..draws).map(|at| (at as f64 + random.random::<f64>()) * step).peekable();
         let (first, mut end, mut keys_max) = (self.blocks.len(), 0, 0.0_f64);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::KeyRange;
+use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,25 +44,43 @@ impl SpaceReader {
         SpaceReader { remote, new_pacer: Box::new(new_pacer), measurements: Semaphore::new(MEASUREMENTS_MAX) }
     }
 
-    pub(crate) async fn usage(&self, query: &UsageQuery, pacer: &Pacer) -> Result<Usage> {
-        let (mut usage, others) =
-            tokio::try_join!(self.own_usage(query, pacer), self.ask_others(kinds::USAGE, query))?;
-        others.into_iter().for_each(|other| usage.merge(other, query.limit));
-        Ok(usage)
+    pub(crate) fn usage<'a>(
+        &'a self,
+        query: &'a UsageQuery,
+        pacer: &'a Pacer,
+    ) -> BoxFuture<'a, Result<Usage>> {
+        Box::pin(async move {
+            let (mut usage, others) =
+                tokio::try_join!(self.own_usage(query, pacer), self.ask_others(kinds::USAGE, query))?;
+            others.into_iter().for_each(|other| usage.merge(other, query.limit));
+            Ok(usage)
+        })
     }
 
-    pub(crate) async fn own_usage(&self, query: &UsageQuery, pacer: &Pacer) -> Result<Usage> {
-        let _permit = self.measurements.acquire().await.map_err(|_| Error::Stopped)?;
-        usage((&self.remote.engine, &self.remote.disk), pacer, query, &[KeyRange::all()]).await
+    pub(crate) fn own_usage<'a>(
+        &'a self,
+        query: &'a UsageQuery,
+        pacer: &'a Pacer,
+    ) -> BoxFuture<'a, Result<Usage>> {
+        Box::pin(async move {
+            let _permit = self.measurements.acquire().await.map_err(|_| Error::Stopped)?;
+            usage((&self.remote.engine, &self.remote.disk), pacer, query, &[KeyRange::all()]).await
+        })
     }
 
-    pub(crate) async fn history(&self, query: HistoryQuery, pacer: &Pacer) -> Result<KeyHistory> {
-        let mut history = self.own_history(&query, pacer).await?;
-        let query = (query.0, if query.1 > 0 { query.1 } else { history.revision }, query.2);
-        for other in self.ask_others(kinds::KEY_HISTORY, &query).await? {
-            history.merge(other, query.2);
-        }
-        Ok(history)
+    pub(crate) fn history<'a>(
+        &'a self,
+        query: HistoryQuery,
+        pacer: &'a Pacer,
+    ) -> BoxFuture<'a, Result<KeyHistory>> {
+        Box::pin(async move {
+            let mut history = self.own_history(&query, pacer).await?;
+            let query = (query.0, if query.1 > 0 { query.1 } else { history.revision }, query.2);
+            for other in self.ask_others(kinds::KEY_HISTORY, &query).await? {
+                history.merge(other, query.2);
+            }
+            Ok(history)
+        })
     }
 
     /// Serves a peer's usage query; `None` if the peer should try another member.

@@ -150,7 +150,7 @@ impl Archive {
     /// different member, and a restored cluster has none of them.
     #[must_use]
     pub fn stores(&self) -> BTreeMap<u64, u64> {
-        self.stored.home.member_stores()
+        self.stored.home.member_stores().into()
     }
 
     /// Whether the cluster began with a restore or an import. Releases up to 5bcff03 neither record nor keep
@@ -164,7 +164,7 @@ impl Archive {
     /// revision that it certainly shares with the earlier history. Releases up to 26ac069 record none.
     #[must_use]
     pub fn forks(&self) -> BTreeMap<u64, i64> {
-        self.stored.home.forks()
+        self.stored.home.forks().into()
     }
 
     /// The clusters that recoveries have replaced since this one's data was founded or restored, oldest

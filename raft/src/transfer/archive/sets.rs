@@ -15,6 +15,7 @@ use bytes::Bytes;
 use engine::compression::Compression;
 use engine::disk::Disk;
 use engine::{Engine, HistoryPages, KeyRange, Options, PastVersion, Scratch, Value};
+use sorted::internal::VecMap;
 
 use super::Archive;
 use crate::consensus::StoredState;
@@ -45,10 +46,10 @@ impl Archive {
     pub fn open_sets(disks: BTreeMap<SetId, Arc<dyn Disk>>, options: &Options) -> Result<Archive> {
         let missing = |set| Error::SetChange(format!("there is no checkpoint of replica set {set}"));
         let open = |(set, disk)| Ok((set, Archive::open_part(disk, options.clone())?));
-        let mut parts: BTreeMap<SetId, Archive> = disks.into_iter().map(open).collect::<Result<_>>()?;
+        let mut parts: VecMap<SetId, Archive> = disks.into_iter().map(open).collect::<Result<_>>()?;
         let Archive { engine, mut stored, .. } =
             parts.remove(&FIRST_SET).ok_or_else(|| missing(FIRST_SET))?;
-        let (history, mut others) = (stored.home.history.clone(), BTreeMap::new());
+        let (history, mut others) = (stored.home.history.clone(), VecMap::new());
         for (set, part) in parts {
             if part.stored.home.index < stored.home.index {
                 stored = part.stored;

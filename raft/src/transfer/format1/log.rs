@@ -5,11 +5,10 @@
 //! instead if there is proof that it was once durable. The proof may be in a later frame header, the next
 //! segment, the manifest's checkpoint, or the file `LOG-END`. These are the rules of release c6e6d92.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use engine::disk::Disk;
 use engine::{Error, Result};
+use sorted::internal::{DynSort as _, VecMap};
 
 use super::fields::{Extent, Fields, OldFile, corrupt};
 use super::manifest::Manifest;
@@ -24,7 +23,7 @@ const KIND_TRUNCATE: u8 = 4;
 #[derive(Debug)]
 pub(super) struct Log {
     /// The log's segments, by uid.
-    segments: BTreeMap<u32, Segment>,
+    segments: VecMap<u32, Segment>,
     /// The entries after the last flush, in order, with their segment's uid.
     pub(super) tail: Vec<(u32, Record)>,
 }
@@ -63,7 +62,7 @@ impl Log {
             if let Some(offset) = unknown {
                 return Err(segment.file.corrupt(offset, "unknown record type"));
             }
-            let is_newest = segments.last_key_value().is_some_and(|(newest, _)| *newest == uid);
+            let is_newest = segments.keys().next_back() == Some(&uid);
             let next = uid.checked_add(1).and_then(|next| segments.get(&next));
             let successor = if is_newest { torn.as_ref() } else { next };
             let durable_seq = checkpoint
@@ -115,14 +114,14 @@ fn survey(
     disk: &dyn Disk,
     checkpoint: &Checkpoint,
     known: &LogEnd,
-) -> Result<(BTreeMap<u32, Segment>, Option<Segment>)> {
+) -> Result<(VecMap<u32, Segment>, Option<Segment>)> {
     for &(slot, len) in &known.files {
         let file = OldFile::open(disk, &file_name(slot))?;
         if file.len < len {
             return Err(file.corrupt(file.len, "file is truncated"));
         }
     }
-    let mut live = BTreeMap::new();
+    let mut live = VecMap::new();
     for listed in &checkpoint.segments {
         let file = OldFile::open(disk, &file_name(listed.slot))?;
         let is_listed =
@@ -138,7 +137,7 @@ fn survey(
             newer.extend(uses.into_iter().filter(|segment| segment.uid >= checkpoint.next_uid));
         }
     }
-    newer.sort_by_key(|segment| (segment.uid, segment.first_seq));
+    newer.dyn_sort_by_key(|segment| (segment.uid, segment.first_seq));
     let (mut next_uid, mut torn) = (checkpoint.next_uid, None::<Segment>);
     for segment in newer {
         let Segment { file, uid, first_seq, has_header, .. } = &segment;
@@ -213,7 +212,7 @@ impl Checkpoint {
             let (uid, _group, index) = (it.u32()?, it.u32()?, it.u64()?);
             checkpoint.cuts.push((uid, index));
         }
-        checkpoint.cuts.sort_unstable();
+        checkpoint.cuts.dyn_sort();
         it.0.is_empty().then_some(checkpoint)
     }
 

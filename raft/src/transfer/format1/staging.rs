@@ -12,12 +12,12 @@
 //! INVARIANT: before step 1 is durable the old store is intact, and staged files are worthless. After it,
 //! steps 2 and 3 can be repeated.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use engine::disk::{Disk, File};
 use serde::{Deserialize, Serialize};
+use sorted::internal::{DynSort as _, VecMap};
 
 use crate::local::{STAGED_SUFFIX, identity, sealed_json};
 use crate::types::{Error, Result};
@@ -59,7 +59,7 @@ impl Disk for Staged {
         let ours = all.iter().filter(|name| crate::local::is_store_file(name));
         let mut names: Vec<String> =
             ours.filter_map(|name| name.strip_suffix(STAGED_SUFFIX)).map(Into::into).collect();
-        names.sort();
+        names.dyn_sort();
         Ok(names)
     }
 
@@ -81,7 +81,7 @@ impl Disk for Staged {
 struct Switch {
     format: u32,
     /// Length of each file of the new store, by its final name.
-    staged: BTreeMap<String, u64>,
+    staged: VecMap<String, u64>,
 }
 
 /// Removes all staged files. Must not be called after [`commit`].
@@ -94,7 +94,7 @@ pub(super) fn discard(new: &Staged) -> Result<()> {
 
 /// Durably commits to the switch to the staged store.
 pub(super) fn commit(new: &Staged) -> Result<()> {
-    let mut switch = Switch { format: 1, staged: BTreeMap::new() };
+    let mut switch = Switch { format: 1, staged: VecMap::new() };
     for name in new.list().map_err(failed(DIRECTORY))? {
         let len = new.open(&name).and_then(|file| file.sync().and_then(|()| file.len()));
         let len = len.map_err(failed(&staged(&name)))?;

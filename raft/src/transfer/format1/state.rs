@@ -2,11 +2,12 @@
 //!
 //! It decodes with types of its own, so that the current state, notes and batches can change without it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::Revision;
 use serde::Deserialize;
+use sorted::internal::{VecMap, VecSet};
 
 use super::fields::Fields;
 use super::table::{Value, Version};
@@ -27,8 +28,8 @@ pub(super) struct State {
     order: Order,
     pub(super) lease_time_ms: u64,
     pub(super) leases: BTreeMap<i64, Lease>,
-    pub(super) alarms: BTreeSet<Alarm>,
-    pub(super) members: BTreeMap<u64, Member>,
+    pub(super) alarms: VecSet<Alarm>,
+    pub(super) members: VecMap<u64, Member>,
 }
 
 /// The fence and sequence number of the last valid batch.

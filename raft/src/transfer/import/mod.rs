@@ -39,6 +39,7 @@ use engine::{Applied, Engine, Options, Revision, Scratch, Space, Write};
 
 use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps, without_preallocation};
 use crate::consensus::{StoredState, founding};
+use crate::local::begins_with;
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
 use crate::state::{Auth, BodyAt, Effects, HomeState, Note, attachment};
@@ -275,7 +276,7 @@ impl Import {
         self.flush()?;
         self.engine.rewrite_manifest()?;
         self.engine.log().note_end()?;
-        self.identity.origin.begins_with(self.checksum.clone().finalize());
+        begins_with(&mut self.identity.origin, self.checksum.clone().finalize());
         self.identity.store(&*self.disk)?;
         Ok(self.stored.home.revision)
     }

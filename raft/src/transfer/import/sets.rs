@@ -9,6 +9,7 @@
 
 use super::{Import, ImportedChange, TERM};
 use crate::local::identity::Identity;
+use crate::local::{founding_sets, initial_groups, initial_intervals, initial_voters};
 use crate::state::{HomeState, SetNote};
 use crate::types::sets::FIRST_SET;
 use crate::types::{Error, FormatVersion, HOME, Result};
@@ -17,10 +18,10 @@ use crate::types::{Error, FormatVersion, HOME, Result};
 /// first leader creates the groups.
 pub(super) fn found(home: &mut HomeState, identity: &Identity) {
     (home.cluster_version, home.own_set) = (FormatVersion::V3, identity.set());
-    for note in SetNote::founding(identity.founding_sets(), identity.initial_groups()) {
+    for note in SetNote::founding(founding_sets(identity), initial_groups(identity)) {
         home.sets.apply(&note, home.revision);
     }
-    for (keys, group) in identity.initial_intervals() {
+    for (keys, group) in initial_intervals(identity) {
         home.ranges.assign(&keys, group);
     }
 }
@@ -28,7 +29,7 @@ pub(super) fn found(home: &mut HomeState, identity: &Identity) {
 /// The first voters of the home group.
 pub(super) fn home_voters(identity: &Identity) -> Vec<u64> {
     match identity.replication_factor() {
-        Some(_) => identity.initial_voters(HOME).collect(),
+        Some(_) => initial_voters(identity, HOME).collect(),
         None => identity
             .origin
             .members

@@ -3,8 +3,9 @@
 //! INVARIANT: the result follows from the changes and the quota, and not from the importing member's own set
 //! or disk. So all members reach the same decision.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
+
+use sorted::internal::VecMap;
 
 use super::Import;
 use crate::types::sets::SetId;
@@ -18,7 +19,7 @@ pub(super) struct SetSizes {
     quota_bytes: u64,
     /// The bytes of each row, by set and by a hash of the key, which keeps this at about 25 bytes per key. A
     /// collision only leaves one key uncounted.
-    rows: BTreeMap<SetId, BTreeMap<u64, u64>>,
+    rows: VecMap<SetId, VecMap<u64, u64>>,
 }
 
 impl Import {
@@ -26,7 +27,7 @@ impl Import {
     /// exceed `quota_bytes`; 0 or less is no quota. Call it before the first change.
     #[must_use]
     pub fn with_set_quota(self, quota_bytes: i64) -> Import {
-        let sizes = SetSizes { quota_bytes: quota_bytes.cast_unsigned(), rows: BTreeMap::new() };
+        let sizes = SetSizes { quota_bytes: quota_bytes.cast_unsigned(), rows: VecMap::new() };
         Import { set_sizes: (quota_bytes > 0).then_some(sizes), ..self }
     }
 }

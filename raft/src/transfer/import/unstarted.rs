@@ -13,9 +13,11 @@ use std::sync::Arc;
 
 use crc32fast::Hasher;
 use engine::Opened;
+use sorted::internal::DynSort as _;
 
 use super::{Import, TERM};
 use crate::consensus::StoredState;
+use crate::local::begins_with;
 use crate::local::identity::{Identity, Origin};
 use crate::types::{HOME, Result};
 
@@ -66,7 +68,7 @@ impl Unstarted {
         let mut checksum = Hasher::new();
         checksum.update(&identity.origin.cluster_id.to_le_bytes());
         identity.origin = Origin { division: identity.origin.division.clone(), ..origin };
-        identity.origin.begins_with(checksum.finalize());
+        begins_with(&mut identity.origin, checksum.finalize());
         identity.store(&*self.0.disk)?;
         self.complete()
     }
@@ -96,7 +98,7 @@ impl Unstarted {
 /// membership.
 fn is_pending(stored: &StoredState, identity: &Identity) -> bool {
     let mut founders = super::sets::home_voters(identity);
-    founders.sort_unstable();
+    founders.dyn_sort();
     founders.dedup();
     identity.origin.founds && !stored.membership.voter_ids().eq(founders)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use engine::disk::{Disk, File};
 use engine::log::RESERVE;
+use sorted::internal::DynSort as _;
 
 use super::plan::{JOINING, Mark, Plan, REBUILD, Swap};
 use crate::local::{COMMIT_FILE, COPY_SUFFIX, DIVERGED_SUFFIX};
@@ -108,7 +109,7 @@ fn names(disk: &dyn Disk, suffix: &str) -> io::Result<Vec<String>> {
     let names = all.iter().filter_map(|name| name.strip_suffix(suffix));
     let mut names: Vec<_> =
         names.filter(|it| engine::is_store_file(it) || *it == COMMIT_FILE).map(str::to_owned).collect();
-    names.sort();
+    names.dyn_sort();
     Ok(names)
 }
 

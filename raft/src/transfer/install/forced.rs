@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::files;
@@ -18,7 +19,7 @@ use super::sources::{Local, Sources};
 use crate::consensus::Voters;
 use crate::local::{Identity, Lineage, Versions};
 use crate::types::request::Member;
-use crate::types::{Dialer, HOME, Result, is_majority};
+use crate::types::{Dialer, HOME, Result, build_of, is_majority};
 
 /// Number of election timeouts for which peers are polled, so that one failed connection does not make the
 /// cluster appear down.
@@ -37,7 +38,7 @@ pub async fn is_force_outdated(
     election_ms: u64,
     listed: &[Member],
 ) -> Result<bool> {
-    Versions::open(&**disk, dialer.build())?;
+    Versions::open(&**disk, build_of(&dialer))?;
     match StoppedMember::read(disk).await?.filter(StoppedMember::had_force_flag) {
         Some(member) => member.has_running_cluster(dialer, election_ms, listed).await,
         None => Ok(false),
@@ -162,7 +163,7 @@ impl StoppedMember {
     /// As [`StoppedMember::read`].
     pub async fn survey(self, dialer: Dialer, election_ms: u64, listed: &[Member]) -> Result<PeerSurvey> {
         let StoppedMember { disk, identity, lineage, old } = self;
-        let versions = Versions::open(&*disk, dialer.build())?;
+        let versions = Versions::open(&*disk, build_of(&dialer))?;
         let mut directory = Directory::default();
         directory.learn(old.inventory.members.clone(), old.inventory.departed.iter().copied());
         directory.learn_urls(identity.origin.member_id, listed);
@@ -177,50 +178,52 @@ fn voters(inventory: &Inventory) -> Voters {
     inventory.groups.get(&HOME).map(|it| it.voters.clone()).unwrap_or_default()
 }
 
-async fn survey(port: &RebuildPort) -> PeerSurvey {
-    let (me, old) = (port.links.us.member_id, port.old());
-    let is_only_me = |voters: &Voters| voters.configs.iter().flatten().eq([&me]);
-    // After a force, the log names this member as the only voter before it records the removal of the others.
-    let votes_alone = is_only_me(&voters(&old.inventory));
-    let deadline = Instant::now() + PATIENCE * port.links.silence;
-    loop {
-        let peers = port.peers();
-        if peers.is_empty() {
-            return PeerSurvey::NoQuorum;
+fn survey(port: &RebuildPort) -> BoxFuture<'_, PeerSurvey> {
+    Box::pin(async move {
+        let (me, old) = (port.links.us.member_id, port.old());
+        let is_only_me = |voters: &Voters| voters.configs.iter().flatten().eq([&me]);
+        // After a force, the log names this member as the only voter before it records the removal of the others.
+        let votes_alone = is_only_me(&voters(&old.inventory));
+        let deadline = Instant::now() + PATIENCE * port.links.silence;
+        loop {
+            let peers = port.peers();
+            if peers.is_empty() {
+                return PeerSurvey::NoQuorum;
+            }
+            let sources = Sources::survey(&port.links, Local::Stopped(&old), &peers).await;
+            let (removal, mut members) = {
+                let directory = port.directory.lock();
+                (directory.removal, directory.members())
+            };
+            match removal {
+                Some(it) if it.is_recovery => return PeerSurvey::Recovered(it.peer_among(members)),
+                _ if votes_alone => {}
+                // Its cluster has removed this member, and continues without it.
+                Some(it) => return PeerSurvey::Removed(it.peer_among(members)),
+                None if port.lifecycle.failure().is_some() => return PeerSurvey::Wiped,
+                None => {}
+            }
+            // A release below format 6 has no inventory, and responds only while it runs.
+            let counts = |member: &u64| {
+                let runs = |it: &Inventory| it.is_running && (!votes_alone || is_only_me(&voters(it)));
+                *member == me || sources.inventories.get(member).map_or(!votes_alone, runs)
+            };
+            let counted: Vec<u64> = sources.members.iter().copied().filter(counts).collect();
+            let reports = || counted.iter().filter_map(|member| sources.inventories.get(member));
+            let newest = reports().map(voters).max().unwrap_or_default();
+            let has_majority =
+                newest.configs.iter().all(|config| is_majority(config, |member| counted.contains(&member)));
+            if counted.len() > 1 && has_majority {
+                members.retain(|it| it.id != me && counted.contains(&it.id));
+                return PeerSurvey::Quorum(members);
+            }
+            let has_new_peers = port.directory.lock().learn(reports().flat_map(|it| it.members.clone()), []);
+            if !has_new_peers && Instant::now() >= deadline {
+                let silent = format_args!("{:x?}", sources.silent);
+                tracing::warn!(%silent, "too few members respond to form a quorum");
+                return PeerSurvey::NoQuorum;
+            }
+            tokio::time::sleep(PAUSE).await;
         }
-        let sources = Sources::survey(&port.links, Local::Stopped(&old), &peers).await;
-        let (removal, mut members) = {
-            let directory = port.directory.lock();
-            (directory.removal, directory.members())
-        };
-        match removal {
-            Some(it) if it.is_recovery => return PeerSurvey::Recovered(it.peer_among(members)),
-            _ if votes_alone => {}
-            // Its cluster has removed this member, and continues without it.
-            Some(it) => return PeerSurvey::Removed(it.peer_among(members)),
-            None if port.lifecycle.failure().is_some() => return PeerSurvey::Wiped,
-            None => {}
-        }
-        // A release below format 6 has no inventory, and responds only while it runs.
-        let counts = |member: &u64| {
-            let runs = |it: &Inventory| it.is_running && (!votes_alone || is_only_me(&voters(it)));
-            *member == me || sources.inventories.get(member).map_or(!votes_alone, runs)
-        };
-        let counted: Vec<u64> = sources.members.iter().copied().filter(counts).collect();
-        let reports = || counted.iter().filter_map(|member| sources.inventories.get(member));
-        let newest = reports().map(voters).max().unwrap_or_default();
-        let has_majority =
-            newest.configs.iter().all(|config| is_majority(config, |member| counted.contains(&member)));
-        if counted.len() > 1 && has_majority {
-            members.retain(|it| it.id != me && counted.contains(&it.id));
-            return PeerSurvey::Quorum(members);
-        }
-        let has_new_peers = port.directory.lock().learn(reports().flat_map(|it| it.members.clone()), []);
-        if !has_new_peers && Instant::now() >= deadline {
-            let silent = format_args!("{:x?}", sources.silent);
-            tracing::warn!(%silent, "too few members respond to form a quorum");
-            return PeerSurvey::NoQuorum;
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    })
 }

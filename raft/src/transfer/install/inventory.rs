@@ -2,11 +2,12 @@
 //! the member's applied position, and each raft group's term, voters and last entry. It also lists where
 //! terms begin in each log, from which the peer derives the terms of the entries that it needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use engine::log::{GroupId, GroupPosition};
 use serde::{Deserialize, Serialize};
+use sorted::internal::VecMap;
 
 use crate::consensus::{Voters, vote_term};
 use crate::types::request::Member;
@@ -17,7 +18,7 @@ use crate::types::sets::SetId;
 pub(super) type EntryId = (u64, u64);
 
 /// The inventory of each member, by member ID.
-pub(super) type Inventories = BTreeMap<u64, Inventory>;
+pub(super) type Inventories = VecMap<u64, Inventory>;
 
 /// A member's report on its store and logs, for a peer that is rebuilding.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -38,8 +39,8 @@ pub(crate) struct Inventory {
     /// Members that have left the cluster permanently.
     pub(super) departed: BTreeSet<u64>,
     /// The store ID of each member, as far as the reporting member knows.
-    pub(super) stores: BTreeMap<u64, u64>,
-    pub(super) groups: BTreeMap<GroupId, GroupInventory>,
+    pub(super) stores: VecMap<u64, u64>,
+    pub(super) groups: VecMap<GroupId, GroupInventory>,
     /// Whether `groups` is complete: the member has certainly had no vote and no entry in any other group.
     pub(super) has_all_groups: bool,
 }
@@ -57,7 +58,7 @@ pub(super) struct GroupInventory {
     pub(super) running_last: EntryId,
     /// For each term: its lowest known raft index and, if that is the term's first entry, the term of the
     /// preceding entry.
-    pub(super) terms: BTreeMap<u64, (u64, Option<u64>)>,
+    pub(super) terms: VecMap<u64, (u64, Option<u64>)>,
     /// The newest voter configuration in the member's log.
     pub(super) voters: Voters,
     /// The newest voter configuration that the member knows to be committed. The leader may be in this

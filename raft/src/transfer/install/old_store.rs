@@ -1,7 +1,7 @@
 //! Serves rebuild requests while this member's raft is stopped. It supplies the intact parts of the store
 //! that is being replaced, and reports its votes and last log entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,6 +10,8 @@ use engine::batch::{Decoder, Item};
 use engine::disk::Disk;
 use engine::log::GroupId;
 use engine::{Pointer, Revision, Scavenged, Value};
+use futures_util::future::BoxFuture;
+use sorted::internal::VecMap;
 
 use super::inventory::{EntryId, GroupInventory, Inventory};
 use super::io::Io;
@@ -36,7 +38,7 @@ pub(in crate::transfer) struct OldStore {
     pub(super) applied: EntryId,
     pub(super) inventory: Inventory,
     /// The last vote that was found in each group.
-    pub(super) votes: BTreeMap<GroupId, Bytes>,
+    pub(super) votes: VecMap<GroupId, Bytes>,
     /// Groups that the old store's flushed state has retired.
     pub(super) ended: BTreeSet<GroupId>,
     /// The members to which this member has promised to keep this store.
@@ -87,10 +89,17 @@ impl OldStore {
 
     /// Reads the members, votes and positions of the store in `disk`, which then supplies no data. Skips the
     /// part of an intact log that the flushed state covers.
-    pub(super) async fn read_inventory(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<OldStore> {
-        let (mut files, stored) = open(disk)?;
-        files.skip_applied(&position_of(&stored.home).into_iter().map(|(group, it)| (group, it.1)).collect());
-        Ok(OldStore { files: None, ..OldStore::scan(disk, identity, false, files, stored).await? })
+    pub(super) fn read_inventory<'a>(
+        disk: &'a Arc<dyn Disk>,
+        identity: &'a Identity,
+    ) -> BoxFuture<'a, Result<OldStore>> {
+        Box::pin(async move {
+            let (mut files, stored) = open(disk)?;
+            files.skip_applied(
+                &position_of(&stored.home).into_iter().map(|(group, it)| (group, it.1)).collect(),
+            );
+            Ok(OldStore { files: None, ..OldStore::scan(disk, identity, false, files, stored).await? })
+        })
     }
 
     async fn scan(

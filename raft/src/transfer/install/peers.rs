@@ -1,25 +1,27 @@
 //! Tracks the peers' addresses while a member rebuilds its store, and serves its peer port meanwhile, so that
 //! peers can read its intact data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use sorted::internal::VecMap;
 use tokio::runtime::Handle;
 
 use super::old_store::OldStore;
 use crate::local::{Identity, Lineage, Versions};
 use crate::replica::Lifecycle;
-use crate::transport::{Ancestry, Known, Links, Refused, Removal, Us, admit_transfer, kinds};
+use crate::transport::{Admitted, Ancestry, Known, Links, Refused, Removal, Us, admit_transfer, kinds};
 use crate::types::request::Member;
 use crate::types::{Connection, Dialer, Spawners, codec};
 
 /// The members of the cluster, as far as this member knows them.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    members: BTreeMap<u64, Member>,
+    members: VecMap<u64, Member>,
     departed: BTreeSet<u64>,
     /// A peer's report that this member was removed. One of a recovery takes precedence.
     pub(super) removal: Option<Removal>,
@@ -147,25 +149,32 @@ impl RebuildPort {
     /// Serves a peer's transfer connection until it closes or the rebuild ends. Calls `admitted` after the
     /// handshake, like [`crate::Store::serve_peer_with`].
     pub async fn serve_peer(&self, connection: impl Connection, admitted: impl FnOnce()) {
-        let (us, silence) = (&self.links.us, self.links.silence);
-        let serving = tokio::sync::Mutex::new(());
-        let respond = async |_, kind, request: Bytes| {
-            let Some(want) = codec::decode(&request).filter(|_| kind == kinds::IMAGE) else {
-                return Vec::new();
-            };
-            // Requests block this thread, so the responses to earlier ones are written first.
-            let _serving = serving.lock().await;
-            tokio::task::yield_now().await;
-            vec![codec::encode(&self.old().give(want).await)]
-        };
         let connected = async {
-            let connection = admit_transfer(Box::new(connection), us, silence).await?;
+            let connection = admit_transfer(Box::new(connection), &self.links.us, self.links.silence).await?;
             admitted();
-            connection.serve(us, silence, respond, |_| std::future::pending()).await
+            self.serve(connection).await
         };
         if let Some(Err(error)) = self.lifecycle.run(connected).await {
             tracing::debug!(%error, "peer connection closed");
         }
+    }
+
+    /// Responds to the requests of an admitted peer.
+    fn serve(&self, connection: Admitted) -> BoxFuture<'_, std::io::Result<()>> {
+        Box::pin(async move {
+            let (us, silence) = (&self.links.us, self.links.silence);
+            let serving = tokio::sync::Mutex::new(());
+            let respond = async |_, kind, request: Bytes| {
+                let Some(want) = codec::decode(&request).filter(|_| kind == kinds::IMAGE) else {
+                    return Vec::new();
+                };
+                // Requests block this thread, so the responses to earlier ones are written first.
+                let _serving = serving.lock().await;
+                tokio::task::yield_now().await;
+                vec![codec::encode(&self.old().give(want).await)]
+            };
+            connection.serve(us, silence, respond, |_| std::future::pending()).await
+        })
     }
 
     /// The other members, as far as they are known.

@@ -14,12 +14,11 @@
 //! Releases below format 6 ignore `REBUILD`, and the fields `floor` and `swap` of `JOINING`. Such a release
 //! starts on the old store, or copies a new one that preserves the same votes and acknowledged entries.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use engine::disk::Disk;
 use engine::log::{GroupId, Log, RESERVE};
 use serde::{Deserialize, Serialize};
+use sorted::internal::VecMap;
 
 use super::failed;
 use super::kept::Kept;
@@ -34,7 +33,7 @@ pub(super) const JOINING: &str = "JOINING";
 pub(super) const REBUILD: &str = "REBUILD";
 
 /// For each group, the term and raft index of the last entry that a store has.
-pub(crate) type Reach = BTreeMap<GroupId, (u64, u64)>;
+pub(crate) type Reach = VecMap<GroupId, (u64, u64)>;
 
 /// The last entry of each group's log: an upper bound on the entries that this member may have acknowledged.
 pub(crate) fn reach_of(log: &Log) -> Reach {
@@ -94,7 +93,7 @@ pub(super) struct Plan {
     /// The members of the cluster, as last known.
     pub(super) members: Vec<Member>,
     /// The newest vote in each group, as encoded in the log.
-    pub(super) votes: BTreeMap<GroupId, Bytes>,
+    pub(super) votes: VecMap<GroupId, Bytes>,
     /// The positions that the new logs must reach.
     pub(super) reach: Reach,
     /// The entries that an earlier release saved from the old store.

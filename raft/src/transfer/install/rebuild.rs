@@ -7,6 +7,7 @@ use std::time::Duration;
 use engine::Options;
 use engine::disk::Disk;
 use engine::log::RESERVE;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::advice::{RESTORE, WaitLog};
@@ -23,11 +24,11 @@ use super::sources::{Local, Sources};
 use super::tail::{NewStore, groups_of, vote_of};
 use super::{Attempt, Failure, ends, failed, files, kept, target};
 use crate::local::identity::Identity;
-use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Lineage, Versions};
+use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Lineage, Versions, record_set, stored_set};
 use crate::replica::Replacement;
 use crate::state::HomeState;
 use crate::types::request::Member;
-use crate::types::{Dialer, Error, HOME, Result};
+use crate::types::{Dialer, Error, HOME, Result, build_of};
 
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -90,31 +91,51 @@ impl Rebuild {
         election_ms: u64,
         listed: &[Member],
     ) -> Result<Rebuild> {
-        let versions = Versions::open(&*disk, dialer.build())?;
-        let identity = Identity::load(&*disk)?.unwrap_or_else(|| identity.clone());
-        let mut directory = Directory::default();
-        let (stage, old) = match (Plan::load(&*disk)?, Mark::load(&*disk)?) {
-            (None, Some(Mark { members, replacement })) => {
-                let old = OldStore::read(&disk, &identity, replacement.has_diverged).await?;
-                let known = &old.inventory;
-                let met = known.stores.keys().map(|id| Member { id: *id, ..Member::default() });
-                let all =
-                    identity.origin.members.iter().chain(&known.members).cloned().chain(members).chain(met);
-                directory.learn(all, known.departed.iter().copied());
-                (Stage::Beside(replacement), old)
-            }
-            (plan, _) => {
-                let plan = plan.map_or_else(|| Plan::begin(&*disk, &identity), Ok)?;
-                directory.learn(plan.members.clone(), []);
-                let old = OldStore::none(&identity, &plan);
-                (Stage::Empty(plan), old)
-            }
-        };
-        directory.learn_urls(identity.origin.member_id, listed);
-        let lineage = Lineage::load(&*disk)?;
-        let port = RebuildPort::new((&identity, lineage), (directory, old), (dialer, versions), election_ms);
-        let has_image = matches!(&stage, Stage::Beside(replacement) if replacement.has_image);
-        Ok(Rebuild { disk, options, identity, port, stage, has_image, shortage: None })
+        Self::open_boxed(disk, options, identity, dialer, election_ms, listed).await
+    }
+
+    fn open_boxed<'a>(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        identity: &'a Identity,
+        dialer: Dialer,
+        election_ms: u64,
+        listed: &'a [Member],
+    ) -> BoxFuture<'a, Result<Rebuild>> {
+        Box::pin(async move {
+            let versions = Versions::open(&*disk, build_of(&dialer))?;
+            let identity = Identity::load(&*disk)?.unwrap_or_else(|| identity.clone());
+            let mut directory = Directory::default();
+            let (stage, old) = match (Plan::load(&*disk)?, Mark::load(&*disk)?) {
+                (None, Some(Mark { members, replacement })) => {
+                    let old = OldStore::read(&disk, &identity, replacement.has_diverged).await?;
+                    let known = &old.inventory;
+                    let met = known.stores.keys().map(|id| Member { id: *id, ..Member::default() });
+                    let all = identity
+                        .origin
+                        .members
+                        .iter()
+                        .chain(&known.members)
+                        .cloned()
+                        .chain(members)
+                        .chain(met);
+                    directory.learn(all, known.departed.iter().copied());
+                    (Stage::Beside(replacement), old)
+                }
+                (plan, _) => {
+                    let plan = plan.map_or_else(|| Plan::begin(&*disk, &identity), Ok)?;
+                    directory.learn(plan.members.clone(), []);
+                    let old = OldStore::none(&identity, &plan);
+                    (Stage::Empty(plan), old)
+                }
+            };
+            directory.learn_urls(identity.origin.member_id, listed);
+            let lineage = Lineage::load(&*disk)?;
+            let port =
+                RebuildPort::new((&identity, lineage), (directory, old), (dialer, versions), election_ms);
+            let has_image = matches!(&stage, Stage::Beside(replacement) if replacement.has_image);
+            Ok(Rebuild { disk, options, identity, port, stage, has_image, shortage: None })
+        })
     }
 
     /// Returns the handle that serves peers, which may need this member's intact data for their own repair.
@@ -128,55 +149,61 @@ impl Rebuild {
     /// # Errors
     /// [`Error::Removed`]; [`Error::Wiped`]; [`Error::Version`] if this member does not allow the cluster
     /// version; [`Error::Storage`] from the disk, or if a single member has lost data.
-    pub async fn run(mut self) -> Result<()> {
-        let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
-        let mut log = WaitLog::default();
-        let mut is_outrun = matches!(&self.stage, Stage::Beside(it) if it.is_behind() && !it.has_image);
-        loop {
-            if let Stage::Empty(plan) = &self.stage {
-                if let Some(swap) = plan.swap {
-                    files::swap(&*self.disk, swap).map_err(failed)?;
-                    return files::remove(&*self.disk, kept::FILE).map_err(failed);
+    pub async fn run(self) -> Result<()> {
+        self.run_boxed().await
+    }
+
+    fn run_boxed(mut self) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
+            let mut log = WaitLog::default();
+            let mut is_outrun = matches!(&self.stage, Stage::Beside(it) if it.is_behind() && !it.has_image);
+            loop {
+                if let Stage::Empty(plan) = &self.stage {
+                    if let Some(swap) = plan.swap {
+                        files::swap(&*self.disk, swap).map_err(failed)?;
+                        return files::remove(&*self.disk, kept::FILE).map_err(failed);
+                    }
+                    files::remove_store(&*self.disk, "")
+                        .and_then(|()| files::remove(&*self.disk, REBUILD))
+                        .map_err(failed)?;
                 }
-                files::remove_store(&*self.disk, "")
-                    .and_then(|()| files::remove(&*self.disk, REBUILD))
-                    .map_err(failed)?;
+                let (peers, old) = (self.port.peers(), self.port.old());
+                let sources = Sources::survey(&links, Local::Stopped(&old), &peers).await;
+                if std::mem::take(&mut is_outrun) && back_off(&self.port, &sources).await {
+                    continue;
+                }
+                let Err(failure) = self.attempt(&sources, &old).await else { continue };
+                is_outrun = sources.is_hold_revoked();
+                if matches!(failure, Failure::Here(Error::NoSpace)) && self.make_room(&sources, &old).await? {
+                    self.shortage = None;
+                    continue;
+                }
+                let outdated = peers.iter().find_map(|peer| links.us.versions.outdated(me, *peer));
+                match (&failure, self.port.lifecycle.failure().or(outdated.map(Error::Version))) {
+                    (_, Some(error)) => return Err(error),
+                    (Failure::NewPeers, _) => continue,
+                    // The image may have the last copy of a deleted file, so it stays for the next start.
+                    (Failure::Here(error), _) if *error != Error::NoSpace => return Err(error.clone()),
+                    _ if peers.is_empty() && self.is_dialled().await => continue,
+                    _ if peers.is_empty() => return Err(self.cancel(&failure)),
+                    _ => {}
+                }
+                let failure = sources.explain(failure).await;
+                log.report(&failure, &sources);
+                // A complete snapshot still needs the log that follows it.
+                if !(self.has_image && matches!(failure, Failure::Interrupted)) {
+                    sources.release().await;
+                }
+                match failure {
+                    _ if is_outrun => sleep(PAUSE_WITHOUT_SPACE).await,
+                    Failure::Missing(_) => sources.pause(PAUSE_WITHOUT_DATA).await,
+                    // Members that both lack room must not keep splitting the consents.
+                    Failure::Here(_) => sleep(PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000)).await,
+                    _ => sleep(PAUSE).await,
+                }
             }
-            let (peers, old) = (self.port.peers(), self.port.old());
-            let sources = Sources::survey(&links, Local::Stopped(&old), &peers).await;
-            if std::mem::take(&mut is_outrun) && back_off(&self.port, &sources).await {
-                continue;
-            }
-            let Err(failure) = self.attempt(&sources, &old).await else { continue };
-            is_outrun = sources.is_hold_revoked();
-            if matches!(failure, Failure::Here(Error::NoSpace)) && self.make_room(&sources, &old).await? {
-                self.shortage = None;
-                continue;
-            }
-            let outdated = peers.iter().find_map(|peer| links.us.versions.outdated(me, *peer));
-            match (&failure, self.port.lifecycle.failure().or(outdated.map(Error::Version))) {
-                (_, Some(error)) => return Err(error),
-                (Failure::NewPeers, _) => continue,
-                // The image may have the last copy of a deleted file, so it stays for the next start.
-                (Failure::Here(error), _) if *error != Error::NoSpace => return Err(error.clone()),
-                _ if peers.is_empty() && self.is_dialled().await => continue,
-                _ if peers.is_empty() => return Err(self.cancel(&failure)),
-                _ => {}
-            }
-            let failure = sources.explain(failure).await;
-            log.report(&failure, &sources);
-            // A complete snapshot still needs the log that follows it.
-            if !(self.has_image && matches!(failure, Failure::Interrupted)) {
-                sources.release().await;
-            }
-            match failure {
-                _ if is_outrun => sleep(PAUSE_WITHOUT_SPACE).await,
-                Failure::Missing(_) => sources.pause(PAUSE_WITHOUT_DATA).await,
-                // Members that both lack room must not keep splitting the consents.
-                Failure::Here(_) => sleep(PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000)).await,
-                _ => sleep(PAUSE).await,
-            }
-        }
+        })
     }
 
     /// Waits briefly for any peer to connect, and returns whether a peer is known. A member that founded its
@@ -273,7 +300,7 @@ impl Rebuild {
             .versions
             .advance(disk, &self.identity, home.cluster_version)
             .map_err(Failure::Here)?;
-        self.identity.record_set(disk, home.own_set).map_err(Failure::Here)?;
+        record_set(&self.identity, disk, home.own_set).map_err(Failure::Here)?;
         if self.has_image {
             self.remove_image().map_err(Failure::Here)?;
         }
@@ -289,7 +316,7 @@ impl Rebuild {
 
     /// Completes and verifies the new store, and commits to the swap.
     async fn finish(&mut self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
-        let set = self.identity.stored_set(&*self.disk).map_err(Failure::Here)?;
+        let set = stored_set(&self.identity, &*self.disk).map_err(Failure::Here)?;
         let new = NewStore::open(&self.disk, &self.options(), set)?;
         if self.has_image && new.home.index == 0 {
             return Err(Failure::There(Error::NoLeader));

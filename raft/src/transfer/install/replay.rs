@@ -4,10 +4,11 @@
 //! The home group's log drives the replay. It contains cuts: records that assign revisions to another group's
 //! entries. Those entries are fetched too, in chunks that each cover many cuts.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use engine::batch::KIND_BATCH;
 use engine::log::{Entry, GroupId};
+use sorted::internal::VecMap;
 
 use super::entries::EntryQueue;
 use super::inventory::EntryId;
@@ -31,9 +32,9 @@ pub(super) struct Replay<'a> {
     state: HomeState,
     /// Entries of groups other than home that were fetched and appended to the new log, and that no cut has
     /// covered yet.
-    ahead: BTreeMap<GroupId, VecDeque<Entry>>,
+    ahead: VecMap<GroupId, VecDeque<Entry>>,
     /// The entries of each group that are yet to be fetched.
-    queues: BTreeMap<GroupId, EntryQueue>,
+    queues: VecMap<GroupId, EntryQueue>,
 }
 
 impl<'a> Replay<'a> {
@@ -50,8 +51,8 @@ impl<'a> Replay<'a> {
             target,
             home,
             state: HomeState::at(start).leading_to(home),
-            ahead: BTreeMap::new(),
-            queues: BTreeMap::new(),
+            ahead: VecMap::new(),
+            queues: VecMap::new(),
         }
     }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use engine::log::GroupId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use sorted::internal::DynSort as _;
 use tokio::time::Instant;
 
 use super::combine::combine;
@@ -111,7 +112,7 @@ impl<'a> Sources<'a> {
         sources.members.retain(|member| !strangers.contains(member));
         sources.inventories.retain(|member, _| !strangers.contains(member));
         let mut members = std::mem::take(&mut sources.members);
-        members.sort_by_key(|member| std::cmp::Reverse(sources.rank(*member)));
+        members.dyn_sort_by_key(|member| std::cmp::Reverse(sources.rank(*member)));
         sources.members = members;
         sources
     }

@@ -270,7 +270,7 @@ impl Target {
     }
 
     async fn flush(&self, groups: Indexes, state: Bytes) -> Result<()> {
-        let applied = Applied { revision: self.engine.revision(), groups };
+        let applied = Applied { revision: self.engine.revision(), groups: groups.into() };
         assert!(self.engine.freeze(applied, state), "the last flush has ended, and no part is staged");
         loop {
             match self.on_disk(|engine| engine.maintain_step(STEP_BYTES)).await? {

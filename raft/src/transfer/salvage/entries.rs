@@ -1,13 +1,13 @@
 //! Reads the intact log entries of a corrupt store for a salvage, by raft group and index. One chunk of each
 //! group is cached.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use engine::Scavenged;
 use engine::batch::Decoder;
 use engine::log::GroupId;
+use sorted::internal::VecMap;
 
 use crate::consensus::EntryKind;
 use crate::types::Result;
@@ -36,7 +36,7 @@ pub(super) struct GroupLog {
 
 pub(super) struct Entries {
     pub(super) files: Scavenged,
-    pub(super) groups: BTreeMap<GroupId, GroupLog>,
+    pub(super) groups: VecMap<GroupId, GroupLog>,
     pub(super) is_end_known: bool,
     /// The old store's log, if `files` hold the raft snapshot of an unfinished rebuild. It supplies the
     /// entries that follow the snapshot.
@@ -46,7 +46,7 @@ pub(super) struct Entries {
 impl Entries {
     /// Reads the whole log.
     pub(super) fn scan(mut files: Scavenged) -> Result<Entries> {
-        let mut groups = BTreeMap::<GroupId, GroupLog>::new();
+        let mut groups = VecMap::<GroupId, GroupLog>::new();
         let mut visit = |group, id, body: &[u8]| {
             let kind = EntryKind::of(id, body);
             if let (Some(EntryKind::Batch), Ok(batch)) = (&kind, Decoder::new(Bytes::copy_from_slice(body))) {

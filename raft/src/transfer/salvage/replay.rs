@@ -8,7 +8,6 @@
 //! For a gap after the flush, the number of lost revisions is unknown. So later changes get new revisions,
 //! far above any that clients have seen.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -17,6 +16,7 @@ use engine::batch::{Change, Decoder, Item, Malformed, StoredOp};
 use engine::compression::Dictionary;
 use engine::log::GroupId;
 use engine::{KeyRange, Revision, ScavengedIndex};
+use sorted::internal::VecMap;
 
 use super::Salvaged;
 use super::entries::{Entries, Entry};
@@ -54,7 +54,7 @@ pub(super) struct Replay {
     pub(super) holes: Vec<Hole>,
     pub(super) report: Salvaged,
     pub(super) revision: i64,
-    pub(super) cursors: BTreeMap<GroupId, Cursor>,
+    pub(super) cursors: VecMap<GroupId, Cursor>,
     /// The changes from the unbroken sequence of log entries just before the last flush, used to recover lost
     /// parts of the index; `None` once the replay has reached the flush.
     overlap: Option<Overlap>,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use sorted::internal::VecMap;
 use tokio::sync::{mpsc, oneshot};
 
 use super::wants::Wants;
@@ -84,7 +85,7 @@ impl Scanner {
         mut self,
         send: impl Fn(SetId, WatchRequest) -> F,
     ) {
-        let (mut queues, mut running) = (BTreeMap::<SetId, Queue>::new(), FuturesUnordered::new());
+        let (mut queues, mut running) = (VecMap::<SetId, Queue>::new(), FuturesUnordered::new());
         let (mut arrived, mut arrivals) = (Vec::new(), 0);
         loop {
             for (&set, queue) in &mut queues {

@@ -9,6 +9,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::BoxFuture;
+
 use super::WatchStream;
 use super::prefetch::{HistoryPrefetch, Prefetched};
 use super::responses::ANSWER_BYTES;
@@ -47,24 +49,27 @@ impl WatchStream {
         }
     }
 
-    pub(super) async fn catch_up_in_turn(&mut self) -> Result<bool> {
-        let prefetched = HistoryPrefetch::wait(&mut self.history_prefetch).await;
-        if !self.is_replay {
-            self.hub.sources.gate.pressure().note_late_watcher();
-        }
-        let cursor = self.hub.lock().streams[&self.id].lagging.first();
-        let left = cursor.map(|(next, _)| self.hub.sources.engine.revision() - next);
-        let turn = self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn_with(left).await;
-        self.lanes.note_late_watcher();
-        let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
-        let has_stepped = self.catch_up(prefetched)?;
-        drop(turn);
-        // A few watchers continue until their time slice ends: with one step per round, they would never catch up on a
-        // busy shard.
-        if has_stepped && are_many {
-            tokio::task::yield_now().await;
-        }
-        Ok(has_stepped)
+    pub(super) fn catch_up_in_turn(&mut self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            let prefetched = HistoryPrefetch::wait(&mut self.history_prefetch).await;
+            if !self.is_replay {
+                self.hub.sources.gate.pressure().note_late_watcher();
+            }
+            let cursor = self.hub.lock().streams[&self.id].lagging.first();
+            let left = cursor.map(|(next, _)| self.hub.sources.engine.revision() - next);
+            let turn =
+                self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn_with(left).await;
+            self.lanes.note_late_watcher();
+            let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
+            let has_stepped = self.catch_up(prefetched)?;
+            drop(turn);
+            // A few watchers continue until their time slice ends: with one step per round, they would never catch up on a
+            // busy shard.
+            if has_stepped && are_many {
+                tokio::task::yield_now().await;
+            }
+            Ok(has_stepped)
+        })
     }
 
     /// Bytes of history to queue. Usually one response's worth, since any excess would stay in memory while the client is not reading.

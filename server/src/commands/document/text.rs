@@ -4,9 +4,8 @@
 //! Prefixes and user names are always quoted, with invisible characters escaped. YAML libraries print some of
 //! those as they are.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
+use sorted::internal::VecSet;
 use yaml::Node;
 
 /// The formatted value of a policy's top-level field: a single value or a list.
@@ -35,7 +34,7 @@ pub(crate) fn changes<P: Serialize>(old: &P, new: &P) -> Vec<String> {
     let (old, new) = (lines(old), lines(new));
     let mut changes = Vec::new();
     for (sign, own, other) in [('-', &old, &new), ('+', &new, &old)] {
-        let other: BTreeSet<&String> = other.iter().collect();
+        let other: VecSet<&String> = other.iter().collect();
         changes.extend(own.iter().filter(|line| !other.contains(line)).map(|line| format!("{sign} {line}")));
     }
     changes

@@ -1,13 +1,13 @@
 //! `keelson sets add`: parses the new members, and prints the flags that each must start with. The cluster
 //! learns a member's name only once that member runs.
 
-use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use serde_json::json;
 use server::config::Url;
 use server::pb::etcdserverpb::Member;
 use server::pb::keelsonpb::{NewMember, SetAddResponse, SetListResponse};
+use sorted::internal::VecSet;
 
 use crate::commands::Failure;
 
@@ -48,7 +48,7 @@ impl FromStr for Named {
 /// Rejects duplicate member names, which `--initial-cluster` would treat as a single member.
 pub(super) fn check_names(new: &[Named], status: &SetListResponse) -> Result<(), Failure> {
     let known = status.sets.iter().flat_map(|set| &set.members);
-    let mut names: BTreeSet<&str> = known.map(|member| member.name.as_str()).collect();
+    let mut names: VecSet<&str> = known.map(|member| member.name.as_str()).collect();
     match new.iter().find(|member| !names.insert(&member.name)) {
         Some(Named { name, .. }) => {
             Err(Failure::failed(&format!("two members would be named {name}; choose another name")))

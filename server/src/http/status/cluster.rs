@@ -12,6 +12,7 @@ use raft::policy::QuotaUsage;
 use raft::request::AlarmKind;
 use raft::sets::SetStatus;
 use serde_json::{Value, json};
+use sorted::internal::DynSort as _;
 
 use super::{Context, Failure};
 use crate::protocol::space::{printable, readable};
@@ -43,7 +44,7 @@ pub(super) async fn members_and_admission(State(Context { store, .. }): State<Co
         })
     });
     let mut quotas = store.quota_usage();
-    quotas.sort_by(|a, b| fullness(b).total_cmp(&fullness(a)));
+    quotas.dyn_sort_by(|a, b| fullness(b).total_cmp(&fullness(a)));
     Json(json!({
         "cluster_id": id(store.cluster_id()),
         "cluster_version": store.cluster_version().number(),
@@ -75,7 +76,7 @@ pub(super) async fn groups_and_ranges(
         })
     });
     let mut ranges = store.range_stats().await?;
-    ranges.sort_by_key(|range| Reverse(range.bytes));
+    ranges.dyn_sort_by_key(|range| Reverse(range.bytes));
     let rows = ranges.iter().take(ROWS_MAX).map(|range| {
         json!({
             "start": text(&range.start),
@@ -152,7 +153,7 @@ async fn members(store: &Store) -> Value {
     let newest = states.values().flatten().map(|state| state.revision).max().unwrap_or_default();
     let (versions, leader) = (store.member_versions(), store.reported_leader());
     let (mut members, lags) = (store.members(), store.standby_lags());
-    members.sort_by(|a, b| a.name.cmp(&b.name));
+    members.dyn_sort_by(|a, b| a.name.cmp(&b.name));
     let row = |member: &raft::request::Member| {
         // Skip a member that was added while the others were queried.
         let state = states.get(&member.id)?;

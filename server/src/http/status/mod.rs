@@ -39,6 +39,7 @@ use crate::config::Allowed;
 use crate::metrics::Metrics;
 use crate::protocol::space::readable;
 use crate::util::flag::Flag;
+use crate::util::task::spawn;
 use access::Hosts;
 use samples::Samples;
 use space::SpaceCache;
@@ -89,7 +90,7 @@ impl StatusPage {
         let hosts = Hosts::new(whitelist, client_urls);
         let page = Arc::new(StatusPage { hosts, samples: Samples::default(), space: SpaceCache::default() });
         let sampled = Arc::clone(&page);
-        tokio::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 () = stopping.raised() => {}
                 () = sampled.samples.record(&store, &metrics) => {}

@@ -23,6 +23,7 @@ use crate::metrics::Metrics;
 use crate::serve::startup::once::Force;
 use crate::settings::Settings;
 use crate::util::flag::{Flag, FlagPole};
+use crate::util::task::spawn;
 
 /// The inputs for starting a member.
 pub struct Start<'a> {
@@ -145,7 +146,7 @@ where
         .and_then(|()| decompressing.into_iter().try_for_each(run_worker));
     let stopping = FlagPole::new();
     let (raises, outgoing) = (stopping.clone(), store.clone());
-    let relay = tokio::spawn(async move {
+    let relay = spawn(async move {
         asked_to_stop.raised().await;
         // Clients resume their streams at other members at once, and must find a leader there.
         outgoing.hand_over().await;

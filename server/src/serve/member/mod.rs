@@ -49,6 +49,7 @@ use crate::metrics::store::Facts;
 use crate::runtime::executor::Executor;
 use crate::settings::{ListenSettings, Settings};
 use crate::util::flag::{Flag, FlagPole};
+use crate::util::task::spawn;
 
 /// How long a member waits for a quorum before it serves.
 const JOINING_MAX: Duration = Duration::from_secs(5);
@@ -100,7 +101,7 @@ impl Member {
         metrics: Arc<Metrics>,
         stopping: Flag,
     ) -> Member {
-        tokio::spawn(compactor::run(store.clone(), settings.auto_compaction));
+        spawn(compactor::run(store.clone(), settings.auto_compaction));
         let (leaderless, shedding) = (FlagPole::new(), FlagPole::new());
         let facts =
             Facts { quota_bytes: settings.quota_bytes, feature_gates: settings.observation.feature_gates };
@@ -139,10 +140,10 @@ impl Member {
             status_page: None,
             store: store.clone(),
         };
-        tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
-        tokio::spawn(shed_clients(store.clone(), shedding, member.stopping()));
-        tokio::spawn(report_space(member.clone()));
-        tokio::spawn(leader::watch(store, settings.election_ms, leaderless));
+        spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
+        spawn(shed_clients(store.clone(), shedding, member.stopping()));
+        spawn(report_space(member.clone()));
+        spawn(leader::watch(store, settings.election_ms, leaderless));
         member
     }
 
@@ -186,7 +187,7 @@ impl Member {
                 // It publishes its name and URLs as soon as there is a quorum.
                 let has_joined = self.has_joined.clone();
                 let (store, mut stopping) = (self.store.clone(), self.stopping.clone());
-                tokio::spawn(async move {
+                spawn(async move {
                     tokio::select! {
                         biased;
                         () = stopping.raised() => {}

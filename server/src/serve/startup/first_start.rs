@@ -11,13 +11,13 @@
 //! Later starts ignore these flags, as etcd does. So does the first start of a member that has already run as
 //! etcd under the same peer URLs: its `--initial-cluster` is outdated if members were added or removed since.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine::disk::DirDisk;
 use engine::{Engine, Opened, Options};
 use raft::request::Member;
 use raft::{Identity, Origin, Unstarted};
+use sorted::internal::VecSet;
 
 use super::decision::is_alone_by_mistake;
 use super::sets;
@@ -161,7 +161,7 @@ fn reconcile(
 /// Whether both origins have the same peer URLs, for this member and for all members. IDs are not compared: a
 /// restore often uses a different cluster token.
 fn is_same(one: &Origin, other: &Origin) -> bool {
-    fn all(origin: &Origin) -> BTreeSet<BTreeSet<&String>> {
+    fn all(origin: &Origin) -> VecSet<VecSet<&String>> {
         origin.members.iter().map(urls).collect()
     }
     all(one) == all(other) && own(one).map(urls) == own(other).map(urls)
@@ -171,7 +171,7 @@ fn own(origin: &Origin) -> Option<&Member> {
     origin.members.iter().find(|member| member.id == origin.member_id)
 }
 
-fn urls(member: &Member) -> BTreeSet<&String> {
+fn urls(member: &Member) -> VecSet<&String> {
     member.peer_urls.iter().collect()
 }
 

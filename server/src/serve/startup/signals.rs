@@ -4,6 +4,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::errors::ServeError;
 use crate::util::flag::FlagPole;
+use crate::util::task::spawn;
 
 /// Raises `stop` on SIGTERM or SIGINT.
 pub(in crate::serve) fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
@@ -25,7 +26,7 @@ pub(in crate::serve) fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError
     }
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
-    tokio::spawn(async move {
+    spawn(async move {
         let name = tokio::select! {
             _ = terminate.recv() => "terminated",
             _ = interrupt.recv() => "interrupt",

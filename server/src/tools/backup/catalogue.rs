@@ -13,12 +13,13 @@ mod encrypted;
 mod histories;
 mod read;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, PermissionWarning};
+use sorted::internal::{DynSort as _, VecMap, VecSet};
 
 use super::entry::{Backup, Stored};
 use super::names::{
@@ -81,7 +82,7 @@ impl Catalogue {
                 Err(error) => unreadable.push((name, error)),
             }
         }
-        backups.sort_by_key(|backup| (backup.number, backup.made_ms, backup.revision));
+        backups.dyn_sort_by_key(|backup| (backup.number, backup.made_ms, backup.revision));
         Ok(Catalogue {
             storage,
             path,
@@ -130,7 +131,7 @@ impl Catalogue {
             content_id(&file.stored).unwrap_or(&file.stored)
         }
         let Some((last, older)) = self.backups.split_last_mut() else { return Ok(()) };
-        let current: BTreeMap<_, _> = last.files.iter().map(|file| (content(file), file)).collect();
+        let current: VecMap<_, _> = last.files.iter().map(|file| (content(file), file)).collect();
         for backup in older {
             let mut is_changed = false;
             for file in &mut backup.files {
@@ -198,10 +199,10 @@ impl Catalogue {
     }
 
     /// The positions of the backups from before `since_ms` that are not among the `keep` with the newest data.
-    fn excess(&self, keep: usize, since_ms: Option<u64>) -> BTreeSet<usize> {
+    fn excess(&self, keep: usize, since_ms: Option<u64>) -> VecSet<usize> {
         let mut ranks: Vec<_> =
             self.standings().iter().enumerate().map(|(at, (_, it))| (!it.is_stale, at)).collect();
-        ranks.sort_unstable();
+        ranks.dyn_sort();
         ranks.truncate(ranks.len().saturating_sub(keep));
         let is_old = |at: &usize| since_ms.is_none_or(|since_ms| self.backups[*at].made_ms < since_ms);
         ranks.iter().map(|(_, at)| *at).filter(is_old).collect()

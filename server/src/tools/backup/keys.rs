@@ -4,9 +4,10 @@
 //! INVARIANTS: a set of keys is never empty. No error message quotes a key or a line of a key file, since
 //! that text may be a private key that was passed by mistake.
 
-use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+
+use sorted::internal::VecMap;
 
 use super::{BackupError, Result};
 
@@ -22,7 +23,7 @@ type Identity = Box<dyn age::Identity + Send + Sync>;
 #[non_exhaustive]
 pub struct Recipients {
     /// The recipients' public keys, by their canonical text.
-    pub(super) keys: BTreeMap<String, Recipient>,
+    pub(super) keys: VecMap<String, Recipient>,
 }
 
 impl Recipients {
@@ -32,7 +33,7 @@ impl Recipients {
     /// [`BackupError::Folder`] if a key is invalid, a file is unreadable or has none, or there are none or
     /// more than 100.
     pub fn load(keys: &[String], files: &[PathBuf]) -> Result<Recipients> {
-        let mut all = BTreeMap::new();
+        let mut all = VecMap::new();
         for (number, key) in (1..).zip(keys) {
             let invalid = |reason| BackupError::Folder(format!("--recipient number {number} {reason}"));
             all.extend([recipient(key.trim()).map_err(invalid)?]);

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
 
 use engine::disk::{Disk as _, MemoryDisk};
+use sorted::internal::VecSet;
 
 use super::catalogue::Catalogue;
 use super::checkpoints::Checkpoints;
@@ -170,7 +171,7 @@ async fn manifests(sources: &mut [Source]) -> Result<Files> {
 }
 
 fn without_shared(mut lists: Lists, backup: &Backup) -> Lists {
-    let shared: BTreeSet<_> = backup.files.iter().map(|file| &file.name).collect();
+    let shared: VecSet<_> = backup.files.iter().map(|file| &file.name).collect();
     lists.iter_mut().for_each(|files| files.retain(|file| !shared.contains(&file.name)));
     lists
 }

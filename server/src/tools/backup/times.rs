@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use raft::{Archive, RevisionAt};
+use sorted::internal::DynSort as _;
 
 use super::catalogue::{Catalogue, Standing};
 use super::entry::{Backup, timestamp};
@@ -239,7 +240,7 @@ fn ambiguous(reason: &str, all: &[Candidates<'_>]) -> BackupError {
          --at REVISION@BACKUP with the time of its backup"
     );
     let mut all: Vec<_> = all.iter().collect();
-    all.sort_by_key(|it| it.backup.number);
+    all.dyn_sort_by_key(|it| it.backup.number);
     for Candidates { backup, revisions, remark } in all {
         _ = write!(
             text,

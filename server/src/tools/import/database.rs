@@ -8,6 +8,7 @@ use raft::auth::{Accounts, RoleRecord, UserRecord};
 use raft::request::{KeyValue, Member};
 use raft::{GrantedLease, ImportedChange};
 use serde::Deserialize;
+use sorted::internal::VecSet;
 
 use crate::api::{StoredLease, permission_of};
 use crate::bolt::{Items, ReadError, Reader};
@@ -66,7 +67,7 @@ impl From<StoredMember> for Member {
 }
 
 /// Active alarms, each as the member ID and etcd's `AlarmType`.
-pub(super) type Alarms = BTreeSet<(u64, i32)>;
+pub(super) type Alarms = VecSet<(u64, i32)>;
 
 impl Database {
     /// Checks that `reader` has a supported etcd database.

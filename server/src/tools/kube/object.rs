@@ -3,7 +3,6 @@
 //! Built-in resources are `k8s\0` and a `runtime.Unknown` in protobuf; custom resources are JSON. Tags are
 //! those of Kubernetes' `generated.proto` files.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use prost::Message;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
+use sorted::internal::VecMap;
 
 pub(super) const PROTOBUF: &[u8] = b"k8s\0";
 pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
@@ -157,7 +157,7 @@ fn section<Outer: Message + Default, T: Message + Default + DeserializeOwned>(
         let raw = Unknown::decode(value.slice(PROTOBUF.len()..)).ok()?.raw;
         return T::decode(pick(Outer::decode(raw).ok()?)).ok();
     }
-    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(value).ok()?;
+    let fields: VecMap<String, &RawValue> = serde_json::from_slice(value).ok()?;
     serde_json::from_str(fields.get(name)?.get()).ok()
 }
 

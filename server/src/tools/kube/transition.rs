@@ -4,9 +4,8 @@
 //! Immutable fields need no rule, because they are equal in all versions of one UID. The rules are about
 //! fields that move one way, and about those that record something outside the object, such as an allocation.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use sorted::internal::VecSet;
 
 use super::field::{Field, Path};
 use super::object::{Object, ServiceSpec, is_opaque, spec};
@@ -105,8 +104,8 @@ fn one_way_field(live: &Bytes, restored: &Bytes) -> Option<&'static str> {
         let flag = [(flag, "immutable")];
         now.get(&flag).is_true() && [flag, [(2, "data")], [(3, "binaryData")]].iter().any(|it| differs(it))
     };
-    let allocations = |value| spec::<ServiceSpec>(value).map(|it| it.allocations().collect::<BTreeSet<_>>());
-    let finalizers = |value| Object::parse(value).map(|it| BTreeSet::from_iter(it.finalizers));
+    let allocations = |value| spec::<ServiceSpec>(value).map(|it| it.allocations().collect::<VecSet<_>>());
+    let finalizers = |value| Object::parse(value).map(|it| VecSet::from_iter(it.finalizers));
     match &*kind {
         "/Secret" if is_frozen(5) => Some("immutable data or flag"),
         "/ConfigMap" if is_frozen(4) => Some("immutable data or flag"),

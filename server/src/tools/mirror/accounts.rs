@@ -1,9 +1,11 @@
 //! Compares the users and roles of source and target. They cannot be mirrored, because only a snapshot has
 //! the password hashes, so the operator repeats each change on the target.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
+
+use sorted::internal::VecSet;
 
 use super::{Result, source_error, target_error};
 use crate::client::Failover;
@@ -79,7 +81,7 @@ fn differences<T: PartialEq>(
     [source, target]: &[BTreeMap<String, Vec<T>>; 2],
 ) -> Vec<String> {
     let includes = |all: &[T], some: &[T]| all == some || some.iter().all(|it| all.contains(it));
-    let names: BTreeSet<&String> = source.keys().chain(target.keys()).collect();
+    let names: VecSet<&String> = source.keys().chain(target.keys()).collect();
     let describe = |name: &String| match (source.get(name), target.get(name)) {
         (Some(ours), Some(theirs)) if includes(ours, theirs) && includes(theirs, ours) => None,
         (Some(_), Some(_)) => Some(format!("{kind} {name:?} has other {grants}")),

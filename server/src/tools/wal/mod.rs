@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk, File};
 use prost::Message as _;
+use sorted::internal::DynSort as _;
 
 use frames::{Frames, HEAD_BYTES, Next};
 use record::{ConfChange, Entry, HardState, Stored};
@@ -231,7 +232,7 @@ fn files_from(names: Vec<String>, after: u64) -> Result<Vec<String>> {
             Some((number, u64::from_str_radix(first, 16).ok()?, name))
         })
         .collect();
-    files.sort_unstable();
+    files.dyn_sort();
     let Some(next) = after.checked_add(1) else {
         return Err(LogError::Gap(format!("the database ends at {after}, which no entry can follow")));
     };

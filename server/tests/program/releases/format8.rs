@@ -28,7 +28,8 @@ async fn a_standby_keeps_its_role_and_follows_the_log() {
 
 #[tokio::test]
 async fn a_recovered_member_serves_is_backed_up_and_goes_back() {
-    for release in RELEASES {
+    // The first digits of each fixture's revision: 0.1.4 added a billion, and later releases count from the clock.
+    for (release, revisions) in [("30f283f4", "revisions 10000000"), ("d1a992d1", "revisions 63401420916")] {
         let fixture = Fixture::unpack(release, "recovered");
         let run = |words: &str, want: &str| {
             let (succeeded, output) = fixture.run(words);
@@ -37,7 +38,7 @@ async fn a_recovered_member_serves_is_backed_up_and_goes_back() {
         let [member] = fixture.start();
         fixture.compare(&member, &[]).await.write().await;
         let backup = |member: &Member| format!("backup --to=backup --endpoints={}", member.address);
-        run(&backup(&member), "revisions 10000000");
+        run(&backup(&member), revisions);
         drop(member);
         assert!(fixture.run("recover --data-dir=m1 --undo").1.contains("keys were written"));
         run("recover --data-dir=m1 --undo --force", "undone-recovery-1");

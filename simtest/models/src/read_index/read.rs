@@ -1,4 +1,4 @@
-//! One linearizable read: `confirm`, `group::read_index` and `group::quorum` of `raft/src/consensus/`.
+//! One linearizable read: `confirm`, `group::read_index` and `group::quorum` of `raft/replication/src/consensus/`.
 
 use super::replication::Response;
 use super::world::{OWN, Round, World};

@@ -1,5 +1,5 @@
 //! Appends, commit notices, heartbeats and quarantines: `network`, `notices` and `reversions` of
-//! `raft/src/consensus/`, and openraft.
+//! `raft/replication/src/consensus/`, and openraft.
 
 use super::read::Read;
 use super::world::{LAST, OWN, Readmission, Round, World};

@@ -15,6 +15,7 @@
 use std::cmp::Reverse;
 
 use engine::log::GroupId;
+use sorted::internal::DynSort as _;
 
 use super::{Condition, LOAD_UNIT, Planner, seconds_left};
 use crate::types::ranges::{Quoted, RangeAction};
@@ -46,7 +47,7 @@ impl Planner<'_> {
     pub(super) fn balance(&mut self) {
         let (policy, mean, aim) = (self.policy, self.mean(), self.aim());
         let mut busiest_first: Vec<(GroupId, u64)> = self.loads.clone().into_iter().collect();
-        busiest_first.sort_by_key(|(_, load)| Reverse(*load));
+        busiest_first.dyn_sort_by_key(|(_, load)| Reverse(*load));
         for (group, load) in busiest_first {
             let condition = Condition::Overloaded(group);
             let held = self.held.get(&condition);
@@ -111,7 +112,7 @@ impl Planner<'_> {
         };
         let mut movable: Vec<usize> =
             owned().filter(|at| self.pins[*at].is_none() && ranges[*at].load > 0).collect();
-        movable.sort_by_key(|at| Reverse(ranges[*at].load));
+        movable.dyn_sort_by_key(|at| Reverse(ranges[*at].load));
         if self.try_moves(group, &movable, &|_| aim, reason) {
             return;
         }

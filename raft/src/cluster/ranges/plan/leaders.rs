@@ -5,9 +5,9 @@
 //! a leader that an operator has chosen. A tiebreaker is given no group.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use engine::KeyRange;
+use sorted::internal::VecMap;
 
 use super::{Condition, GroupView, Layout, Planner};
 use crate::types::HOME;
@@ -29,7 +29,7 @@ impl Planner<'_> {
         if !self.policy.spread_leaders || !groups.values().all(|group| members.contains(&leader(group))) {
             return;
         }
-        let mut weights: BTreeMap<u64, u64> = members.iter().map(|member| (*member, 0)).collect();
+        let mut weights: VecMap<u64, u64> = members.iter().map(|member| (*member, 0)).collect();
         for (id, group) in groups {
             *weights.entry(leader(group)).or_default() += if *id == HOME { HOME_WEIGHT } else { WEIGHT };
         }

@@ -5,14 +5,16 @@
 //! needs it. If the two ranges belong to different groups, one of them is moved first.
 
 use engine::KeyRange;
+use sorted::internal::DynSort as _;
 
 use super::{Condition, LOAD_UNIT, Planner};
+use crate::types::divided_by;
 use crate::types::ranges::{Quoted, RangeAction};
 
 impl Planner<'_> {
     pub(super) fn merge_at_rules(&mut self) {
         for (at, range) in self.layout.ranges.iter().enumerate().skip(1) {
-            let Some(prefix) = self.policy.divided_by(&range.keys.start) else { continue };
+            let Some(prefix) = divided_by(self.policy, &range.keys.start) else { continue };
             let (name, prefix) = (Quoted(&range.keys.start), Quoted(prefix.as_bytes()));
             let reason = format!("boundary {name} is inside never_inside prefix {prefix}");
             if !range.is_automatic {
@@ -73,7 +75,7 @@ impl Planner<'_> {
                 }
             };
             let mut ways = [(right, left), (left, right)];
-            ways.sort_by_key(|(at, _)| (ranges[*at].load, ranges[*at].bytes));
+            ways.dyn_sort_by_key(|(at, _)| (ranges[*at].load, ranges[*at].bytes));
             let Some((at, other)) = ways.into_iter().find(|way| obstacle(*way).is_none()) else {
                 let why = obstacle(ways[0]).unwrap_or_default();
                 return self.note(format!("{reason}, but their groups differ, and the range to move {why}"));

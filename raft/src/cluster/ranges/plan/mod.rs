@@ -26,15 +26,16 @@ mod tests;
 pub(super) use boundary::split_key;
 pub(super) use sets::{SetView, plan_sets};
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
+use sorted::internal::{VecMap, VecSet};
 
-use crate::types::HOME;
 use crate::types::ranges::{RangeAction, RangePolicy};
+use crate::types::{HOME, pinned_to, required_boundaries};
 
 /// The fixed-point scale of load values: this value stands for one write per second.
 pub(super) const LOAD_UNIT: u64 = 1000;
@@ -48,7 +49,7 @@ pub(super) struct Layout {
     /// All ranges, in key order.
     pub(super) ranges: Vec<RangeView>,
     /// Only the groups that may be given ranges.
-    pub(super) groups: BTreeMap<GroupId, GroupView>,
+    pub(super) groups: VecMap<GroupId, GroupView>,
     /// Whether the cluster has several replica sets. If so, the layout describes one set, and the home group
     /// takes no ranges.
     pub(super) is_divided: bool,
@@ -120,7 +121,7 @@ pub(super) struct Plan {
     /// The reasons why actions were skipped.
     pub(super) notes: Vec<String>,
     /// The conditions that hold now.
-    pub(super) conditions: BTreeSet<Condition>,
+    pub(super) conditions: VecSet<Condition>,
 }
 
 #[derive(Debug)]
@@ -132,8 +133,8 @@ pub(super) struct Planned {
 }
 
 /// Computes a plan. `held` gives how long each condition of the last plan has held continuously.
-pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condition, Duration>) -> Plan {
-    let mut loads: BTreeMap<GroupId, u64> = layout
+pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &VecMap<Condition, Duration>) -> Plan {
+    let mut loads: VecMap<GroupId, u64> = layout
         .groups
         .keys()
         .filter(|group| **group != HOME || !layout.is_divided)
@@ -146,8 +147,8 @@ pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condit
         policy,
         layout,
         held,
-        required: policy.required_boundaries(),
-        pins: layout.ranges.iter().map(|range| policy.pinned_to(&range.keys)).collect(),
+        required: required_boundaries(policy),
+        pins: layout.ranges.iter().map(|range| pinned_to(policy, &range.keys)).collect(),
         is_taken: layout.ranges.iter().map(|range| range.is_fixed).collect(),
         range_count: layout.ranges.len(),
         loads,
@@ -172,9 +173,9 @@ pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condit
 struct Planner<'a> {
     policy: &'a RangePolicy,
     layout: &'a Layout,
-    held: &'a BTreeMap<Condition, Duration>,
+    held: &'a VecMap<Condition, Duration>,
     /// The boundaries that rules and pins need, each with its prefix.
-    required: BTreeMap<Bytes, &'a str>,
+    required: VecMap<Bytes, &'a str>,
     /// The group that each range is pinned to.
     pins: Vec<Option<GroupId>>,
     /// For each range, whether it is excluded from further actions: this plan changes it, the next one must,
@@ -183,7 +184,7 @@ struct Planner<'a> {
     /// The number of ranges after the splits so far.
     range_count: usize,
     /// The load of each group after the moves so far.
-    loads: BTreeMap<GroupId, u64>,
+    loads: VecMap<GroupId, u64>,
     plan: Plan,
 }
 

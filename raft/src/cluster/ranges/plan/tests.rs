@@ -2,8 +2,10 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use sorted::internal::VecMap;
 
 use super::*;
+use crate::types::{divided_by, pinned_to, required_boundaries};
 
 /// Longer than any period of these tests.
 const LONG: Duration = Duration::from_secs(1_000_000);
@@ -11,9 +13,9 @@ const LONG: Duration = Duration::from_secs(1_000_000);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Model {
     /// Bytes, and writes a second, of each key.
-    keys: BTreeMap<Bytes, (u64, u64)>,
+    keys: VecMap<Bytes, (u64, u64)>,
     /// The owner of each range, and whether its start is automatic.
-    starts: BTreeMap<Bytes, (GroupId, bool)>,
+    starts: VecMap<Bytes, (GroupId, bool)>,
     /// Of each group.
     leaders: Vec<u64>,
 }
@@ -127,7 +129,7 @@ impl Model {
 
     /// Plans and acts, with all periods over, until nothing is left to do. No state may come twice.
     fn settle(&mut self, policy: &RangePolicy) {
-        let (mut seen, mut held) = (Vec::new(), BTreeMap::new());
+        let (mut seen, mut held) = (Vec::new(), VecMap::new());
         for _ in 0..400 {
             let plan = plan(policy, &self.layout(LONG), &held);
             if plan.actions.is_empty() && plan.conditions.iter().eq(held.keys()) {
@@ -158,8 +160,7 @@ impl Model {
 
 /// The plan once every condition has held for `time`: its actions, and its notes.
 fn planned(policy: &RangePolicy, layout: &Layout, time: Duration) -> (String, String) {
-    let held =
-        plan(policy, layout, &BTreeMap::new()).conditions.into_iter().map(|condition| (condition, time));
+    let held = plan(policy, layout, &VecMap::new()).conditions.into_iter().map(|condition| (condition, time));
     let plan = plan(policy, layout, &held.collect());
     let actions: Vec<String> =
         plan.actions.iter().map(|planned| planned.action.to_string().replace('"', "")).collect();
@@ -314,12 +315,12 @@ proptest! {
             leaders,
         };
         model.settle(&policy);
-        prop_assert!(policy.required_boundaries().keys().all(|key| model.starts.contains_key(key)));
+        prop_assert!(required_boundaries(&policy).keys().all(|key| model.starts.contains_key(key)));
         for range in model.layout(LONG).ranges {
             let is_undivided = has_rules && range.size_points.iter().all(|point| point.key.starts_with(b"d/"));
             prop_assert!(range.bytes <= policy.split_bytes || is_undivided, "{range:?}");
-            prop_assert!(policy.pinned_to(&range.keys).is_none_or(|group| group == range.group), "{range:?}");
-            prop_assert!(!range.is_automatic || policy.divided_by(&range.keys.start).is_none(), "{range:?}");
+            prop_assert!(pinned_to(&policy, &range.keys).is_none_or(|group| group == range.group), "{range:?}");
+            prop_assert!(!range.is_automatic || divided_by(&policy, &range.keys.start).is_none(), "{range:?}");
         }
         let led = [1, 2, 3].map(|member| model.leaders.iter().filter(|leader| **leader == member).count());
         prop_assert!(led.iter().all(|a| led.iter().all(|b| a.abs_diff(*b) <= 1)), "{:?}", model.leaders);

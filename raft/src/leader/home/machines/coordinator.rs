@@ -37,6 +37,7 @@ use std::time::Duration;
 use engine::batch::{Change, Op};
 use engine::log::GroupId;
 use engine::{KeyRange, Preloaded};
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use super::Layout;
@@ -157,7 +158,7 @@ impl Coordinator {
             overlaps: false,
             read_at: None,
             leases,
-            locks: BTreeMap::new(),
+            locks: VecMap::new(),
             earlier_phases: Vec::new(),
             lease_locks: BTreeSet::new(),
             retry_at: None,
@@ -360,7 +361,7 @@ impl Coordinator {
         self.earlier_phases.insert(number);
         self.waiting.insert(
             0,
-            Transaction { keys, locks: BTreeMap::new(), retry_at: None, supply: Supply::Nothing, ..running },
+            Transaction { keys, locks: VecMap::new(), retry_at: None, supply: Supply::Nothing, ..running },
         );
     }
 

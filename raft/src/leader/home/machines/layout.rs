@@ -1,10 +1,11 @@
 //! Holds the home evaluator's copy of the cluster layout: groups, replica sets, range owners, and the groups
 //! that may use each lease. It includes the effects of the batches in flight.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use engine::KeyRange;
 use engine::log::GroupId;
+use sorted::internal::VecMap;
 
 use super::lessor::Needed;
 use crate::eval::Touched;
@@ -18,7 +19,7 @@ use crate::types::{Command, Error, HOME, Result, Write};
 #[derive(Default)]
 pub(crate) struct Layout {
     /// For each other group, the position up to which its entries have revisions.
-    pub(crate) groups: BTreeMap<GroupId, Place>,
+    pub(crate) groups: VecMap<GroupId, Place>,
     pub(crate) retirements: Retirements,
     pub(crate) sets: Sets,
     pub(crate) ranges: Ranges,

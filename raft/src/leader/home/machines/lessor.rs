@@ -21,6 +21,7 @@ use std::time::Duration;
 use engine::log::GroupId;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use crate::replica::LEASE_TIME_EVERY;
@@ -45,7 +46,7 @@ pub(crate) struct Lessor {
     expiry: Expiry,
     ttl_seconds_min: i64,
     random: SmallRng,
-    queues: BTreeMap<Needed, Queue>,
+    queues: VecMap<Needed, Queue>,
     running: BTreeMap<i64, Needed>,
     silent: BTreeSet<GroupId>,
 }

@@ -1,10 +1,11 @@
 //! Defines the state of one cross-group transaction. Only the coordinator changes it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use engine::log::GroupId;
 use engine::{KeyRange, Preloaded};
+use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use super::Layout;
@@ -50,7 +51,7 @@ pub(crate) struct Transaction {
     /// Leases that the transaction revokes, or attaches keys to.
     pub(super) leases: Vec<i64>,
     /// The keys that each group must lock; empty until the transaction runs.
-    pub(super) locks: BTreeMap<GroupId, Vec<KeyRange>>,
+    pub(super) locks: VecMap<GroupId, Vec<KeyRange>>,
     /// The transaction's numbers in its earlier phases, under which it has locked other keys.
     pub(super) earlier_phases: Vec<u64>,
     /// The groups that lock the lease being revoked, in this phase.

@@ -12,11 +12,12 @@ mod recovery;
 mod survivor;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::disk::Disk;
 use engine::{KeyRange, Options};
+use sorted::internal::{DynSort as _, VecMap, VecSet};
 
 use super::Archive;
 use super::sets::{holding_sets, merge_histories};
@@ -98,7 +99,7 @@ impl Survivors {
             survivor.replay(&all).map_err(within(&survivor.name))?;
             all.push(survivor);
         }
-        all.sort_by_key(|it| Reverse((it.state.index, it.state.own_set)));
+        all.dyn_sort_by_key(|it| Reverse((it.state.index, it.state.own_set)));
         Ok(Survivors { all, end })
     }
 
@@ -195,7 +196,7 @@ impl Survivors {
     }
 
     fn lost(&self) -> Vec<KeyRange> {
-        let starts: BTreeSet<_> =
+        let starts: VecSet<_> =
             self.all.iter().flat_map(|it| it.state.ranges.all()).map(|(keys, _)| keys.start).collect();
         let mut lost: Vec<KeyRange> = Vec::new();
         for start in starts {
@@ -212,18 +213,18 @@ impl Survivors {
     /// survivors' logs.
     fn report(&self) -> Result<Recovered> {
         let end = &self.end;
-        let mut sets: BTreeMap<_, _> = end.sets.ids().map(|set| (set, None)).collect();
+        let mut sets: VecMap<_, _> = end.sets.ids().map(|set| (set, None)).collect();
         sets.extend(self.all.iter().map(|it| (it.state.own_set, Some(it.state.revision))));
         Ok(Recovered {
             revision: end.revision,
             oldest: end.revision,
             highest: end.revision,
             wall_time_ms: end.wall_time_ms,
-            stores: end.member_stores(),
+            stores: end.member_stores().into(),
             was_imported: end.imported,
-            forks: end.forks(),
+            forks: end.forks().into(),
             predecessors: end.predecessors.clone(),
-            sets,
+            sets: sets.into(),
             unapplied: self
                 .all
                 .iter()
@@ -251,7 +252,7 @@ fn check_members(all: &[Survivor], newest: &Survivor, end: &HomeState) -> std::r
             newest.name
         ));
     }
-    let mut names = BTreeMap::new();
+    let mut names = VecMap::new();
     for Survivor { name, state: HomeState { own_set, .. }, .. } in all {
         if end.sets.has_removed(*own_set) {
             return Err(format!("{name} is of replica set {own_set}, which was removed; leave it out"));

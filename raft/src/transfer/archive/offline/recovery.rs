@@ -5,18 +5,18 @@
 //! backup location. A REHEARSAL changes both halves and records no predecessor, so the old members and their
 //! backups take it for an unrelated cluster.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::Options;
 use engine::disk::Disk;
+use sorted::internal::VecMap;
 
 use super::super::Archive;
 use super::super::sets::merge_histories;
 use super::bump::Past;
 use super::{Recovered, Survivors};
-use crate::local::{Identity, Lineage, Origin};
-use crate::state::{Auth, Predecessor};
+use crate::local::{Identity, Lineage, Origin, begins_with};
+use crate::state::{Auth, predecessor};
 use crate::transfer::import::{Import, bumped};
 use crate::types::request::{Alarm, AlarmKind, Member};
 use crate::types::{Error, Result};
@@ -95,7 +95,7 @@ impl Survivors {
         // Its groups are in the state, so it is not held to a founder's `--raft-groups`.
         let mut origin = Origin { founds: false, ..Origin::alone(former.cluster_id, member.clone()) };
         let checksum = crc32fast::hash(&how.seed.to_le_bytes());
-        origin.begins_with(checksum);
+        begins_with(&mut origin, checksum);
         if how.is_rehearsal {
             origin.cluster_id ^= u64::from(checksum.max(1)) << 32;
         } else {
@@ -124,20 +124,22 @@ impl Survivors {
             home.compacted = archive.stored.home.compacted;
         }
         let revision = kept.revision.max(home.compacted);
-        home.add_predecessor(Predecessor {
-            cluster_id: former.cluster_id,
-            stores: kept.stores.clone().into_iter().chain([(member.id, store_id)]).collect(),
-            survivor: member.id,
+        let mut stores = kept.stores.clone();
+        stores.insert(member.id, store_id);
+        home.add_predecessor(predecessor(
+            former.cluster_id,
+            stores,
+            member.id,
             peers,
-            next_revision: revision,
-            recovered_ms: default.time_ms,
-        });
+            revision,
+            default.time_ms,
+        ));
         if how.is_rehearsal {
             home.predecessors.clear();
         }
 
         let dictionaries = archive.engines().flat_map(|engine| engine.dictionaries()).map(|it| (it.id(), it));
-        let dictionaries: BTreeMap<_, _> =
+        let dictionaries: VecMap<_, _> =
             dictionaries.filter(|(id, _)| *id <= home.dictionaries.highest).collect();
         let target = (disk, options, Identity::new(origin, how.seed));
         let mut import = Import::begin_successor(target, home, dictionaries.into_values())?;

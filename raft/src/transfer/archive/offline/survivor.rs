@@ -7,7 +7,7 @@
 //! * The replay applies no compaction to the engine. Another replica set's survivor may end at an earlier
 //!   revision, which must stay readable here.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use engine::batch::{Decoder, Item, KIND_BATCH, Malformed};
 use engine::disk::Disk;
 use engine::log::{Entry, GroupId, Kind, Record};
 use engine::{Engine, Opened, Options};
+use sorted::internal::VecMap;
 
 use super::super::READ_BYTES;
 use crate::consensus::StoredState;
@@ -25,7 +26,7 @@ use crate::transfer::loader::{append_entries, append_records, apply_effects, bod
 use crate::types::{Error, HOME, Result};
 
 /// The last raft index of each term in a log.
-pub(super) type Terms = BTreeMap<u64, u64>;
+pub(super) type Terms = VecMap<u64, u64>;
 
 /// A stopped member's store, and how far its log has been replayed.
 pub(super) struct Survivor {
@@ -38,7 +39,7 @@ pub(super) struct Survivor {
     /// state.index <= agreed.
     agreed: u64,
     /// Entries of other groups that were read, and have no revisions yet.
-    ahead: BTreeMap<GroupId, VecDeque<Entry>>,
+    ahead: VecMap<GroupId, VecDeque<Entry>>,
 }
 
 impl Survivor {
@@ -55,7 +56,7 @@ impl Survivor {
             engine,
             agreed: state.index,
             state,
-            ahead: BTreeMap::new(),
+            ahead: VecMap::new(),
         })
     }
 

@@ -20,6 +20,7 @@ use http::StatusCode;
 use raft::Store;
 use raft::request::{Member, MemberChange};
 use raft::sets::SET_SIZES;
+use sorted::internal::DynSort as _;
 
 use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, JoinRequest, Status, URLS_MAX};
 use super::{AutoJoin, sets};
@@ -144,7 +145,7 @@ fn check_and_sort(peer_urls: &mut [String]) -> Result<(), String> {
     for url in &*peer_urls {
         url.parse::<Url>().map_err(|error| format!("peer URL: {error}"))?;
     }
-    peer_urls.sort();
+    peer_urls.dyn_sort();
     Ok(())
 }
 

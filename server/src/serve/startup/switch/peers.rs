@@ -2,11 +2,12 @@
 //! stays in flight from one poll to the next, and that peer's previous response is used meanwhile. Votes
 //! never change, so an outdated status is safe.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft::has_same_flags;
 use raft::request::Member;
+use sorted::internal::{DynSort as _, VecMap};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
@@ -20,7 +21,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The peers to poll: the members in any member's etcd log, since a lagging log may lack some.
 #[derive(Default)]
 pub(super) struct Peers {
-    by_id: BTreeMap<u64, Peer>,
+    by_id: VecMap<u64, Peer>,
     /// The status requests in flight, at most one per peer.
     requests: JoinSet<(u64, Result<Status, String>)>,
 }
@@ -38,7 +39,7 @@ impl Peers {
         for member in members {
             let urls = &mut self.by_id.entry(member.id).or_default().urls;
             urls.extend_from_slice(&member.peer_urls);
-            urls.sort();
+            urls.dyn_sort();
             urls.dedup();
         }
     }

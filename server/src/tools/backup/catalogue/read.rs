@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use engine::disk::File;
 use raft::Archive;
+use sorted::internal::{VecMap, VecSet};
 
 use super::super::checkpoints::{Checkpoints, Unusable};
 use super::super::entry::{Backup, Stored};
@@ -60,7 +61,7 @@ impl Catalogue {
     /// [`BackupError::Folder`] if a file cannot be read.
     pub fn check_all(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Vec<(String, String)>> {
         let all = self.backups.iter().flat_map(|backup| &backup.files);
-        let sizes: BTreeMap<_, _> = all.map(|file| ((&file.stored, file.crc), file.bytes)).collect();
+        let sizes: VecMap<_, _> = all.map(|file| ((&file.stored, file.crc), file.bytes)).collect();
         let (mut done, total) = (0, sizes.into_values().fold(0, u64::saturating_add));
         let mut count = |bytes| {
             done += bytes;
@@ -127,7 +128,7 @@ impl Catalogue {
         if !self.storage.is_local() {
             return Ok(());
         }
-        let known = BTreeSet::from_iter(restorable.iter().flat_map(|it| &it.files).map(|file| &file.stored));
+        let known = VecSet::from_iter(restorable.iter().flat_map(|it| &it.files).map(|file| &file.stored));
         let shared = backup.files.iter().filter(|file| known.contains(&file.stored)).map(|file| &*file.name);
         self.checkpoints(backup, |_| true)?
             .check_values(&Vec::from_iter(shared), restorable.map_or(0, |it| it.revision))

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
+use sorted::internal::DynSort as _;
+
 use super::profile_file::{self, Section};
 use super::variables::{ENDPOINTS, Variables, is_true, read_text};
 
@@ -117,7 +119,7 @@ impl Profile {
             profile.warnings.push(text);
         }
         // Later sections override earlier ones.
-        found.sort_by_key(|(_, _, remedy)| remedy.is_none());
+        found.dyn_sort_by_key(|(_, _, remedy)| remedy.is_none());
         for (file, header, remedy) in found {
             // Every section of a file inherits from its `[DEFAULT]`.
             profile.add(file, "DEFAULT", "", remedy.as_ref());

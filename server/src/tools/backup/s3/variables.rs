@@ -1,18 +1,18 @@
 //! Reads the `AWS_*` environment variables that configure the S3 client, and the files that they name.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::io::Read as _;
 use std::path::Path;
 
 use reqwest::Url;
+use sorted::internal::VecMap;
 
 /// Maximum size of a profile file or a CA bundle.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The environment variables that name the endpoint, in order of precedence.
 pub(super) const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 
-pub(super) type Variables = BTreeMap<String, String>;
+pub(super) type Variables = VecMap<String, String>;
 
 /// Whether a switch is on.
 pub(super) fn is_true(variables: &Variables, name: &str) -> bool {

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use object_store::ObjectStoreExt as _;
+use sorted::internal::VecSet;
 
 use super::classes::Class;
 use super::client::{Client, Listing};
@@ -58,7 +59,7 @@ impl Writer {
     }
 
     /// The names of all objects.
-    pub(super) fn names(&self) -> BTreeSet<&String> {
+    pub(super) fn names(&self) -> VecSet<&String> {
         self.listing.keys().chain(&self.written).collect()
     }
 

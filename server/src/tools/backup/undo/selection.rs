@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use engine::KeyRange;
+use sorted::internal::DynSort as _;
 
 use super::view::View;
 use crate::protocol::space::readable;
@@ -107,7 +108,7 @@ impl Selection {
                 rest.start = below("").end.expect("the prefix ends with a slash");
             }
         }
-        ranges.sort_by(|a, b| a.start.cmp(&b.start));
+        ranges.dyn_sort_by(|a, b| a.start.cmp(&b.start));
         ranges.dedup_by(|next, kept| {
             let overlaps = kept.contains(&next.start);
             if overlaps {

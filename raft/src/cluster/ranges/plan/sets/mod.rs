@@ -14,15 +14,16 @@ mod shares;
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
+use sorted::internal::{DynSort as _, VecMap};
 
 use super::{Condition, Plan, Planned, seconds_left};
 use crate::cluster::ranges::summary::{RangeSummary, SetSummary};
 use crate::remote::Room;
+use crate::types::pinned_to;
 use crate::types::ranges::{Quoted, RangeAction, RangePolicy};
 use crate::types::sets::SetId;
 use shares::{Share, shares};
@@ -65,8 +66,8 @@ impl Measure {
 /// Plans the moves between sets. While the policy is paused, only draining continues.
 pub(in crate::cluster::ranges) fn plan_sets(
     policy: &RangePolicy,
-    sets: &BTreeMap<SetId, SetView<'_>>,
-    held: &BTreeMap<Condition, Duration>,
+    sets: &VecMap<SetId, SetView<'_>>,
+    held: &VecMap<Condition, Duration>,
 ) -> Plan {
     let shares = [Measure::Bytes, Measure::Writes].map(|measure| shares(policy, sets, measure));
     let mut planner = SetPlanner { policy, sets, held, shares, moved: Vec::new(), plan: Plan::default() };
@@ -82,10 +83,10 @@ pub(in crate::cluster::ranges) fn plan_sets(
 
 struct SetPlanner<'a> {
     policy: &'a RangePolicy,
-    sets: &'a BTreeMap<SetId, SetView<'a>>,
-    held: &'a BTreeMap<Condition, Duration>,
+    sets: &'a VecMap<SetId, SetView<'a>>,
+    held: &'a VecMap<Condition, Duration>,
     /// The balancing thresholds of each set that may receive ranges, indexed by [`Measure`].
-    shares: [BTreeMap<SetId, Share>; 2],
+    shares: [VecMap<SetId, Share>; 2],
     /// The moves planned so far: range, source set and target set.
     moved: Vec<(&'a RangeSummary, SetId, SetId)>,
     plan: Plan,
@@ -95,12 +96,10 @@ impl<'a> SetPlanner<'a> {
     fn drain(&mut self) {
         for (&set, view) in self.sets.iter().filter(|(_, view)| view.is_draining) {
             let mut ranges: Vec<_> = view.summary.ranges.iter().collect();
-            ranges.sort_by_key(|range| Reverse(range.bytes));
+            ranges.dyn_sort_by_key(|range| Reverse(range.bytes));
             for range in ranges {
                 let (reason, name) = (format!("set {set} is draining"), Quoted(&range.keys.start));
-                if self
-                    .policy
-                    .pinned_to(&range.keys)
+                if pinned_to(self.policy, &range.keys)
                     .is_some_and(|group| view.summary.groups.contains_key(&group))
                 {
                     self.plan
@@ -128,9 +127,7 @@ impl<'a> SetPlanner<'a> {
     fn move_pinned(&mut self) {
         for (&set, view) in self.sets {
             for range in &view.summary.ranges {
-                let Some(group) = self
-                    .policy
-                    .pinned_to(&range.keys)
+                let Some(group) = pinned_to(self.policy, &range.keys)
                     .filter(|group| !view.summary.groups.contains_key(group))
                 else {
                     continue;
@@ -154,7 +151,7 @@ impl<'a> SetPlanner<'a> {
         let wait = seconds_left(held.unwrap_or_default(), self.policy.move_after_seconds);
         let is_under_way = wait.is_none() && held.is_some();
         let mut fullest_first = Vec::from_iter(self.active());
-        fullest_first.sort_by_key(|set| Reverse(self.excess(*set, measure)));
+        fullest_first.dyn_sort_by_key(|set| Reverse(self.excess(*set, measure)));
         for set in fullest_first {
             let (total, share) = (self.total(set, measure), self.share(set, measure));
             let is_urgent = total > share.urgent;
@@ -179,9 +176,9 @@ impl<'a> SetPlanner<'a> {
     fn relieve(&mut self, set: SetId, measure: Measure, is_urgent: bool, reason: &str) {
         let aim = self.share(set, measure).aim;
         let is_movable =
-            |range: &&RangeSummary| measure.of(range) > 0 && self.policy.pinned_to(&range.keys).is_none();
+            |range: &&RangeSummary| measure.of(range) > 0 && pinned_to(self.policy, &range.keys).is_none();
         let mut ranges: Vec<_> = self.sets[&set].summary.ranges.iter().filter(is_movable).collect();
-        ranges.sort_by_key(|range| Reverse(measure.of(range)));
+        ranges.dyn_sort_by_key(|range| Reverse(measure.of(range)));
         let (mut too_large, mut rests) = (None, false);
         for range in ranges {
             if self.total(set, measure) <= aim {

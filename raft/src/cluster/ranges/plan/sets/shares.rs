@@ -5,7 +5,7 @@
 //! fill is 50 %, or the utilization of all sets together if that is higher. Sets with more capacity take the
 //! excess.
 
-use std::collections::BTreeMap;
+use sorted::internal::{DynSort as _, VecMap};
 
 use super::{Measure, SetView};
 use crate::types::ranges::RangePolicy;
@@ -35,22 +35,22 @@ pub(super) struct Share {
 /// Computes the balancing thresholds in `measure` for each replica set that may receive ranges.
 pub(super) fn shares(
     policy: &RangePolicy,
-    sets: &BTreeMap<SetId, SetView<'_>>,
+    sets: &VecMap<SetId, SetView<'_>>,
     measure: Measure,
-) -> BTreeMap<SetId, Share> {
+) -> VecMap<SetId, Share> {
     let active = || sets.iter().filter(|(_, view)| !view.is_draining && !view.groups.is_empty());
     let mut capacities =
         Vec::from_iter(active().map(|(set, view)| match (measure, view.summary.quota_bytes) {
             (Measure::Bytes, bytes @ 1..) => (*set, bytes as f64),
             _ => (*set, f64::INFINITY),
         }));
-    capacities.sort_by(|a, b| b.1.total_cmp(&a.1));
+    capacities.dyn_sort_by(|a, b| b.1.total_cmp(&a.1));
     let mut left =
         active().flat_map(|(_, view)| &view.summary.ranges).map(|range| measure.of(range)).sum::<u64>()
             as f64;
     let fill = FILL_MIN.max(left / capacities.iter().map(|(_, capacity)| capacity).sum::<f64>());
     let floor = if measure == Measure::Bytes { policy.split_bytes } else { policy.move_writes_per_second };
-    let mut shares = BTreeMap::new();
+    let mut shares = VecMap::new();
     while let Some((set, capacity)) = capacities.pop() {
         let even = (left / (capacities.len() + 1) as f64).min(capacity * fill);
         left -= even;

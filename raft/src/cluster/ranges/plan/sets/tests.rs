@@ -46,7 +46,8 @@ fn plan_for(model: &Model, capacities: &[u64], draining: Option<SetId>, age: Dur
         (set, SetView { summary, groups: vec![set + 1], is_draining: draining == Some(set) })
     };
     let held = [Measure::Bytes, Measure::Writes].map(|measure| (Condition::UnevenSets(measure), age)).into();
-    let policy = RangePolicy { split_bytes: 100, move_writes_per_second: 100, ..RangePolicy::default() };
+    let mut policy = RangePolicy::default();
+    (policy.split_bytes, policy.move_writes_per_second) = (100, 100);
     plan_sets(&policy, &(0..).zip(&summaries).map(view).collect(), &held)
 }
 

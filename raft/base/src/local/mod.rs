@@ -1,0 +1,42 @@
+//! A member's local, unreplicated state: its configuration, and the metadata files that it keeps beside the
+//! engine's.
+//!
+//! * `config` defines the store's settings. `identity` holds the member's and the cluster's IDs.
+//! * `founding` computes the replica sets of a new cluster.
+//! * `versions` tracks the format versions of this member, its cluster and its peers.
+//! * `met` records the store ID (the ID of the data directory) that each peer had on first contact.
+//! * `keeping` records the members that rely on this member's store.
+//! * `lineage` records the cluster that this member left after a lost quorum.
+//! * `commit_file` records the last known commit position.
+//! * `member_files` verifies and repairs the metadata files. Most of them have the checksummed format of
+//!   [`sealed_json`].
+//! * `files` recognizes the store's files by name.
+
+mod commit_file;
+mod config;
+mod files;
+mod founding;
+pub mod identity;
+mod keeping;
+mod lineage;
+mod member_files;
+mod met;
+pub mod sealed_json;
+mod versions;
+
+pub use commit_file::{CommitFile, FILE as COMMIT_FILE};
+pub use config::{MemberRules, StoreConfig};
+pub use config::{request_ms, response_bytes_max};
+pub use files::is_store_file;
+pub use files::{COPY_SUFFIX, DIVERGED_SUFFIX, STAGED_SUFFIX};
+pub use founding::set_disagreement;
+pub use founding::{founding_sets, initial_groups, initial_intervals, initial_voters};
+pub use identity::{Division, Identity, Origin, has_same_flags};
+pub use identity::{begins_with, record_set, require_format, stored_set};
+pub use keeping::Keeping;
+pub use lineage::Lineage;
+pub use lineage::record_force_flag;
+pub use member_files::MemberFiles;
+pub use member_files::check_member_files;
+pub use met::Met;
+pub use versions::{Announcement, Versions};

@@ -1,0 +1,87 @@
+//! Derives the replicated state with which a recovered cluster begins, and records whose successor it is.
+//!
+//! A recovery writes that record once, and no log entry changes it. Backups read it to tell which history has
+//! replaced which, peers to find a second cluster with the same origin, and the next recovery to choose its
+//! revision.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::auth::Auth;
+use super::home::{GroupState, HomeState};
+use crate::types::request::Member;
+
+/// Maximum length of [`HomeState::predecessors`]; a further recovery drops the oldest.
+const PREDECESSORS_MAX: usize = 16;
+
+/// A cluster that a recovery has replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Predecessor {
+    /// Its cluster ID.
+    pub cluster_id: u64,
+    /// The store ID of each member that it ever had, by member ID. Unlike the cluster ID, these differ between
+    /// two clusters that were founded or restored with the same flags.
+    pub stores: BTreeMap<u64, u64>,
+    /// The ID of the member that was recovered.
+    pub survivor: u64,
+    /// Its other members.
+    pub peers: Vec<Member>,
+    /// The first revision of its successor.
+    pub next_revision: i64,
+    /// When it was recovered, in Unix milliseconds.
+    pub recovered_ms: u64,
+}
+
+/// Creates a [`Predecessor`], which other crates cannot do with a struct expression.
+pub fn predecessor(
+    cluster_id: u64,
+    stores: BTreeMap<u64, u64>,
+    survivor: u64,
+    peers: Vec<Member>,
+    next_revision: i64,
+    recovered_ms: u64,
+) -> Predecessor {
+    Predecessor { cluster_id, stores, survivor, peers, next_revision, recovered_ms }
+}
+
+impl HomeState {
+    /// Records that this cluster replaces `predecessor`.
+    pub fn add_predecessor(&mut self, predecessor: Predecessor) {
+        if self.predecessors.len() >= PREDECESSORS_MAX {
+            self.predecessors.remove(0);
+        }
+        self.predecessors.push(predecessor);
+    }
+
+    /// The state of a new cluster, before its first log entry, that has this cluster's configuration and
+    /// leases. `member` founds every group, and all groups are in one replica set.
+    ///
+    /// Renewals and logouts may be among the lost writes, so leases get their full TTL and tokens end.
+    pub fn successor(&self, member: u64) -> HomeState {
+        let group = |old: &GroupState| GroupState {
+            founders: [member].into(),
+            is_draining: old.is_draining,
+            ..GroupState::default()
+        };
+        let mut next = HomeState {
+            auth: Auth::of(self.auth.accounts()),
+            imported: true,
+            predecessors: self.predecessors.clone(),
+            cluster_version: self.cluster_version,
+            policy: self.policy.clone(),
+            groups: self.groups.iter().map(|(id, old)| (*id, group(old))).collect(),
+            highest_retired: self.highest_retired,
+            ranges: self.ranges.clone(),
+            dictionaries: self.dictionaries.clone(),
+            ..HomeState::default()
+        };
+        next.ranges.automatic.leaders.clear();
+        next.dictionaries.forget_superseded();
+        for (id, lease) in self.leases.iter() {
+            next.leases.start(id, lease.ttl_seconds, 0);
+        }
+        next
+    }
+}

@@ -1,0 +1,82 @@
+//! The lowest layer: the types that all other layers exchange. It imports nothing from them.
+//!
+//! * [`request`], [`auth`] and `error` define the API's requests, responses and errors.
+//! * `command` defines the requests to a leader's evaluator, and `reply` the channel for its responses.
+//! * `lock` defines the key locks of transactions that span several raft groups.
+//! * [`policy`] defines request classes, rate limits and quotas, and `policy_check` validates them.
+//! * [`ranges`] defines the policy for automatic splits, merges and moves of key ranges, and `range_rules`
+//!   looks up and validates its rules.
+//! * [`sets`] describes replica sets, and `standby` the mark of a standby.
+//! * `version` defines the format versions. `codec` and `interval` encode peer messages.
+//! * `kubernetes` parses Kubernetes keys.
+//! * `budget` accounts for response memory, `dialer` opens peer connections, and `spawner` starts tasks on
+//!   shards. The owner of the store provides all three.
+//! * `counters` and `superseded` keep counts for metrics, and `monitor` connects to those of the owner.
+//! * `dictionary` defines the requests to change the compression dictionaries.
+//!
+//! `raft` exports many of these types, so their `pub` methods and fields are its API. An operation that only
+//! the store needs is therefore a free function.
+
+pub mod auth;
+mod budget;
+pub mod codec;
+mod command;
+mod counters;
+mod dialer;
+pub mod dictionary;
+mod error;
+mod frames;
+pub mod interval;
+mod kubernetes;
+mod lock;
+mod monitor;
+pub mod policy;
+mod policy_check;
+mod range_rules;
+pub mod ranges;
+mod reply;
+pub mod request;
+pub mod sets;
+mod spawner;
+mod standby;
+mod superseded;
+mod version;
+
+pub use auth::is_session_change;
+pub use budget::load_bytes;
+pub use budget::{Budget, Held};
+pub use command::{Command, Internal, Request, Response, Write};
+pub use counters::Counters;
+pub use dialer::{Connection, Dialer, Dialing};
+pub use dialer::{build_of, dial};
+pub use error::{Error, Result};
+pub use frames::Frames;
+pub use kubernetes::Resource;
+pub use kubernetes::resource_of_key;
+pub use lock::{Lock, TxnId};
+pub use monitor::{MemberDates, Monitor};
+pub use policy::{classify_sized, limit_matches, version_needed};
+pub use range_rules::{check_pins, divided_by, path_of, pinned_to, required_boundaries, segment_rules};
+pub use reply::{Reply, Settled};
+pub use request::{required_revision, visit_unchanged};
+pub use spawner::{End, Spawners, run_on, spawn, spawn_on};
+pub use spawner::{Spawner, Task};
+pub use standby::is_standby;
+pub use version::check_readable;
+pub use version::{Build, FormatVersion};
+
+/// The group whose log defines the order of revisions.
+pub const HOME: engine::log::GroupId = 0;
+
+/// A pseudo group ID, for the handshake of a connection that carries only store transfers. It runs on the
+/// home shard.
+pub const TRANSFERS: engine::log::GroupId = u32::MAX;
+
+/// Added to a group's ID, it gives the pseudo group ID of the connection for that group's forwarded writes.
+/// An older release takes it for a group, which only selects the shard that serves the connection.
+pub const WRITES: engine::log::GroupId = 1 << 31;
+
+/// Whether `counts` holds for more than half of `voters`.
+pub fn is_majority(voters: &std::collections::BTreeSet<u64>, counts: impl Fn(u64) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| counts(**voter)).count() > voters.len()
+}

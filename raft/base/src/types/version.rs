@@ -1,0 +1,169 @@
+//! Format versions: what may be written and sent while members run different releases.
+//!
+//! A FORMAT VERSION names a set of notes (logged changes of state other than keys), peer messages and file
+//! formats. The CLUSTER VERSION is the one in use. It is replicated state, starts at 2, never falls, and is
+//! raised once every member allows a higher one (`cluster::version`). Members exchange their ranges of
+//! versions in the peer handshake, and reject a peer whose range does not overlap theirs (`local::versions`).
+//!
+//! TO ADD A FORMAT: add a constant to [`FormatVersion`] and make it [`FormatVersion::NEWEST`]. Write or send
+//! the new format only if `Versions::allows` returns true for that constant; other crates call
+//! `raft::Store::allows`. Readers need no check: a member may receive the new format before it has applied
+//! the entry that raises the cluster version. `crate::golden` requires golden test data for the new format.
+//!
+//! INVARIANTS
+//! * Before the entry that raises the cluster version is proposed, the directory of every member is marked
+//!   with the new version. A member that joins later marks its directory before it copies anything.
+//! * A binary opens no directory that is marked above its maximum. So no member is ever given an entry that
+//!   it cannot decode.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Maximum length of a release name or commit label, in bytes; a longer label is truncated.
+const LABEL_BYTES_MAX: usize = 64;
+
+/// Identifies a set of log, peer message and file formats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct FormatVersion(u32);
+
+impl FormatVersion {
+    /// The formats of release 1068678, which reports no version.
+    pub const V2: FormatVersion = FormatVersion(2);
+    /// Adds the cluster version and the admission policy to the log and to the stored state.
+    pub const V3: FormatVersion = FormatVersion(3);
+    /// Adds peer messages for the limits of replica sets, and encrypted and offline backups.
+    pub const V4: FormatVersion = FormatVersion(4);
+    /// Adds the peer messages by which a store is rebuilt from several members. Version 5 changes only
+    /// embedded stores.
+    pub const V6: FormatVersion = FormatVersion(6);
+    /// Adds a peer's promise to keep its store for a member that discards its own: one message, and the file
+    /// `KEEPING`. Cross-group transactions share the keys that they only read, and may compare a range's last
+    /// change.
+    pub const V7: FormatVersion = FormatVersion(7);
+    /// Adds the peer message that cancels forwarded writes. A lock on a lease can cover all of the lease's keys.
+    /// A learner can be a standby.
+    pub const V8: FormatVersion = FormatVersion(8);
+    /// Adds the peer messages by which a member copies a store in the order of its files, and one that
+    /// announces a requested leadership transfer. Others report the log that a replica set retains for a lagging
+    /// member, and pace repeated rebuilds. A rule of the admission policy can have the condition `kubernetes`.
+    pub const V9: FormatVersion = FormatVersion(9);
+    /// The lowest version that this binary can run a cluster at.
+    pub const OLDEST: FormatVersion = FormatVersion::V2;
+    /// The highest version that this binary supports.
+    pub const NEWEST: FormatVersion = FormatVersion::V9;
+
+    /// The version with this number, if this binary supports it.
+    #[must_use]
+    pub fn supported(number: u32) -> Option<FormatVersion> {
+        Some(FormatVersion(number)).filter(|version| (Self::OLDEST..=Self::NEWEST).contains(version))
+    }
+
+    /// The version as a number.
+    #[must_use]
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// Whether this is the default version, which is assumed for a stored state that records no version.
+    pub(crate) fn is_default(&self) -> bool {
+        *self == FormatVersion::default()
+    }
+}
+
+/// Rejects stored data, named by `what`, whose version is above this binary's.
+///
+/// # Errors
+/// [`crate::types::Error::Version`].
+pub fn check_readable(number: u64, what: &str) -> crate::types::Result<()> {
+    let (oldest, newest) = (FormatVersion::OLDEST, FormatVersion::NEWEST);
+    if number <= newest.0.into() {
+        return Ok(());
+    }
+    Err(crate::types::Error::Version(format!(
+        "{what} has format version {number}, but this binary supports versions {oldest} to {newest}; use the release that \
+         wrote it, or a newer one. To downgrade, save a snapshot with that release (etcdctl snapshot save) and load it with \
+         `keelson import`"
+    )))
+}
+
+impl Default for FormatVersion {
+    fn default() -> Self {
+        FormatVersion::V2
+    }
+}
+
+impl fmt::Display for FormatVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The binary that a member runs, and the highest cluster version that it allows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Build {
+    newest_version: FormatVersion,
+    max_version: FormatVersion,
+    release: String,
+    commit: String,
+}
+
+impl Build {
+    /// Describes this binary, with no cap on the cluster version. Of each label the first 64 printable ASCII
+    /// characters are kept.
+    #[must_use]
+    pub fn new(release: &str, commit: &str) -> Build {
+        let newest = FormatVersion::NEWEST;
+        Build { newest_version: newest, max_version: newest, release: label(release), commit: label(commit) }
+    }
+
+    /// Holds the cluster version at `version` or below. The member then acts like a binary that supports no
+    /// higher one.
+    #[must_use]
+    pub fn with_max_version(self, version: FormatVersion) -> Build {
+        Build { max_version: version.clamp(FormatVersion::OLDEST, FormatVersion::NEWEST), ..self }
+    }
+
+    /// Truncates and filters the release and commit labels received from a peer, by the same rules as
+    /// [`Build::new`].
+    pub(crate) fn sanitize(&mut self) {
+        (self.release, self.commit) = (label(&self.release), label(&self.commit));
+    }
+
+    /// Keelson's own version, such as `0.1.0`.
+    #[must_use]
+    pub fn release(&self) -> &str {
+        &self.release
+    }
+
+    /// The commit that the binary was built from.
+    #[must_use]
+    pub fn commit(&self) -> &str {
+        &self.commit
+    }
+
+    /// The highest format version that the binary supports.
+    #[must_use]
+    pub fn newest_version(&self) -> FormatVersion {
+        self.newest_version
+    }
+
+    /// The highest cluster version that the member allows: [`Build::newest_version`], unless
+    /// `with_max_version` set a lower cap.
+    #[must_use]
+    pub fn max_version(&self) -> FormatVersion {
+        self.max_version
+    }
+}
+
+impl Default for Build {
+    fn default() -> Self {
+        Build::new(env!("CARGO_PKG_VERSION"), "unknown")
+    }
+}
+
+/// Sanitizes `text` for use in logs, metric labels and terminals.
+fn label(text: &str) -> String {
+    text.chars().filter(char::is_ascii_graphic).take(LABEL_BYTES_MAX).collect()
+}

@@ -1,0 +1,100 @@
+//! Transfers a raft group's leadership, and recovers from a failed transfer.
+//!
+//! Once a transfer starts, openraft's leader accepts no proposal and sends no heartbeat for the rest of its
+//! term. If no other member can win an election, that term never ends. So the leader steps down after a
+//! while, and can be elected again.
+//!
+//! A transfer includes an election, during which raft knows no leader. Requests wait for its end, and clients
+//! are not notified, since etcd's clients cancel a watch that is rejected for lack of a leader.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use openraft::Vote;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::VoteRequest;
+use tokio::time::Instant;
+
+use super::Group;
+use super::leadership::RaftStatus;
+use crate::replica::Lifecycle;
+
+/// An ID that no member has.
+const NO_MEMBER: u64 = 0;
+
+impl Group {
+    /// Transfers leadership to `to`, if this member leads. This member then accepts no further proposals in
+    /// its current term.
+    pub fn transfer_leader(&self, to: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(term) = self.leads_in() else { return };
+            self.note_transfer();
+            self.transfer_term.send_replace(term);
+            // If raft has ended, the others elect a leader anyway.
+            let _ = self.raft.trigger().transfer_leader(to).await;
+        })
+    }
+
+    /// Records that the leader is transferring leadership. A leader that was already lost stays lost.
+    pub(super) fn note_transfer(&self) {
+        let status = self.status();
+        if status.leader != 0 {
+            *self.last_transfer.lock() = Some((status, Instant::now()));
+        }
+    }
+
+    /// The status before the last transfer, for as long as a leader may be silent.
+    pub(super) fn before_transfer(&self) -> Option<RaftStatus> {
+        let (status, noted_at) = (*self.last_transfer.lock())?;
+        (noted_at.elapsed() <= self.silence_max()).then_some(status)
+    }
+
+    /// The status for clients and operators: during a transfer, it has the outgoing leader and its term.
+    pub fn reported_status(&self) -> RaftStatus {
+        let status = self.status();
+        if status.leader != 0 {
+            return status;
+        }
+        RaftStatus { committed: status.committed, ..self.before_transfer().unwrap_or(status) }
+    }
+
+    /// Whether this member has started a leadership transfer and is still the leader. Stays true while its
+    /// disk is stalled, because it cannot persist its vote.
+    pub fn is_handing_over(&self) -> bool {
+        self.leads_in().is_some_and(|term| term == *self.transfer_term.borrow())
+    }
+
+    /// Becomes a follower in the term after `term`. openraft has no call for that, so this member votes for a
+    /// candidate that does not exist. The usual rules apply: the vote is durable, and is rejected if the
+    /// member has already voted in that term or a later one.
+    pub(super) async fn step_down(&self, term: u64) {
+        let last_log_id = self.data.borrow_watched().last_log;
+        let request =
+            VoteRequest { vote: Vote::new(term + 1, NO_MEMBER), last_log_id, leadership_transfer: true };
+        // The caller checks whether this member still leads.
+        let _ = self.raft.vote(request).await;
+    }
+}
+
+/// Steps down whenever a leadership transfer times out. The timeout covers both the transfer and the election
+/// of a different leader.
+pub(super) async fn abort_failed_transfers(mut group: Group, lifecycle: Arc<Lifecycle>) {
+    let mut started = group.transfer_term.subscribe();
+    started.mark_changed();
+    let aborting = async {
+        while started.changed().await.is_ok() {
+            let term = *started.borrow_and_update();
+            while tokio::time::timeout(
+                2 * (group.election + group.clock.response_time()),
+                group.until_not_leader(term),
+            )
+            .await
+            .is_err()
+            {
+                tracing::warn!(group = group.id(), term, "leadership transfer timed out; stepping down");
+                group.step_down(term).await;
+            }
+        }
+    };
+    lifecycle.run(aborting).await;
+}
