@@ -86,3 +86,6 @@ mod file_format;
 #[cfg(test)]
 #[warn(unused, clippy::all)]
 mod property_seed;
+
+#[cfg(test)]
+mod futures;

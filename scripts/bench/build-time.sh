@@ -13,7 +13,7 @@ export LC_ALL=C
 # cargo calls this script again for each run of the compiler.
 if [ -n "${BUILD_TIMES:-}" ]; then
   name=${CARGO_PKG_NAME:-rustc}
-  [[ " $* " != *" --test "* ]] || name+=" (tests of ${CARGO_CRATE_NAME:-})"
+  [[ " $* " != *" --test "* ]] || name+=" (tests of ${CARGO_BIN_NAME:+the binary }${CARGO_CRATE_NAME:-})"
   [[ -z ${CARGO_BIN_NAME:-} || " $* " == *" --test "* ]] || name+=" (binary $CARGO_BIN_NAME)"
   TIMEFORMAT+=" $name"
   { time "$@" 2>&"$errors"; } {errors}>&2 2>>"$BUILD_TIMES"

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
-use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 
 use super::events::{EventLog, member_name};
 use crate::accounting::{Part, Recorder, TICK, merge};
 use crate::replica::AppliedState;
 use crate::transport::{Lane, Links, kinds};
-use crate::types::FormatVersion;
 use crate::types::activity::{DEPTH_MAX, KEY_BYTES_MAX, Query, ROWS_MAX, Report, WatcherLag, printable};
+use crate::types::{Boxed, FormatVersion, boxed};
 use crate::watch::{Lag, Sources};
 
 /// Timeout for the other members' responses.
@@ -42,8 +41,8 @@ impl Activity {
     }
 
     /// Collects all members' activity into one report.
-    pub(crate) fn gather<'a>(&'a self, query: &'a Query) -> BoxFuture<'a, Report> {
-        Box::pin(async move {
+    pub(crate) fn gather<'a>(&'a self, query: &'a Query) -> Boxed<'a, Report> {
+        boxed(async move {
             let query = &clamped(query);
             self.events.tick();
             let others =

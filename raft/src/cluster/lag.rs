@@ -17,15 +17,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use sorted::internal::{DynSort as _, VecMap};
 use tokio::time::{sleep, timeout};
 
 use super::leaders::ReachabilityProbe;
 use crate::consensus::GroupSet;
-use crate::types::HOME;
 use crate::types::sets::FIRST_SET;
+use crate::types::{Boxed, HOME, boxed};
 
 /// The minimum interval between lag checks, even with a shorter election timeout: a brief lag is not worth
 /// moving the clients.
@@ -46,8 +45,8 @@ impl<'a> LagMonitor<'a> {
 
     /// Waits until this member suspends replication, or lags by two check intervals. A leader gets a third
     /// interval to transfer its leadership, since until then the majority cannot serve without it.
-    pub(crate) fn until_left_behind(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    pub(crate) fn until_left_behind(&self) -> Boxed<'_, ()> {
+        boxed(async move {
             let lags = async {
                 loop {
                     sleep(self.interval).await;
@@ -72,8 +71,8 @@ impl<'a> LagMonitor<'a> {
 
     /// Waits until the member replicates, and either lags by less than half an interval or is needed for a
     /// majority.
-    pub(crate) fn until_back(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    pub(crate) fn until_back(&self) -> Boxed<'_, ()> {
+        boxed(async move {
             let availability = &self.probe.availability;
             loop {
                 availability.until(|now| !now.participation().is_withdrawn()).await;

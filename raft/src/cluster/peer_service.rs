@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use engine::Engine;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,7 +28,7 @@ use crate::replica::Report;
 use crate::transfer::ImageSource;
 use crate::transport::{Admitted, Links, admit, kinds};
 use crate::types::policy::Method;
-use crate::types::{Connection, Counters, codec};
+use crate::types::{Boxed, Connection, Counters, boxed, codec};
 use crate::watch::{Requester, Sources};
 
 /// Dispatches peer requests to their handlers.
@@ -58,8 +57,8 @@ pub(crate) struct PeerService {
 
 impl PeerService {
     /// Performs the handshake on an incoming peer connection; `None` if the connection is rejected or closes.
-    pub(crate) fn admit(&self, connection: Box<dyn Connection>) -> BoxFuture<'_, Option<Admitted>> {
-        Box::pin(async move {
+    pub(crate) fn admit(&self, connection: Box<dyn Connection>) -> Boxed<'_, Option<Admitted>> {
+        boxed(async move {
             let admitted = admit(connection, &self.links.us, self.links.silence).await;
             let report = |error: &io::Error| {
                 if is_rejection(error) {
@@ -75,13 +74,8 @@ impl PeerService {
 
     /// Serves a peer connection until it closes. Must be called on `shard`; `lanes` are that shard's
     /// schedulers for long reads.
-    pub(crate) fn serve<'a>(
-        &'a self,
-        connection: Admitted,
-        shard: usize,
-        lanes: &'a Lanes,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
+    pub(crate) fn serve<'a>(&'a self, connection: Admitted, shard: usize, lanes: &'a Lanes) -> Boxed<'a, ()> {
+        boxed(async move {
             let respond = async |from, kind, request: Bytes| {
                 // An empty response tells the peer that its request had no effect.
                 vec![self.handle(from, kind, request, shard, lanes).await.unwrap_or_else(|error| {

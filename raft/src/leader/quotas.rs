@@ -4,10 +4,10 @@
 //! grow, always work. The checked size is the applied usage, plus the usage that other replica sets report,
 //! plus this evaluator's changes that neither includes yet. Writes in flight in other groups are not counted.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use engine::batch::{Change, Op};
-use sorted::internal::{VecMap, VecSet};
+use sorted::internal::VecMap;
 
 use crate::eval::{Changed, Outcome, Touched};
 use crate::replica::{Shares, Size, Usage};
@@ -21,10 +21,10 @@ pub(super) struct QuotaGuard {
     /// quota's prefix and the change.
     changes: VecDeque<(u64, String, Size)>,
     /// The sum of `changes` for each prefix.
-    sums: VecMap<String, Size>,
+    sums: BTreeMap<String, Size>,
     /// The usage changes in other sets, by prefix: the write's mark, the set and the change. Only the home
     /// evaluator has any, and its marks are revisions.
-    elsewhere: VecMap<String, Vec<(u64, SetId, Size)>>,
+    elsewhere: BTreeMap<String, Vec<(u64, SetId, Size)>>,
 }
 
 /// The effect of one write on one quota.
@@ -44,8 +44,8 @@ pub(super) fn shares_needed(
     usage: &Usage,
     write: &Write,
     set_of: impl Fn(&[u8]) -> SetId,
-) -> VecMap<SetId, VecSet<String>> {
-    let mut needed = VecMap::<_, VecSet<_>>::new();
+) -> BTreeMap<SetId, BTreeSet<String>> {
+    let mut needed = BTreeMap::<_, BTreeSet<_>>::new();
     if !usage.is_active() || matches!(write, Write::DeleteRange(_)) {
         return needed;
     }
@@ -130,8 +130,8 @@ fn demands(
     usage: &Usage,
     other_set: impl Fn(&[u8]) -> Option<SetId>,
     outcome: &Outcome,
-) -> VecMap<String, Demand> {
-    let (mut demands, mut prefixes) = (VecMap::new(), Vec::new());
+) -> BTreeMap<String, Demand> {
+    let (mut demands, mut prefixes) = (BTreeMap::new(), Vec::new());
     for (Op { key, change, .. }, Changed { old_value_bytes, .. }) in outcome.ops.iter().zip(&outcome.rows) {
         usage.for_hard_quotas_of(key, |quota, used, shares| {
             demands.entry(quota.prefix.clone()).or_insert_with(|| Demand {

@@ -4,13 +4,12 @@
 use std::sync::Arc;
 
 use engine::{Direction, KeyRange, Space};
-use futures_util::future::BoxFuture;
 
 use crate::eval::{EngineView, Row, RowFilter, after, key_range};
 use crate::remote::{Page, Remote};
-use crate::types::Result;
 use crate::types::request::{Range, SortOrder};
 use crate::types::sets::SentRow;
+use crate::types::{Boxed, Result, boxed};
 
 /// A cursor over the remaining rows of a range, in ascending or descending key order.
 #[derive(Clone)]
@@ -49,8 +48,8 @@ impl Cursor {
 
     /// Fetches the next page from the replica set that holds the next keys, and returns the rows that pass
     /// the filter. It may scan fewer keys than `page` allows.
-    pub(super) fn fetch(&mut self, page: Page) -> BoxFuture<'_, Result<Vec<SentRow>>> {
-        Box::pin(async move {
+    pub(super) fn fetch(&mut self, page: Page) -> Boxed<'_, Result<Vec<SentRow>>> {
+        boxed(async move {
             let page = Page { is_descending: self.direction == Direction::Backward, ..page };
             let (mut rows, rest) = self.remote.page(&self.left, self.revision, page).await?;
             match rest {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Engine, HistoryPages, KeyMeta, PageStep, PastVersion, Pin, Revision};
-use futures_util::future::BoxFuture;
 
 use super::pieces::RowSize;
 use super::sets::{Histories, Merged};
@@ -18,7 +17,7 @@ use crate::admission::Pacer;
 use crate::eval::{EngineView, View};
 use crate::replica::AppliedState;
 use crate::types::request::KeyValue;
-use crate::types::{Error, Result};
+use crate::types::{Boxed, Error, Result, boxed};
 
 /// Number of versions scanned between yields.
 pub(crate) const STEP_VERSIONS: usize = 1024;
@@ -80,8 +79,8 @@ impl HistoryRead {
         histories: &'a Arc<Histories>,
         pacer: &'a Pacer,
         revision: i64,
-    ) -> BoxFuture<'a, Result<Self>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<Self>> {
+        boxed(async move {
             let remote = &histories.remote;
             let (engine, applied, own_pacer) =
                 (Arc::clone(&remote.engine), Arc::clone(&remote.applied), pacer.clone());

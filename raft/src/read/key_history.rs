@@ -10,14 +10,13 @@ use std::sync::Arc;
 
 use engine::KeyRange;
 use engine::batch::{Decoder, Item, Malformed};
-use futures_util::future::BoxFuture;
 
 use super::space::read_step;
 use crate::admission::Pacer;
 use crate::remote::Remote;
 use crate::state::{Cut, HistoryPoint, Note};
 use crate::types::space::{KeyHistory, KeyVersion, ROWS_MAX};
-use crate::types::{Error, HOME, Result};
+use crate::types::{Boxed, Error, HOME, Result, boxed};
 
 /// Bytes of log that one step reads.
 const STEP_BYTES: usize = 64 * 1024;
@@ -68,8 +67,8 @@ pub(crate) async fn key_history(
 pub(crate) fn revision_time_ms<'a>(
     (remote, pacer): (&'a Remote, &'a Pacer),
     revision: i64,
-) -> BoxFuture<'a, Result<Option<u64>>> {
-    Box::pin(async move { Clock { remote, at: None, times: Vec::new() }.time_ms(pacer, revision).await })
+) -> Boxed<'a, Result<Option<u64>>> {
+    boxed(async move { Clock { remote, at: None, times: Vec::new() }.time_ms(pacer, revision).await })
 }
 
 /// Looks up in the log when revisions were proposed. Lookups must be in ascending order.

@@ -11,7 +11,6 @@ use std::vec;
 use engine::PinTime;
 use engine::compression::StoredValue;
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 
 use super::cold::{self, Limits, Loaded, value_of};
 use super::cursor::Cursor;
@@ -21,7 +20,7 @@ use crate::eval::{EngineView, Row};
 use crate::remote::{Page, Remote};
 use crate::replica::DiskReads;
 use crate::types::request::{KeyValue, Range, RangeAnswer};
-use crate::types::{Budget, Held, Result, load_bytes};
+use crate::types::{Boxed, Budget, Held, Result, boxed, load_bytes};
 
 /// Maximum number of keys scanned in one step: a kube-apiserver page, plus the row that shows whether there
 /// are more.
@@ -295,12 +294,8 @@ impl RangePieces {
 
     /// Fetches one page from the replica set that holds the next keys, and appends the wanted rows to `out`.
     /// Returns the bytes read.
-    fn fetch<'a>(
-        &'a mut self,
-        bytes_max: usize,
-        out: &'a mut Vec<StoredRow>,
-    ) -> BoxFuture<'a, Result<usize>> {
-        Box::pin(async move {
+    fn fetch<'a>(&'a mut self, bytes_max: usize, out: &'a mut Vec<StoredRow>) -> Boxed<'a, Result<usize>> {
+        boxed(async move {
             self.ahead = None;
             if self.wanted == 0 {
                 return Ok(0);
@@ -344,8 +339,8 @@ impl RangePieces {
     }
 
     /// Reads ahead `keys` more keys and their values from disk, or more keys if the memory budget allows.
-    fn load(&mut self, keys: usize) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
+    fn load(&mut self, keys: usize) -> Boxed<'_, Result<()>> {
+        boxed(async move {
             let bytes = load_bytes(&self.budget);
             let _reserved = self.budget.hold(bytes);
             let keys = self.keys_needed(keys.max(bytes / LOAD_BYTES_PER_KEY));

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Direction, KeyRange};
-use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use sorted::internal::VecMap;
 
@@ -20,7 +19,7 @@ use crate::state::Placement;
 use crate::transport::kinds;
 use crate::types::request::At;
 use crate::types::sets::{SentRow, SetId};
-use crate::types::{Error, Result, codec};
+use crate::types::{Boxed, Error, Result, boxed, codec};
 
 impl Remote {
     /// Runs `read` at the newest revision. While it reports missing data, fetches that data and runs it
@@ -82,8 +81,8 @@ impl Remote {
     }
 
     /// Counts `keys` at `revision`, with one query to each set that holds some of them.
-    pub(crate) fn count<'a>(&'a self, keys: &'a KeyRange, revision: i64) -> BoxFuture<'a, Result<i64>> {
-        Box::pin(async move {
+    pub(crate) fn count<'a>(&'a self, keys: &'a KeyRange, revision: i64) -> Boxed<'a, Result<i64>> {
+        boxed(async move {
             'placement: loop {
                 let placement = self.placement_at(revision)?;
                 let sets: BTreeSet<SetId> =
@@ -146,8 +145,8 @@ impl Remote {
     ///
     /// A compacted revision is not yet an error: `needs` came from evaluating the request on incomplete data,
     /// so the real branch may never read that revision.
-    fn fetch<'a>(&'a self, view: &'a mut Fetched, needs: &'a Needs, now: i64) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move {
+    fn fetch<'a>(&'a self, view: &'a mut Fetched, needs: &'a Needs, now: i64) -> Boxed<'a, Result<bool>> {
+        boxed(async move {
             let mut at = None;
             let fetched = async {
                 for (when, keys) in &needs.keys {

@@ -64,7 +64,7 @@ pub(crate) struct Remote {
     /// How long a set may fail to respond before it is reported as unavailable. Shorter than the request
     /// timeout and, by default, than etcdctl's timeout.
     pub(crate) patience: Duration,
-    /// Maximum size of a response that is built in memory; see [`StoreConfig::response_bytes_max`].
+    /// Maximum size of a response that is built in memory; see [`response_bytes_max`].
     pub(crate) response_bytes_max: usize,
     pub(crate) outages: Arc<outages::Outages>,
     /// The member of each set that responded last.

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use engine::KeyRange;
-use futures_util::future::BoxFuture;
 use futures_util::future::{join, join_all, pending};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -18,7 +17,7 @@ use crate::replica::{Share, keys_under};
 use crate::transport::kinds;
 use crate::types::policy::QuotaUsage;
 use crate::types::sets::{SentRow, SetId};
-use crate::types::{FormatVersion, Result, codec};
+use crate::types::{Boxed, FormatVersion, Result, boxed, codec};
 
 /// The minimum time between two of a leader's requests to one set.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -50,8 +49,8 @@ impl Remote {
     }
 
     /// Fetches all other sets' usage of prefix quotas now. It takes two election timeouts at most.
-    pub(crate) fn refresh_shares(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    pub(crate) fn refresh_shares(&self) -> Boxed<'_, ()> {
+        boxed(async move {
             join_all(self.other_sets().into_iter().map(|set| self.refresh(set, self.usage.prefixes_in(set))))
                 .await;
         })

@@ -2,14 +2,13 @@
 //! to a caller, whose permissions are then checked.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 
 use super::Store;
 use crate::eval::Permit;
 use crate::state::Auth;
 use crate::types::auth::{Access, AuthChange, AuthStatus, Caller, Permission, SessionId};
 use crate::types::request::{At, LeaseStatus, Txn};
-use crate::types::{Command, Error, Result};
+use crate::types::{Boxed, Command, Error, Result, boxed};
 
 impl Store {
     /// Returns a handle that checks every call against the permissions of `caller`.
@@ -74,11 +73,8 @@ impl Store {
         self.names(Auth::role_names).await
     }
 
-    fn names(
-        &self,
-        list: fn(&Auth, &Caller) -> Result<Vec<String>>,
-    ) -> BoxFuture<'_, Result<At<Vec<String>>>> {
-        Box::pin(async move {
+    fn names(&self, list: fn(&Auth, &Caller) -> Result<Vec<String>>) -> Boxed<'_, Result<At<Vec<String>>>> {
+        boxed(async move {
             let At { revision, answer: auth } =
                 self.users(|auth, caller| auth.check_root(caller).map(|()| auth.clone())).await?;
             let answer = self.build_list(move |store| list(&auth, &store.caller)).await??;

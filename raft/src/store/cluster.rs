@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
-use futures_util::future::BoxFuture;
 use sorted::internal::VecMap;
 
 use super::Store;
@@ -14,7 +13,7 @@ use crate::cluster::{until_left, until_voting};
 use crate::local::request_ms;
 use crate::types::request::{Member, MemberChange};
 use crate::types::sets::{FIRST_SET, SetId};
-use crate::types::{Command, Error, HOME, Response, Result};
+use crate::types::{Boxed, Command, Error, HOME, Response, Result, boxed};
 
 /// Polling interval for a leadership transfer, in addition to the check at each leader change.
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -38,8 +37,8 @@ impl Store {
         self.member_change_boxed(change).await
     }
 
-    fn member_change_boxed(&self, change: MemberChange) -> BoxFuture<'_, Result<Vec<Member>>> {
-        Box::pin(async move {
+    fn member_change_boxed(&self, change: MemberChange) -> Boxed<'_, Result<Vec<Member>>> {
+        boxed(async move {
             self.check_root()?;
             if let MemberChange::Remove(id) = change {
                 let timeout = Duration::from_millis(request_ms(&self.parts.config));
@@ -160,8 +159,8 @@ impl Store {
         self.move_leader_boxed(to).await
     }
 
-    fn move_leader_boxed(&self, to: u64) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
+    fn move_leader_boxed(&self, to: u64) -> Boxed<'_, Result<()>> {
+        boxed(async move {
             self.check_root()?;
             let set = self.parts.applied.placement().sets.of_member(to);
             if set != FIRST_SET {

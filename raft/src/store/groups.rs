@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::KeyRange;
-use futures_util::future::BoxFuture;
 use sorted::internal::DynSort as _;
 
 use super::Store;
@@ -12,7 +11,7 @@ use crate::consensus::Group;
 use crate::eval::{EngineView, View};
 use crate::local::request_ms;
 use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange, RetirementStage};
-use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
+use crate::types::{Boxed, Command, Error, FormatVersion, HOME, Response, Result, boxed};
 
 /// Polling interval while waiting for a new group to elect a leader, or for a retired one to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -65,8 +64,8 @@ impl Store {
         Ok(self.ranges_and_groups().await?.1)
     }
 
-    fn ranges_and_groups(&self) -> BoxFuture<'_, Result<(Vec<OwnedRange>, Vec<GroupStatus>)>> {
-        Box::pin(async move {
+    fn ranges_and_groups(&self) -> Boxed<'_, Result<(Vec<OwnedRange>, Vec<GroupStatus>)>> {
+        boxed(async move {
             self.check_root()?;
             let owners: Vec<_> = self.parts.applied.ranges().all().collect();
             let mut ranges = Vec::with_capacity(owners.len());
@@ -179,8 +178,8 @@ impl Store {
 
     /// Waits until the new group in `response` has a leader, or the request timeout passes. Returns the
     /// group's ID in both cases.
-    pub(super) fn until_group_is_led(&self, response: Response) -> BoxFuture<'_, u32> {
-        Box::pin(async move {
+    pub(super) fn until_group_is_led(&self, response: Response) -> Boxed<'_, u32> {
+        boxed(async move {
             let Response::Group(id) = response else { unreachable!("a new group has a number") };
             let is_led = || match self.parts.groups.get(id) {
                 Some(group) => group.leader().is_some(),
@@ -212,8 +211,8 @@ impl Store {
         self.group_retire_boxed(group).await
     }
 
-    fn group_retire_boxed(&self, group: u32) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
+    fn group_retire_boxed(&self, group: u32) -> Boxed<'_, Result<()>> {
+        boxed(async move {
             self.check_root()?;
             if !self.allows(FormatVersion::V3) {
                 return Err(Error::Version(format!(

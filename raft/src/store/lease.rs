@@ -1,11 +1,9 @@
 //! Implements the store's side of etcd's Lease service: granting, renewing, revoking and listing leases.
 
-use futures_util::future::BoxFuture;
-
 use super::Store;
 use crate::types::auth::Access;
 use crate::types::request::{At, LeaseGrant, LeaseStatus};
-use crate::types::{Command, Response, Result};
+use crate::types::{Boxed, Command, Response, Result, boxed};
 
 /// Number of leases whose keys are checked between yields.
 const STEP_LEASES: usize = 64;
@@ -74,8 +72,8 @@ impl Store {
         self.leases_boxed().await
     }
 
-    fn leases_boxed(&self) -> BoxFuture<'_, Result<At<Vec<i64>>>> {
-        Box::pin(async move {
+    fn leases_boxed(&self) -> Boxed<'_, Result<At<Vec<i64>>>> {
+        boxed(async move {
             self.confirm().await?;
             self.check_somebody()?;
             let (ids, revision) =

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
-use futures_util::future::BoxFuture;
 
 use super::{Parts, Store};
 use crate::replica::Replacement;
 use crate::transfer::give_up;
-use crate::types::{Command, Connection, Error, Result, run_on};
+use crate::types::{Boxed, Command, Connection, Error, Result, boxed, run_on};
 
 /// Pause before a member retries publishing itself, or checks again whether it votes.
 const JOIN_RETRY: Duration = Duration::from_millis(100);
@@ -69,8 +68,8 @@ impl Store {
         self.shutdown_boxed().await
     }
 
-    fn shutdown_boxed(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    fn shutdown_boxed(&self) -> Boxed<'_, ()> {
+        boxed(async move {
             let parts = &*self.parts;
             parts.lifecycle.stop();
             parts.leadership.set_leads_alone(false);
@@ -103,8 +102,8 @@ impl Store {
     }
 
     /// Publishes this member's attributes if necessary, and waits until it is a voter or a learner.
-    fn join(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    fn join(&self) -> Boxed<'_, ()> {
+        boxed(async move {
             let Parts { config, router, .. } = &*self.parts;
             loop {
                 // Only a linearizable read shows whether the member is already published.

@@ -1,14 +1,12 @@
 //! Implements the store's side of etcd's Maintenance service: alarms, defragmentation, and the reads behind
 //! hashes and snapshots.
 
-use futures_util::future::BoxFuture;
-
 use super::{Parts, Store};
 use crate::cluster::{CatchUp, Reclaimer, until_applied_by};
 use crate::read::{HistoryRead, WholeRead};
 use crate::types::policy::Method;
 use crate::types::request::Alarm;
-use crate::types::{Command, Response, Result};
+use crate::types::{Boxed, Command, Response, Result, boxed};
 
 impl Store {
     /// Returns the active alarms.
@@ -52,8 +50,8 @@ impl Store {
         self.defragment_beside_boxed(reasons).await
     }
 
-    fn defragment_beside_boxed(&self, reasons: Vec<&'static str>) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
+    fn defragment_beside_boxed(&self, reasons: Vec<&'static str>) -> Boxed<'_, Result<()>> {
+        boxed(async move {
             self.check_root()?;
             let (store, mut erased) = (self.clone(), self.parts.flushes.erased.clone().lock_owned().await);
             // etcdctl gives up after 5 s.
@@ -84,8 +82,8 @@ impl Store {
         self.flush_for_backup_boxed().await
     }
 
-    fn flush_for_backup_boxed(&self) -> BoxFuture<'_, Result<bool>> {
-        Box::pin(async move {
+    fn flush_for_backup_boxed(&self) -> Boxed<'_, Result<bool>> {
+        boxed(async move {
             let reclaimer = self.reclaimer();
             let is_confirmed = self.before_copy().await?;
             if is_confirmed && reclaimer.is_segment_worth_ending() {
@@ -151,8 +149,8 @@ impl Store {
         self.whole_read_boxed().await
     }
 
-    fn whole_read_boxed(&self) -> BoxFuture<'_, Result<WholeRead>> {
-        Box::pin(async move {
+    fn whole_read_boxed(&self) -> Boxed<'_, Result<WholeRead>> {
+        boxed(async move {
             self.before_copy().await?;
             let Parts { groups, histories, leadership, .. } = &*self.parts;
             WholeRead::new(histories, leadership, &self.pacer(Method::Snapshot), &groups.home).await
@@ -186,8 +184,8 @@ impl Store {
 
     /// Raises or clears an alarm. The leader of a group other than home checks writes against its own applied
     /// alarms, so the response waits for the members that could lead one.
-    fn change_alarm(&self, command: Command) -> BoxFuture<'_, Result<Vec<Alarm>>> {
-        Box::pin(async move {
+    fn change_alarm(&self, command: Command) -> Boxed<'_, Result<Vec<Alarm>>> {
+        boxed(async move {
             self.check_root()?;
             let Response::Alarms(alarms) = self.submit(command).await?.answer else {
                 unreachable!("the response lists alarms")

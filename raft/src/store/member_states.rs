@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use sorted::internal::VecMap;
 
 use super::Store;
 use crate::cluster::{MemberState, MemberStateError};
+use crate::types::{Boxed, boxed};
 
 impl Store {
     /// Requests every member's state, and returns the responses by member ID. Needs no leader, and takes at
@@ -16,8 +16,8 @@ impl Store {
         self.member_states_boxed().await
     }
 
-    fn member_states_boxed(&self) -> BoxFuture<'_, BTreeMap<u64, Result<MemberState, MemberStateError>>> {
-        Box::pin(async move {
+    fn member_states_boxed(&self) -> Boxed<'_, BTreeMap<u64, Result<MemberState, MemberStateError>>> {
+        boxed(async move {
             let parts = &*self.parts;
             let state = async |member: u64| {
                 if member == self.member_id() {

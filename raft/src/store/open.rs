@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use engine::log::GroupId;
 use engine::{Engine, Opened};
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use sorted::internal::VecMap;
 
@@ -36,7 +35,7 @@ use crate::transfer::{ImageSource, mark_corrupt};
 use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
-use crate::types::{Counters, Error, HOME, Result, Spawner, Spawners, build_of, spawn};
+use crate::types::{Boxed, Counters, Error, HOME, Result, Spawner, Spawners, boxed, build_of, spawn};
 use crate::watch::{SourceState, Sources};
 
 impl Store {
@@ -83,8 +82,8 @@ impl Store {
     }
 
     /// Starts the raft groups, and then the store's tasks.
-    fn start(base: Base, startup: Startup) -> BoxFuture<'static, Result<Store>> {
-        Box::pin(async move {
+    fn start(base: Base, startup: Startup) -> Boxed<'static, Result<Store>> {
+        boxed(async move {
             let starting = start_groups(startup, base.files.committed.position());
             let started =
                 with_seed(base.config.seed, starting).await.map_err(|error| base.start_error(error))?;

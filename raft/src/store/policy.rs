@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-
 use super::Store;
 use crate::admission::{MemoryCharge, Profile, Urgency, measure};
 use crate::types::policy::{ClassStats, Client, Method, Policy, Quota, QuotaUsage};
 use crate::types::request::At;
-use crate::types::{Command, Error, FormatVersion, Result, version_needed};
+use crate::types::{Boxed, Command, Error, FormatVersion, Result, boxed, version_needed};
 
 impl Store {
     /// Returns a handle for the requests of one client connection. All handles without a client count as a
@@ -82,8 +80,8 @@ impl Store {
         self.measure_quota_boxed(quota).await
     }
 
-    fn measure_quota_boxed<'a>(&'a self, quota: &'a Quota) -> BoxFuture<'a, Result<QuotaUsage>> {
-        Box::pin(async move {
+    fn measure_quota_boxed<'a>(&'a self, quota: &'a Quota) -> Boxed<'a, Result<QuotaUsage>> {
+        boxed(async move {
             self.check_root()?;
             let mut usage =
                 measure(&self.parts.engine, &self.parts.remote.disk, quota, &self.pacer(Method::List))

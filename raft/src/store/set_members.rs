@@ -1,12 +1,11 @@
 //! Adds and removes replica sets, and adds members and groups to them.
 
-use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 
 use super::Store;
 use crate::types::request::{Member, RangeChange};
 use crate::types::sets::{SetCommand, SetId};
-use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
+use crate::types::{Boxed, Command, Error, FormatVersion, HOME, Response, Result, boxed};
 
 /// Maximum attempts to empty the home group: the range reconciler or an operator may move ranges back
 /// meanwhile.
@@ -71,8 +70,8 @@ impl Store {
         Ok(self.until_group_is_led(response).await)
     }
 
-    fn change_sets(&self, command: SetCommand) -> BoxFuture<'_, Result<Response>> {
-        Box::pin(async move {
+    fn change_sets(&self, command: SetCommand) -> Boxed<'_, Result<Response>> {
+        boxed(async move {
             self.check_root()?;
             if !self.allows(FormatVersion::V3) {
                 return Err(Error::Version(format!(
@@ -86,8 +85,8 @@ impl Store {
 
     /// Moves all of the home group's ranges to another group, which is created if there is none. The cluster
     /// must have only one replica set.
-    fn empty_home_group(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
+    fn empty_home_group(&self) -> Boxed<'_, Result<()>> {
+        boxed(async move {
             let (applied, retiring) = (&self.parts.applied, self.parts.applied.retirements());
             let running = applied
                 .numbered()

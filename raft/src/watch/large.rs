@@ -10,13 +10,12 @@ use std::sync::Arc;
 
 use engine::KeyRange;
 use engine::batch::{Decoder, Item, Malformed, Op};
-use futures_util::future::BoxFuture;
 
 use super::events::Event;
 use super::merged::{Gateway, Pages};
 use super::sources::{Sources, before};
 use crate::state::{KeyChange, LargeChange, Note};
-use crate::types::{Counters, Error, HOME, Result};
+use crate::types::{Boxed, Counters, Error, HOME, Result, boxed};
 
 /// Number of bytes of a large revision that are read at a time.
 const READ_BYTES: usize = 256 * 1024;
@@ -126,8 +125,8 @@ impl EventPieces {
     }
 
     /// Reads more changes. Returns `false` if none are left.
-    fn read_on(&mut self) -> BoxFuture<'_, Result<bool>> {
-        Box::pin(async move {
+    fn read_on(&mut self) -> Boxed<'_, Result<bool>> {
+        boxed(async move {
             match self.change {
                 Large::Previous { .. } => return Ok(false),
                 Large::Logged(ref change) => {

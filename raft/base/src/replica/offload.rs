@@ -16,7 +16,6 @@ use std::time::Duration;
 use engine::log::GroupId;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use sorted::internal::DynSort as _;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -125,7 +124,7 @@ impl Offload {
                 (None, Err(_)) => job.results.await.expect("work that has started finishes"),
             });
         }
-        results.dyn_sort_by_key(|(position, _)| *position);
+        results.sort_by_key(|(position, _)| *position);
         results.into_iter().map(|(_, result)| result).collect()
     }
 

@@ -13,7 +13,7 @@
 //! INVARIANT: once a quota has no unread keys, its locally counted usage is exactly the size of this set's keys
 //! before the cursor, in the engine's newest revision.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Add, Sub};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -168,7 +168,7 @@ impl Usage {
     /// Replaces the quotas. A prefix that already had a quota keeps its counted usage.
     pub fn set_quotas(&self, quotas: &[Quota], placement: &Placement) {
         let mut table = self.table.lock();
-        let mut before: VecMap<String, Entry> =
+        let mut before: BTreeMap<String, Entry> =
             table.entries.drain(..).map(|entry| (entry.quota.prefix.clone(), entry)).collect();
         let sorted: VecMap<&String, &Quota> = quotas.iter().map(|quota| (&quota.prefix, quota)).collect();
         for (prefix, quota) in sorted {
@@ -265,7 +265,7 @@ impl Usage {
         let (mut changes, mut unread, mut lost) = (Vec::new(), Vec::new(), Vec::new());
         let queued: usize = self.table.lock().entries.iter().map(|entry| entry.unread.len()).sum();
         // The size of each key after the earlier writes of this call.
-        let mut written: VecMap<&[u8], Size> = VecMap::new();
+        let mut written: BTreeMap<&[u8], Size> = BTreeMap::new();
         for write in writes.iter().filter(|write| write.space == Space::Kv) {
             let key = &write.key[..];
             let counted: Vec<usize> = {

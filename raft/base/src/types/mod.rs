@@ -12,12 +12,14 @@
 //! * `budget` accounts for response memory, `dialer` opens peer connections, and `spawner` starts tasks on
 //!   shards. The owner of the store provides all three.
 //! * `counters` and `superseded` keep counts for metrics, and `monitor` connects to those of the owner.
+//! * `boxed` erases the types of large futures.
 //! * `dictionary` defines the requests to change the compression dictionaries.
 //!
 //! `raft` exports many of these types, so their `pub` methods and fields are its API. An operation that only
 //! the store needs is therefore a free function.
 
 pub mod auth;
+mod boxed;
 mod budget;
 pub mod codec;
 mod command;
@@ -43,6 +45,7 @@ mod superseded;
 mod version;
 
 pub use auth::is_session_change;
+pub use boxed::{Boxed, boxed};
 pub use budget::load_bytes;
 pub use budget::{Budget, Held};
 pub use command::{Command, Internal, Request, Response, Write};

@@ -1,9 +1,8 @@
 //! Validates an admission policy, and rejects one that contradicts itself or exceeds a limit, with the
 //! reason.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-
-use sorted::internal::VecSet;
 
 use super::policy::{
     CONDITIONS_MAX, Class, Method, POLICY_BYTES_MAX, Policy, QUOTAS_MAX, Quota, RULES_MAX, RateLimit, Rule,
@@ -51,7 +50,7 @@ impl Policy {
         for (index, limit) in self.rate_limits.iter().enumerate() {
             check_rate_limit(limit).map_err(|fault| format!("rate limit {}: {fault}", index + 1))?;
         }
-        let mut prefixes = VecSet::new();
+        let mut prefixes = BTreeSet::new();
         for (index, quota) in self.quotas.iter().enumerate() {
             let fault = if prefixes.insert(&quota.prefix) {
                 check_quota(quota)

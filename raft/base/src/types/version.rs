@@ -8,7 +8,7 @@
 //! TO ADD A FORMAT: add a constant to [`FormatVersion`] and make it [`FormatVersion::NEWEST`]. Write or send
 //! the new format only if `Versions::allows` returns true for that constant; other crates call
 //! `raft::Store::allows`. Readers need no check: a member may receive the new format before it has applied
-//! the entry that raises the cluster version. `crate::golden` requires golden test data for the new format.
+//! the entry that raises the cluster version. `raft/src/golden.rs` requires test data for the new format.
 //!
 //! INVARIANTS
 //! * Before the entry that raises the cluster version is proposed, the directory of every member is marked

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use sorted::internal::VecMap;
 use tokio::sync::mpsc;
 
@@ -15,7 +14,7 @@ use super::group::{Group, Starter, raft_config};
 use super::log_store::{Committer, LogReads, LogStore, Wake};
 use super::machine::{Home, Machine, Outputs};
 use super::replay::{Known, Replayed, replay};
-use crate::types::{Error, HOME, Result};
+use crate::types::{Boxed, Error, HOME, Result, boxed};
 
 /// This member's raft groups, after startup.
 pub struct Started {
@@ -53,8 +52,8 @@ impl Startup {
 ///
 /// # Errors
 /// [`Error::Storage`].
-pub fn start_groups(startup: Startup, committed: (u64, u64)) -> BoxFuture<'static, Result<Started>> {
-    Box::pin(async move {
+pub fn start_groups(startup: Startup, committed: (u64, u64)) -> Boxed<'static, Result<Started>> {
+    boxed(async move {
         let Startup { starter, outputs, store, committer } = startup;
         let log = Arc::clone(outputs.publisher.engine.log());
         let availability = Arc::clone(&outputs.publisher.availability);

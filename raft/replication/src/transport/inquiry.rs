@@ -4,20 +4,18 @@
 
 use std::io;
 
-use futures_util::future::BoxFuture;
-
 use super::Links;
 use super::frame::{Incoming, Outgoing};
 use super::hello::{NO_MEMBER, descent_of};
 use super::link::write;
 use super::port::{CONNECT_TIMEOUT, HELLO};
-use crate::types::dial;
+use crate::types::{Boxed, boxed, dial};
 
 impl Links {
     /// The ID of the cluster at `urls`, if that is another cluster with a predecessor in common with this one.
     /// `None` also if it does not respond, or runs a release up to 0.1.4.
-    pub fn rival_at(&self, urls: Vec<String>) -> BoxFuture<'_, Option<u64>> {
-        Box::pin(async move {
+    pub fn rival_at(&self, urls: Vec<String>) -> Boxed<'_, Option<u64>> {
+        boxed(async move {
             let inquiry = async {
                 let (mut connection, mut hello) = (dial(&self.dialer, urls).await?, Outgoing::default());
                 hello.push(0, HELLO, &[self.us.hello(NO_MEMBER).into()]);

@@ -19,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
 use super::hello::{Refused, Us, Verdict, group_of, with_election_timeout};
 use super::link::write;
-use crate::types::{Connection, codec};
+use crate::types::{Boxed, Connection, boxed, codec};
 
 /// Timeout for the connection and its handshake, in addition to the inactivity timeout. A resolver retries a
 /// lost query after 5 s.
@@ -51,12 +51,8 @@ pub struct Admitted {
 ///
 /// # Errors
 /// The reason why the peer was rejected, or the connection's I/O error.
-pub fn admit(
-    connection: Box<dyn Connection>,
-    us: &Us,
-    silence: Duration,
-) -> BoxFuture<'_, io::Result<Admitted>> {
-    Box::pin(async move {
+pub fn admit(connection: Box<dyn Connection>, us: &Us, silence: Duration) -> Boxed<'_, io::Result<Admitted>> {
+    boxed(async move {
         admit_by(connection, |hello| with_election_timeout(us.judge(hello), silence), silence).await
     })
 }
@@ -70,8 +66,8 @@ pub fn admit_transfer(
     connection: Box<dyn Connection>,
     us: &Us,
     silence: Duration,
-) -> BoxFuture<'_, io::Result<Admitted>> {
-    Box::pin(async move { admit_by(connection, |hello| us.judge_transfer(hello), silence).await })
+) -> Boxed<'_, io::Result<Admitted>> {
+    boxed(async move { admit_by(connection, |hello| us.judge_transfer(hello), silence).await })
 }
 
 async fn admit_by(
@@ -108,8 +104,8 @@ impl Admitted {
         silence: Duration,
         answer: &'a Responder<'a>,
         left: BoxFuture<'a, ()>,
-    ) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, io::Result<()>> {
+        boxed(async move {
             let Admitted { connection, from, .. } = self;
             let counts = us.traffic.with(from);
             let (reader, mut writer) = tokio::io::split(connection);

@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use sorted::internal::VecMap;
@@ -28,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::router::Router;
 use crate::consensus::{Group, GroupSet};
 use crate::transport::{Lane, kinds};
-use crate::types::{FormatVersion, HOME, codec};
+use crate::types::{Boxed, FormatVersion, HOME, boxed, codec};
 use place::{LedGroup, Reason, View, place};
 #[cfg(test)]
 pub(crate) use probe::Reachability;
@@ -84,8 +83,8 @@ impl Leaders {
     }
 
     /// Hands over all groups before a clean stop, and takes none back.
-    pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    pub(crate) fn stop(&self) -> Boxed<'_, ()> {
+        boxed(async move {
             self.probe.is_stopping.store(true, Ordering::Relaxed);
             self.hand_over().await;
         })

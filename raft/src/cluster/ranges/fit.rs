@@ -2,13 +2,12 @@
 //! queued. The home leader checks again for each slice (the part of the range that moves in one step).
 
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use futures_util::future::{join, join_all};
 
 use super::RangeManager;
 use super::summary::{RangeSummary, Summaries};
 use crate::remote::Room;
-use crate::types::{Error, Result};
+use crate::types::{Boxed, Error, Result, boxed};
 
 impl RangeManager {
     /// Checks that the range with `key` fits into the replica set of `group`, before a manual move. The check
@@ -16,8 +15,8 @@ impl RangeManager {
     ///
     /// # Errors
     /// [`Error::SetChange`] if the range does not fit.
-    pub(crate) fn check_fit<'a>(&'a self, key: &'a [u8], group: GroupId) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
+    pub(crate) fn check_fit<'a>(&'a self, key: &'a [u8], group: GroupId) -> Boxed<'a, Result<()>> {
+        boxed(async move {
             let placement = self.io.applied.placement();
             let (from, to) =
                 (placement.sets.of_group(placement.ranges.owner(key)), placement.sets.of_group(group));

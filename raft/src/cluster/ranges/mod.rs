@@ -31,7 +31,6 @@ use std::sync::Arc;
 
 use engine::Engine;
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use sorted::internal::VecMap;
 
@@ -41,9 +40,9 @@ use crate::remote::Remote;
 use crate::replica::OtherGroups;
 use crate::replica::{AppliedState, Availability, LoadSampler};
 use crate::transport::Links;
-use crate::types::Error;
 use crate::types::ranges::{ActionCounts, PlannedAction, RangeAction, RangePlan, RangePolicy, RangeStats};
 use crate::types::request::RetirementStage;
+use crate::types::{Boxed, Error, boxed};
 use crate::types::{FormatVersion, HOME, Result};
 use engine::KeyRange;
 use plan::{Plan, SetView, plan_sets};
@@ -105,8 +104,8 @@ impl RangeManager {
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
-    pub(crate) fn stats(&self) -> BoxFuture<'_, Result<Vec<RangeStats>>> {
-        Box::pin(async move {
+    pub(crate) fn stats(&self) -> Boxed<'_, Result<Vec<RangeStats>>> {
+        boxed(async move {
             let Report { mut stats, own, .. } = self.report(REQUEST_MEASUREMENTS).await?;
             let (summaries, placement) =
                 (self.with_other_sets(own, false).await, self.io.applied.placement());
@@ -130,8 +129,8 @@ impl RangeManager {
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
-    pub(crate) fn plan(&self) -> BoxFuture<'_, Result<RangePlan>> {
-        Box::pin(async move {
+    pub(crate) fn plan(&self) -> Boxed<'_, Result<RangePlan>> {
+        boxed(async move {
             if !self.has_groups() {
                 let inactive = Some("the cluster has one raft group".to_owned());
                 return Ok(RangePlan { inactive, ..RangePlan::default() });

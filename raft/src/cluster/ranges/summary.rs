@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use sorted::internal::VecMap;
@@ -14,7 +13,7 @@ use sorted::internal::VecMap;
 use super::{REQUEST_MEASUREMENTS, RangeManager};
 use crate::transport::kinds;
 use crate::types::sets::SetId;
-use crate::types::{Result, codec, interval};
+use crate::types::{Boxed, Result, boxed, codec, interval};
 
 /// The summary of each replica set. A set that did not respond is missing.
 pub(crate) type Summaries = VecMap<SetId, SetSummary>;
@@ -70,8 +69,8 @@ impl RangeManager {
     ///
     /// # Errors
     /// [`crate::Error::Storage`].
-    pub(crate) fn summaries(&self) -> BoxFuture<'_, Result<Summaries>> {
-        Box::pin(async move {
+    pub(crate) fn summaries(&self) -> Boxed<'_, Result<Summaries>> {
+        boxed(async move {
             let own = self.report(REQUEST_MEASUREMENTS).await?.own;
             Ok(self.with_other_sets(own, false).await)
         })

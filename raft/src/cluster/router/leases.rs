@@ -4,12 +4,10 @@
 //! A renewal does not depend on the disk of a member that no longer leads. Lease time runs on while the other
 //! members commit, so waiting for that disk would let the lease expire.
 
-use futures_util::future::BoxFuture;
-
 use super::{RETRY_PAUSE, Router};
 use crate::transport::kinds;
 use crate::types::request::{At, LeaseStatus};
-use crate::types::{Command, Error, HOME, Response, Result};
+use crate::types::{Boxed, Command, Error, HOME, Response, Result, boxed};
 
 impl Router {
     /// Submits a renewal to the newest leader. If that leader is replaced before it responds, submits it to
@@ -36,8 +34,8 @@ impl Router {
     ///
     /// # Errors
     /// [`Error::Timeout`], [`Error::Stopped`].
-    pub(crate) fn time_to_live(&self, id: i64, with_keys: bool) -> BoxFuture<'_, Result<At<LeaseStatus>>> {
-        Box::pin(async move {
+    pub(crate) fn time_to_live(&self, id: i64, with_keys: bool) -> Boxed<'_, Result<At<LeaseStatus>>> {
+        boxed(async move {
             if self.io.leadership.leads_alone() {
                 return self.lease_status(id, with_keys).await;
             }

@@ -27,7 +27,6 @@ use std::time::Duration;
 
 use engine::Engine;
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -39,7 +38,7 @@ use crate::remote::{Remote, forwarded_result};
 use crate::replica::{AppliedState, Availability, HOME_SHARD, Leadership, Lifecycle, Registry};
 use crate::transport::{Lane, Links, Relays, kinds};
 use crate::types::request::At;
-use crate::types::{Command, Error, HOME, Internal, Reply, Response, Result, Settled, codec};
+use crate::types::{Boxed, Command, Error, HOME, Internal, Reply, Response, Result, Settled, boxed, codec};
 
 /// Pause before a rejected request is retried, unless the leader changes first.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -168,12 +167,8 @@ impl Router {
 
     /// Submits `command` to the home group's leader, retrying across leader changes. Boxed, like the other
     /// routes, so that the future of a request on the fast path stays small.
-    fn submit_to_home<'a>(
-        &'a self,
-        command: &'a Command,
-        shard: usize,
-    ) -> BoxFuture<'a, Result<At<Response>>> {
-        Box::pin(async move {
+    fn submit_to_home<'a>(&'a self, command: &'a Command, shard: usize) -> Boxed<'a, Result<At<Response>>> {
+        boxed(async move {
             loop {
                 match self.try_home(command, shard).await {
                     Err(Error::NoLeader) if self.io.lifecycle.is_stopping() => return Err(Error::Stopped),

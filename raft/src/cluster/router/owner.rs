@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 
 use super::{RETRY_PAUSE, Router};
 use crate::consensus::Group;
@@ -18,7 +17,7 @@ use crate::replica::ReadKind;
 use crate::transport::{Relay, kinds};
 use crate::types::auth::Caller;
 use crate::types::request::{At, Put};
-use crate::types::{Command, Error, HOME, Response, Result, Write, codec};
+use crate::types::{Boxed, Command, Error, HOME, Response, Result, Write, boxed, codec};
 use tokio::time::Instant;
 
 impl Router {
@@ -28,8 +27,8 @@ impl Router {
         command: &'a Command,
         write: &'a Write,
         shard: usize,
-    ) -> BoxFuture<'a, Result<At<Response>>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<At<Response>>> {
+        boxed(async move {
             let (mut is_across, started) = (false, Instant::now());
             loop {
                 let (owner, is_decidable) = self.owner_of(write);

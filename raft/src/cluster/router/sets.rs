@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
@@ -17,7 +16,7 @@ use crate::leader::set_without_quorum;
 use crate::types::auth::{Access, Caller};
 use crate::types::request::MemberChange;
 use crate::types::sets::{FIRST_SET, SetCommand, SetId};
-use crate::types::{Command, Error, Result, is_session_change};
+use crate::types::{Boxed, Command, Error, Result, boxed, is_session_change};
 
 impl Router {
     /// Runs the checks of `command` that involve other replica sets: their availability, and permissions on
@@ -25,8 +24,8 @@ impl Router {
     ///
     /// # Errors
     /// Those of [`Router::check_lease`]; [`Error::SetUnavailable`]; [`Error::SetChange`].
-    pub(super) fn check_across_sets<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
+    pub(super) fn check_across_sets<'a>(&'a self, command: &'a Command) -> Boxed<'a, Result<()>> {
+        boxed(async move {
             let leases = match command.without_caller() {
                 // An auth change pauses all writes until every group has locked, so it is not attempted while a
                 // group is unavailable.

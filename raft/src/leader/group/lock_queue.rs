@@ -11,7 +11,6 @@
 use std::collections::BTreeMap;
 
 use engine::KeyRange;
-use sorted::internal::DynSort as _;
 
 use crate::state::Latches;
 use crate::types::{Lock, TxnId};
@@ -67,7 +66,7 @@ impl LockQueue {
     /// Ends a turn: removes and returns the lock requests that no blocked write holds back. If `has_barriers`
     /// is false, returns all requests.
     pub(super) fn end_turn(&mut self, has_barriers: bool) -> Vec<(Lock, Option<i64>)> {
-        self.barriers.dyn_sort_by_key(|(barrier, _)| *barrier);
+        self.barriers.sort_by_key(|(barrier, _)| *barrier);
         let (mut barriers, mut awaited) = (self.barriers.iter().peekable(), Latches::default());
         let passes = |txn: &TxnId, (lock, _): &mut (Lock, Option<i64>)| {
             while let Some((_, keys)) = barriers.next_if(|(barrier, _)| has_barriers && barrier < txn) {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use engine::KeyRange;
-use sorted::internal::DynSort as _;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
@@ -64,7 +63,7 @@ impl HomeEvaluator {
         // Revocations come first: they read attachments from the applied state, and change none of another
         // lease.
         let revokes = |number: &u64| self.across.get(*number).expect("it runs").revokes().is_some();
-        due.dyn_sort_by_key(|(number, _)| !revokes(number));
+        due.sort_by_key(|(number, _)| !revokes(number));
         for (number, _) in &due {
             let Some(lease) = self.across.get(*number).expect("it runs").revokes() else { break };
             self.settle_attachments(lease, &mut batch).await?;

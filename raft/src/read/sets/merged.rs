@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{KeyRange, Revision};
-use futures_util::future::BoxFuture;
 use futures_util::future::{join_all, try_join_all};
 use sorted::internal::DynSort as _;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,7 +21,7 @@ use crate::read::{PastChange, RowSize};
 use crate::state::Sets;
 use crate::types::request::KeyValue;
 use crate::types::sets::SetId;
-use crate::types::{Error, Result};
+use crate::types::{Boxed, Error, Result, boxed};
 
 /// Changes in the order of their revisions, each with its replica set.
 type Changes = Vec<(SetId, SentChange)>;
@@ -148,8 +147,8 @@ impl Merged {
     }
 
     /// The next changes of all sets, oldest first; `None` at the end.
-    pub(in crate::read) fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<PastChange>>>> {
-        Box::pin(async move {
+    pub(in crate::read) fn next(&mut self) -> Boxed<'_, Result<Option<Vec<PastChange>>>> {
+        boxed(async move {
             let Some(mut changes) = self.merge(true).await? else { return Ok(None) };
             let superseded =
                 try_join_all(self.streams.iter_mut().map(|stream| stream.superseded(&changes))).await?;
@@ -162,8 +161,8 @@ impl Merged {
 
     /// Merges the sets' pages in revision order until one set needs its next page. Returns each change with
     /// its set; `None` at the end of the history.
-    fn merge(&mut self, has_values: bool) -> BoxFuture<'_, Result<Option<Changes>>> {
-        Box::pin(async move {
+    fn merge(&mut self, has_values: bool) -> Boxed<'_, Result<Option<Changes>>> {
+        boxed(async move {
             try_join_all(self.streams.iter_mut().map(|stream| stream.fetch(has_values))).await?;
             let mut changes = Vec::new();
             loop {

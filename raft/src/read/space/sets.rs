@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::KeyRange;
-use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,7 +20,7 @@ use crate::remote::Remote;
 use crate::transport::kinds;
 use crate::types::sets::SetId;
 use crate::types::space::{KeyHistory, Usage, UsageQuery};
-use crate::types::{Error, Result, codec};
+use crate::types::{Boxed, Error, Result, boxed, codec};
 
 /// Maximum number of concurrent measurements; others wait. Each holds a few MiB, and pins the tables that
 /// existed at its start.
@@ -44,12 +43,8 @@ impl SpaceReader {
         SpaceReader { remote, new_pacer: Box::new(new_pacer), measurements: Semaphore::new(MEASUREMENTS_MAX) }
     }
 
-    pub(crate) fn usage<'a>(
-        &'a self,
-        query: &'a UsageQuery,
-        pacer: &'a Pacer,
-    ) -> BoxFuture<'a, Result<Usage>> {
-        Box::pin(async move {
+    pub(crate) fn usage<'a>(&'a self, query: &'a UsageQuery, pacer: &'a Pacer) -> Boxed<'a, Result<Usage>> {
+        boxed(async move {
             let (mut usage, others) =
                 tokio::try_join!(self.own_usage(query, pacer), self.ask_others(kinds::USAGE, query))?;
             others.into_iter().for_each(|other| usage.merge(other, query.limit));
@@ -61,8 +56,8 @@ impl SpaceReader {
         &'a self,
         query: &'a UsageQuery,
         pacer: &'a Pacer,
-    ) -> BoxFuture<'a, Result<Usage>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<Usage>> {
+        boxed(async move {
             let _permit = self.measurements.acquire().await.map_err(|_| Error::Stopped)?;
             usage((&self.remote.engine, &self.remote.disk), pacer, query, &[KeyRange::all()]).await
         })
@@ -72,8 +67,8 @@ impl SpaceReader {
         &'a self,
         query: HistoryQuery,
         pacer: &'a Pacer,
-    ) -> BoxFuture<'a, Result<KeyHistory>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<KeyHistory>> {
+        boxed(async move {
             let mut history = self.own_history(&query, pacer).await?;
             let query = (query.0, if query.1 > 0 { query.1 } else { history.revision }, query.2);
             for other in self.ask_others(kinds::KEY_HISTORY, &query).await? {

@@ -3,6 +3,7 @@
 //! INVARIANT: the result follows from the changes and the quota, and not from the importing member's own set
 //! or disk. So all members reach the same decision.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
 use sorted::internal::VecMap;
@@ -19,7 +20,7 @@ pub(super) struct SetSizes {
     quota_bytes: u64,
     /// The bytes of each row, by set and by a hash of the key, which keeps this at about 25 bytes per key. A
     /// collision only leaves one key uncounted.
-    rows: VecMap<SetId, VecMap<u64, u64>>,
+    rows: VecMap<SetId, BTreeMap<u64, u64>>,
 }
 
 impl Import {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
-use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::files;
@@ -19,7 +18,7 @@ use super::sources::{Local, Sources};
 use crate::consensus::Voters;
 use crate::local::{Identity, Lineage, Versions};
 use crate::types::request::Member;
-use crate::types::{Dialer, HOME, Result, build_of, is_majority};
+use crate::types::{Boxed, Dialer, HOME, Result, boxed, build_of, is_majority};
 
 /// Number of election timeouts for which peers are polled, so that one failed connection does not make the
 /// cluster appear down.
@@ -178,8 +177,8 @@ fn voters(inventory: &Inventory) -> Voters {
     inventory.groups.get(&HOME).map(|it| it.voters.clone()).unwrap_or_default()
 }
 
-fn survey(port: &RebuildPort) -> BoxFuture<'_, PeerSurvey> {
-    Box::pin(async move {
+fn survey(port: &RebuildPort) -> Boxed<'_, PeerSurvey> {
+    boxed(async move {
         let (me, old) = (port.links.us.member_id, port.old());
         let is_only_me = |voters: &Voters| voters.configs.iter().flatten().eq([&me]);
         // After a force, the log names this member as the only voter before it records the removal of the others.

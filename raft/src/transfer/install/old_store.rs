@@ -10,7 +10,6 @@ use engine::batch::{Decoder, Item};
 use engine::disk::Disk;
 use engine::log::GroupId;
 use engine::{Pointer, Revision, Scavenged, Value};
-use futures_util::future::BoxFuture;
 use sorted::internal::VecMap;
 
 use super::inventory::{EntryId, GroupInventory, Inventory};
@@ -24,7 +23,7 @@ use crate::local::{CommitFile, Keeping, Met};
 use crate::replica::position_of;
 use crate::state::{HomeState, Note, is_fork_id};
 use crate::types::request::Member;
-use crate::types::{Error, HOME, Result};
+use crate::types::{Boxed, Error, HOME, Result, boxed};
 
 /// Maximum number of keys in a page with values. Those are read one by one, which blocks the connections.
 const PAGE_KEYS: usize = 256;
@@ -92,8 +91,8 @@ impl OldStore {
     pub(super) fn read_inventory<'a>(
         disk: &'a Arc<dyn Disk>,
         identity: &'a Identity,
-    ) -> BoxFuture<'a, Result<OldStore>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<OldStore>> {
+        boxed(async move {
             let (mut files, stored) = open(disk)?;
             files.skip_applied(
                 &position_of(&stored.home).into_iter().map(|(group, it)| (group, it.1)).collect(),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use sorted::internal::VecMap;
 use tokio::runtime::Handle;
@@ -16,7 +15,7 @@ use crate::local::{Identity, Lineage, Versions};
 use crate::replica::Lifecycle;
 use crate::transport::{Admitted, Ancestry, Known, Links, Refused, Removal, Us, admit_transfer, kinds};
 use crate::types::request::Member;
-use crate::types::{Connection, Dialer, Spawners, codec};
+use crate::types::{Boxed, Connection, Dialer, Spawners, boxed, codec};
 
 /// The members of the cluster, as far as this member knows them.
 #[derive(Debug, Default)]
@@ -160,8 +159,8 @@ impl RebuildPort {
     }
 
     /// Responds to the requests of an admitted peer.
-    fn serve(&self, connection: Admitted) -> BoxFuture<'_, std::io::Result<()>> {
-        Box::pin(async move {
+    fn serve(&self, connection: Admitted) -> Boxed<'_, std::io::Result<()>> {
+        boxed(async move {
             let (us, silence) = (&self.links.us, self.links.silence);
             let serving = tokio::sync::Mutex::new(());
             let respond = async |_, kind, request: Bytes| {

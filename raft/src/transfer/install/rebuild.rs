@@ -7,7 +7,6 @@ use std::time::Duration;
 use engine::Options;
 use engine::disk::Disk;
 use engine::log::RESERVE;
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::advice::{RESTORE, WaitLog};
@@ -28,7 +27,7 @@ use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Lineage, Versions, record_set, 
 use crate::replica::Replacement;
 use crate::state::HomeState;
 use crate::types::request::Member;
-use crate::types::{Dialer, Error, HOME, Result, build_of};
+use crate::types::{Boxed, Dialer, Error, HOME, Result, boxed, build_of};
 
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -101,8 +100,8 @@ impl Rebuild {
         dialer: Dialer,
         election_ms: u64,
         listed: &'a [Member],
-    ) -> BoxFuture<'a, Result<Rebuild>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<Rebuild>> {
+        boxed(async move {
             let versions = Versions::open(&*disk, build_of(&dialer))?;
             let identity = Identity::load(&*disk)?.unwrap_or_else(|| identity.clone());
             let mut directory = Directory::default();
@@ -153,8 +152,8 @@ impl Rebuild {
         self.run_boxed().await
     }
 
-    fn run_boxed(mut self) -> BoxFuture<'static, Result<()>> {
-        Box::pin(async move {
+    fn run_boxed(mut self) -> Boxed<'static, Result<()>> {
+        boxed(async move {
             let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
             let mut log = WaitLog::default();
             let mut is_outrun = matches!(&self.stage, Stage::Beside(it) if it.is_behind() && !it.has_image);

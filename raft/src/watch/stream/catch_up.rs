@@ -9,13 +9,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures_util::future::BoxFuture;
-
 use super::WatchStream;
 use super::prefetch::{HistoryPrefetch, Prefetched};
 use super::responses::ANSWER_BYTES;
 use crate::state::KeyChange;
-use crate::types::{Counters, Error, Result};
+use crate::types::{Boxed, Counters, Error, Result, boxed};
 use crate::watch::hub::Inner;
 use crate::watch::{STEP_WATCHERS, history};
 
@@ -49,8 +47,8 @@ impl WatchStream {
         }
     }
 
-    pub(super) fn catch_up_in_turn(&mut self) -> BoxFuture<'_, Result<bool>> {
-        Box::pin(async move {
+    pub(super) fn catch_up_in_turn(&mut self) -> Boxed<'_, Result<bool>> {
+        boxed(async move {
             let prefetched = HistoryPrefetch::wait(&mut self.history_prefetch).await;
             if !self.is_replay {
                 self.hub.sources.gate.pressure().note_late_watcher();

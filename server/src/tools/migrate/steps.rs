@@ -1,5 +1,6 @@
 //! The steps of a migration: copying and rehearsing, following, and the cutover.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,6 @@ use engine::Revision;
 use engine::disk::DirDisk;
 use raft::auth::Accounts;
 use raft::{GrantedLease, Import, ImportedChange};
-use sorted::internal::VecMap;
 use tokio::time::Instant;
 
 use super::verify::verify;
@@ -158,7 +158,7 @@ impl<'a> Migration<'a> {
         told: &mut dyn FnMut(Progress),
     ) -> Result<(i64, Vec<GrantedLease>)> {
         add(import, std::mem::take(&mut self.held))?;
-        let mut known = VecMap::new();
+        let mut known = BTreeMap::new();
         loop {
             let revision = self.source.revision().await?;
             while self.follower.revision() < revision {

@@ -4,7 +4,7 @@
 //! later: that takes a revocation, which deletes the lease's keys. With the TTLs at hand, queued revisions
 //! are applied even after the source is lost.
 
-use sorted::internal::VecMap;
+use std::collections::BTreeMap;
 
 use crate::client::{ClientError, Failover};
 use crate::tools::leases::{describe, list};
@@ -20,7 +20,7 @@ pub(super) struct Ttls {
     /// ended.
     revision: i64,
     /// The TTL of each listed lease, by ID; `None` if the target had the lease, so that its TTL was not read.
-    listed: VecMap<i64, Option<i64>>,
+    listed: BTreeMap<i64, Option<i64>>,
 }
 
 impl Ttls {
@@ -33,7 +33,7 @@ impl Ttls {
     ) -> Result<Ttls, ClientError> {
         let revision = source.revision().await?;
         let (ids, _) = list(source).await?;
-        let mut listed: VecMap<_, _> =
+        let mut listed: BTreeMap<_, _> =
             ids.iter().map(|id| (*id, self.listed.get(id).copied().flatten())).collect();
         let unknown: Vec<i64> = ids.into_iter().filter(|id| listed[id].is_none() && is_needed(*id)).collect();
         for (id, lease) in unknown.iter().zip(describe(source, &unknown, false).await?) {

@@ -9,7 +9,6 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use openraft::Vote;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::VoteRequest;
@@ -18,6 +17,7 @@ use tokio::time::Instant;
 use super::Group;
 use super::leadership::RaftStatus;
 use crate::replica::Lifecycle;
+use crate::types::{Boxed, boxed};
 
 /// An ID that no member has.
 const NO_MEMBER: u64 = 0;
@@ -25,8 +25,8 @@ const NO_MEMBER: u64 = 0;
 impl Group {
     /// Transfers leadership to `to`, if this member leads. This member then accepts no further proposals in
     /// its current term.
-    pub fn transfer_leader(&self, to: u64) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    pub fn transfer_leader(&self, to: u64) -> Boxed<'_, ()> {
+        boxed(async move {
             let Some(term) = self.leads_in() else { return };
             self.note_transfer();
             self.transfer_term.send_replace(term);

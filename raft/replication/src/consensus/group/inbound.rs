@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use engine::Engine;
 use engine::log::{GroupId, Log};
-use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
@@ -21,7 +20,7 @@ use crate::consensus::types::{TypeConfig, position};
 use crate::consensus::wire;
 use crate::local::identity::Division;
 use crate::replica::{AppliedState, Availability, Lifecycle, OtherGroups, Participation, Replacement, Tail};
-use crate::types::{Error, FormatVersion, HOME};
+use crate::types::{Boxed, Error, FormatVersion, HOME, boxed};
 
 /// Once the appends in flight total this many bytes, they are checked against the free space even if
 /// maintenance has not yet found the disk full, as happens after a start.
@@ -64,8 +63,8 @@ impl RaftService {
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the message is malformed.
-    pub fn handle(&self, kind: u8, mut message: Bytes) -> BoxFuture<'_, io::Result<Bytes>> {
-        Box::pin(async move {
+    pub fn handle(&self, kind: u8, mut message: Bytes) -> Boxed<'_, io::Result<Bytes>> {
+        boxed(async move {
             let id = wire::group_of(&mut message)?;
             let Some(group) = self.groups.get(id) else {
                 if id > self.applied.highest_group().saturating_add(Division::GROUPS_MAX) {

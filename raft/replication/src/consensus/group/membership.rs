@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{EmptyNode, EntryPayload, Membership, Precondition};
@@ -13,7 +12,7 @@ use sorted::internal::{VecMap, VecSet};
 use super::Group;
 use crate::consensus::records::Voters;
 use crate::consensus::types::{StoredMembership, position};
-use crate::types::{Error, Result};
+use crate::types::{Boxed, Error, Result, boxed};
 
 /// A raft group's voters and learners.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -96,8 +95,8 @@ impl Group {
     /// # Errors
     /// [`Error::NoLeader`] if it was rejected: this member does not lead, has committed nothing in its term yet, or another change is in
     /// progress. [`Error::LeaderChanged`] if the outcome is unknown.
-    pub fn reconfigure<'a>(&'a self, to: &'a Configuration) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
+    pub fn reconfigure<'a>(&'a self, to: &'a Configuration) -> Boxed<'a, Result<()>> {
+        boxed(async move {
             let last_membership_log_id = *self.server.borrow_watched().membership_config.log_id();
             let all = to.members().into_iter().map(|member| (member, EmptyNode {}));
             let membership = Membership::new(vec![to.voters.clone()], BTreeMap::from(VecMap::from_iter(all)));

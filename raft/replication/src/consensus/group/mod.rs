@@ -33,7 +33,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
-use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::type_config::alias::WatchReceiverOf;
@@ -46,7 +45,7 @@ use super::log_store::LogView;
 use super::machine::Machine;
 use super::reversions::Reversions;
 use super::types::TypeConfig;
-use crate::types::{Error, Result};
+use crate::types::{Boxed, Error, Result, boxed};
 
 type Raft = openraft::Raft<TypeConfig, Machine>;
 
@@ -98,8 +97,8 @@ impl Group {
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub fn entries_of(&self, group: GroupId, from: u64, to: u64) -> BoxFuture<'_, Result<Vec<(u64, Bytes)>>> {
-        Box::pin(async move {
+    pub fn entries_of(&self, group: GroupId, from: u64, to: u64) -> Boxed<'_, Result<Vec<(u64, Bytes)>>> {
+        boxed(async move {
             let read = self
                 .log
                 .of(group)
@@ -111,8 +110,8 @@ impl Group {
     }
 
     /// Encodes a state on a thread that serves no requests.
-    pub fn encode(&self, state: super::StoredState) -> BoxFuture<'_, Result<Bytes>> {
-        Box::pin(async move { self.run_blocking(move || state.encode()).await })
+    pub fn encode(&self, state: super::StoredState) -> Boxed<'_, Result<Bytes>> {
+        boxed(async move { self.run_blocking(move || state.encode()).await })
     }
 
     /// Runs `work` on a thread that serves no requests, so `work` may block on the disk.
@@ -130,8 +129,8 @@ impl Group {
     ///
     /// # Errors
     /// [`Error::Storage`] if raft has ended.
-    pub fn freeze(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
+    pub fn freeze(&self) -> Boxed<'_, Result<()>> {
+        boxed(async move {
             let frozen = self.raft.with_state_machine(|machine| {
                 machine.freeze();
                 Box::pin(std::future::ready(()))
@@ -141,8 +140,8 @@ impl Group {
     }
 
     /// Ends the group's tasks.
-    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+    pub fn shutdown(&self) -> Boxed<'_, ()> {
+        boxed(async move {
             if let Err(error) = self.raft.shutdown().await {
                 tracing::warn!(%error, "raft did not shut down cleanly");
             }

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use futures_util::future::BoxFuture;
 use openraft::error::RaftError;
 use openraft::raft::linearizable_read::LinearizerOption;
 
 use super::Group;
 use crate::consensus::types::position;
-use crate::types::{Error, Result};
+use crate::types::{Boxed, Error, Result, boxed};
 
 impl Group {
     /// Confirms leadership with a quorum, and waits until all entries committed before the call are applied. Returns the term.
@@ -60,8 +59,8 @@ impl Group {
 
     /// The commit index, if this member leads in `term` and forms a majority with `other`. If `other` was in that term a moment ago, no
     /// leader of a higher term existed then. A quarantined member does not count, since it may have forgotten a higher term.
-    pub fn leads_with(&self, other: u64, term: u64) -> BoxFuture<'_, Option<u64>> {
-        Box::pin(async move {
+    pub fn leads_with(&self, other: u64, term: u64) -> Boxed<'_, Option<u64>> {
+        boxed(async move {
             if self.reversions.quarantined(term).contains(&other) {
                 return None;
             }

@@ -40,7 +40,7 @@ fn filtered(frames: &[u8], chunk_bytes: usize) -> Option<(Vec<u8>, bool)> {
 }
 
 #[test]
-fn only_invalid_authorities_change_however_they_are_framed() {
+fn only_invalid_authorities_change_however_they_are_framed_or_mutated() {
     let (odd, data) = (authority("tmp%2Fs.sock"), frame(0, 0, b"body"));
     let repaired = headers(&Encoder::new().encode([(&b":authority"[..], block::REPLACEMENT)]));
     let padded = [&[2, 0, 0, 0, 0, 9][..], &odd, &[0, 0]].concat();

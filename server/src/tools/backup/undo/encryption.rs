@@ -4,8 +4,9 @@
 //! The encryption configuration is not in the store, so the evidence is a live object with the same key. Keys
 //! are configured by resource. Plain text counts as a key too: it needs the `identity` provider.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
-use sorted::internal::{VecMap, VecSet};
 
 use super::comparison::Comparison;
 use super::options::Options;
@@ -46,7 +47,7 @@ struct UnusedKey {
 
 /// Finds the unused encryption keys. Reads each resource only until all of its encryption keys are found.
 async fn unused_keys(comparison: &mut Comparison, layout: &Layout, now: &View<'_>) -> Result<Vec<UnusedKey>> {
-    let mut needed = VecMap::<Bytes, VecSet<Option<String>>>::new();
+    let mut needed = BTreeMap::<Bytes, BTreeSet<Option<String>>>::new();
     for step in
         comparison.writes.iter().filter(|it| it.is_kubernetes && (it.is_opaque || it.object.is_some()))
     {
