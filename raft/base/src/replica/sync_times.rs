@@ -24,7 +24,7 @@ pub fn is_much_slower(time: Duration, other: Duration) -> bool {
 /// A summary of the recent syncs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncTimes {
-    /// The lowest of the mean sync times of the last [`PERIODS`] periods; zero until that many periods have
+    /// The lowest of the mean sync times of the last `PERIODS` periods; zero until that many periods have
     /// ended.
     pub sustained: Duration,
     /// The median of the periods' mean sync times.
