@@ -56,7 +56,7 @@ pub(crate) use events::EventLog;
 pub(crate) use lag::LagMonitor;
 #[cfg(test)]
 pub(crate) use leaders::Reachability;
-pub(crate) use leaders::{Leaders, ReachabilityProbe, Tiebreakers};
+pub(crate) use leaders::{DiskProbe, Leaders, ReachabilityProbe, Tiebreakers};
 pub(crate) use members::{Reconciler, until_left, until_voting};
 pub(crate) use outages::OutageMonitor;
 pub(crate) use peer_service::PeerService;

@@ -14,8 +14,8 @@ use super::{GroupShards, Parts, Shard, Store, add_shard};
 use crate::accounting::Recorder;
 use crate::admission::{Gate, Sender, keep_counted};
 use crate::cluster::{
-    Activity, DiskGuard, EventLog, Leaders, PeerService, Peers, RangeInputs, RangeManager, ReachabilityProbe,
-    Router, RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
+    Activity, DiskGuard, DiskProbe, EventLog, Leaders, PeerService, Peers, RangeInputs, RangeManager,
+    ReachabilityProbe, Router, RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
     Awaited, Committer, Confirmer, GroupSet, LogCosts, LogReads, Majority, Memberships, Outputs, Publisher,
@@ -344,7 +344,8 @@ impl Base {
         }));
         let probe =
             ReachabilityProbe::new(self.applied.clone(), self.availability.clone(), self.links.clone());
-        let leaders = Arc::new(Leaders::new(remote.election, groups.clone(), probe, router.clone()));
+        let disk = DiskProbe { engine: self.engine.clone(), reads: remote.disk.clone() };
+        let leaders = Arc::new(Leaders::new(remote.election, groups.clone(), probe, disk, router.clone()));
         Paths { groups, remote, watch_sources, shard, group_shards, confirmer, router, leaders }
     }
 

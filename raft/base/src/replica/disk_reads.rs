@@ -177,6 +177,12 @@ impl DiskReads {
         }
     }
 
+    /// Whether a lookup for a write or a lease is queued or running, even if its request was cancelled.
+    pub fn delays_writes(&self) -> bool {
+        let is_busy = |queue: &Queue| queue.slots.available_permits() < QUEUED_MAX;
+        [ReadKind::Write, ReadKind::Lease].into_iter().filter_map(|kind| self.queue(kind)).any(is_busy)
+    }
+
     fn queue(&self, kind: ReadKind) -> Option<&Queue> {
         self.0.get().map(|queues| &queues[kind as usize])
     }

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,12 +23,13 @@ use engine::log::{Entry, GroupId, Kind, Log, Record, Ticket};
 use futures_util::{Stream, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::clock::while_saving_vote;
 use super::formats;
+use super::records::vote_term;
 use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
 use crate::replica::{Availability, GroupProgress, Lifecycle, OtherGroups};
 use crate::types::{HOME, Result};
@@ -130,6 +131,17 @@ impl Committer {
         Some(synced)
     }
 
+    /// Starts a sync of the log, unless one is pending. It stores the vote of `group` once more, which changes nothing.
+    pub(super) fn start_sync(&self, group: GroupId) {
+        // Raft's votes are appended under this lock too, so this one cannot follow a newer one.
+        let waiters = self.waiters.lock();
+        let vote = self.log.vote(group).filter(|_| waiters.is_empty());
+        let Some((term, body)) = vote.and_then(|body| Some((vote_term(&body)?, body))) else { return };
+        let record = Record { group, kind: Kind::Vote, term, index: 0, body };
+        // The log thread reports a poisoned log.
+        let _ = self.append_locked(waiters, [record], Waiter::Task(oneshot::channel().0));
+    }
+
     /// Removes and returns the waiters of the sync that has just completed, and records the sync's duration.
     fn take(&self, done: impl Fn(Ticket) -> bool) -> Vec<Waiter> {
         let mut waiters = self.waiters.lock();
@@ -143,15 +155,22 @@ impl Committer {
     }
 
     fn append(&self, records: impl IntoIterator<Item = Record>, waiter: Waiter) -> io::Result<()> {
-        {
-            // Under one lock, so that waiters are queued in ticket order.
-            let mut waiters = self.waiters.lock();
-            let ticket = self.log.append(records).map_err(into_io)?;
-            if waiters.is_empty() {
-                self.availability.syncs.lock().start(Instant::now());
-            }
-            waiters.push_back((ticket, waiter));
+        self.append_locked(self.waiters.lock(), records, waiter)
+    }
+
+    /// Appends under the lock of `waiters`, so that they are queued in ticket order.
+    fn append_locked(
+        &self,
+        mut waiters: MutexGuard<'_, VecDeque<(Ticket, Waiter)>>,
+        records: impl IntoIterator<Item = Record>,
+        waiter: Waiter,
+    ) -> io::Result<()> {
+        let ticket = self.log.append(records).map_err(into_io)?;
+        if waiters.is_empty() {
+            self.availability.syncs.lock().start(Instant::now());
         }
+        waiters.push_back((ticket, waiter));
+        drop(waiters);
         (self.wake)();
         Ok(())
     }
@@ -193,6 +212,7 @@ pub(super) struct LogStore {
     progress: Option<(Arc<GroupProgress>, Arc<OtherGroups>)>,
     committer: Arc<Committer>,
     reads: mpsc::UnboundedSender<LogRead>,
+    reading: Arc<AtomicUsize>,
     /// The store's lifecycle, set once the groups have started.
     running: Arc<OnceLock<Arc<Lifecycle>>>,
     /// Raft index of the last entry that is queued for applying.
@@ -205,9 +225,18 @@ impl LogStore {
     /// Creates the home group's log store.
     pub(super) fn new(log: Arc<Log>, committer: Arc<Committer>) -> (Self, LogReads) {
         let (reads, asked) = mpsc::unbounded_channel();
-        let (running, committed, ahead) = Default::default();
-        let store =
-            LogStore { log, group: HOME, progress: None, committer, reads, running, committed, ahead };
+        let (running, reading, committed, ahead) = Default::default();
+        let store = LogStore {
+            log,
+            group: HOME,
+            progress: None,
+            committer,
+            reads,
+            running,
+            reading,
+            committed,
+            ahead,
+        };
         (store, LogReads(asked))
     }
 
@@ -254,12 +283,17 @@ impl LogStore {
         self.ahead.drain(..count).map(entry_of).collect()
     }
 
+    pub(super) fn committer(&self) -> Arc<Committer> {
+        Arc::clone(&self.committer)
+    }
+
     /// A read-only view, usable as long as raft runs.
     pub(super) fn view(&self) -> LogView {
         LogView {
             log: Arc::clone(&self.log),
             group: self.group,
             reads: self.reads.downgrade(),
+            reading: Arc::clone(&self.reading),
             running: Arc::clone(&self.running),
         }
     }
@@ -271,6 +305,8 @@ pub(super) struct LogView {
     log: Arc<Log>,
     group: GroupId,
     reads: mpsc::WeakUnboundedSender<LogRead>,
+    /// Number of reads of any group's log that are queued for the disk, or running.
+    reading: Arc<AtomicUsize>,
     running: Arc<OnceLock<Arc<Lifecycle>>>,
 }
 
@@ -318,8 +354,18 @@ impl LogView {
         if let Some(recent) = self.log.recent_entries(self.group, from, to, READ_BYTES_MAX) {
             return Ok(Ok(recent));
         }
-        let (log, group) = (Arc::clone(&self.log), self.group);
-        self.on_read_thread(move || log.entries(group, from, to, READ_BYTES_MAX)).await
+        let (log, group, reading) = (Arc::clone(&self.log), self.group, Arc::clone(&self.reading));
+        reading.fetch_add(1, Ordering::Relaxed);
+        let read = move || {
+            let entries = log.entries(group, from, to, READ_BYTES_MAX);
+            reading.fetch_sub(1, Ordering::Relaxed);
+            entries
+        };
+        self.on_read_thread(read).await
+    }
+
+    pub(super) fn is_reading(&self) -> bool {
+        self.reading.load(Ordering::Relaxed) > 0
     }
 
     pub(super) async fn on_read_thread<T: Send + 'static>(

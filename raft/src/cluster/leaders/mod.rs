@@ -1,13 +1,14 @@
 //! Decides which member should lead each raft group. Every leadership transfer that no operator has requested
 //! starts here.
 //!
-//! `fitness` assesses this member's disk and connections, `tiebreakers` finds the voters that should not
-//! lead, `probe` exchanges such assessments with peers, and `place` chooses the new leaders. This file
-//! collects the input for `place`, and starts the transfers. A healthy member that leads only the groups that
-//! it should sends no requests.
+//! `fitness` assesses this member's disk and connections, `disk_probe` gives it a sync to measure,
+//! `tiebreakers` finds the voters that should not lead, `probe` exchanges such assessments with peers, and
+//! `place` chooses the new leaders. This file collects the input for `place`, and starts the transfers. A healthy
+//! member that leads only the groups that it should sends no requests.
 //!
 //! INVARIANT: every action is a leadership transfer, so no decision here can affect safety.
 
+mod disk_probe;
 mod fitness;
 mod place;
 mod probe;
@@ -28,6 +29,7 @@ use super::router::Router;
 use crate::consensus::{Group, GroupSet};
 use crate::transport::{Lane, kinds};
 use crate::types::{Boxed, FormatVersion, HOME, boxed, codec};
+pub(crate) use disk_probe::DiskProbe;
 use place::{LedGroup, Reason, View, place};
 #[cfg(test)]
 pub(crate) use probe::Reachability;
@@ -47,6 +49,7 @@ pub(crate) struct Leaders {
     election: Duration,
     groups: Arc<GroupSet>,
     pub(crate) probe: ReachabilityProbe,
+    disk: DiskProbe,
     router: Arc<Router>,
     /// Whether this member was removed and now votes only in the home group, so that it should hand over that
     /// group too.
@@ -67,9 +70,18 @@ impl Leaders {
         election: Duration,
         groups: Arc<GroupSet>,
         probe: ReachabilityProbe,
+        disk: DiskProbe,
         router: Arc<Router>,
     ) -> Self {
-        Leaders { election, groups, probe, router, leaves_home: false.into(), planned: Mutex::default() }
+        Leaders {
+            election,
+            groups,
+            probe,
+            disk,
+            router,
+            leaves_home: false.into(),
+            planned: Mutex::default(),
+        }
     }
 
     /// Assesses this member and checks its groups, four times per election timeout, for ever.
@@ -77,6 +89,7 @@ impl Leaders {
         let mut monitor =
             fitness::FitnessMonitor::new(self.election, self.groups.clone(), self.probe.clone());
         loop {
+            self.disk.check(&self.groups);
             monitor.assess();
             tokio::join!(biased; sleep(self.election / 4), self.check());
         }

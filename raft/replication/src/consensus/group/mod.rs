@@ -41,7 +41,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::clock::Clock;
-use super::log_store::LogView;
+use super::log_store::{Committer, LogView};
 use super::machine::Machine;
 use super::reversions::Reversions;
 use super::types::TypeConfig;
@@ -54,6 +54,7 @@ type Raft = openraft::Raft<TypeConfig, Machine>;
 pub struct Group {
     raft: Raft,
     log: LogView,
+    committer: Arc<Committer>,
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     data: WatchReceiverOf<TypeConfig, RaftDataMetrics<TypeConfig>>,
     member: u64,
@@ -107,6 +108,16 @@ impl Group {
                 .map_err(|error| Error::Storage(error.to_string()))??;
             Ok(read.into_iter().map(|entry| (entry.term, entry.body)).collect())
         })
+    }
+
+    /// Whether a read of any group's log waits for the disk.
+    pub fn is_reading_log(&self) -> bool {
+        self.log.is_reading()
+    }
+
+    /// Starts a sync of the log that changes nothing, unless a sync is pending.
+    pub fn start_sync(&self) {
+        self.committer.start_sync(self.id());
     }
 
     /// Encodes a state on a thread that serves no requests.

@@ -56,7 +56,7 @@ impl Starter {
     pub(in crate::consensus) async fn start(&self, prepared: Prepared) -> Result<Group> {
         let Prepared { id, store, machine } = prepared;
         let member = self.config.member.id;
-        let (log, snapshots) = (store.view(), machine.snapshots().clone());
+        let (log, committer, snapshots) = (store.view(), store.committer(), machine.snapshots().clone());
         let reversions = Arc::new(Reversions::default());
         let election = Duration::from_millis(self.config.election_ms);
         let clock = Arc::new(Clock::new(election));
@@ -80,6 +80,7 @@ impl Starter {
             data: raft.data_metrics(),
             raft,
             log,
+            committer,
             member,
             heard: Arc::default(),
             matched_term: Arc::default(),
