@@ -105,6 +105,14 @@ impl Holds {
         }
     }
 
+    /// Revokes the hold of `member` if the log floor of `group` has reached it, and so is kept there by it.
+    pub fn revoke_if_reached(&self, member: u64, group: GroupId, floor: u64) {
+        let index = self.held.lock().get(&member).and_then(|held| held.behind.get(&group).copied());
+        if index.is_some_and(|index| index <= floor) {
+            self.revoke(member);
+        }
+    }
+
     /// Retains the raft snapshot that a member starts to copy, which ends at `ends`.
     pub fn show(&self, member: u64, ends: Indexes, image: Image) {
         let mut holds = self.held.lock();

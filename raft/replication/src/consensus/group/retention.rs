@@ -131,6 +131,10 @@ impl Retention {
             }
             let is_within_allowance =
                 is_active && backlogs.excess(member, (group.id(), term), has, cost.lacked_bytes) <= limit;
+            // The member without room revokes a hold too, but may be in another set, and this one sets the floor.
+            if cost.is_out_of_room {
+                self.holds.revoke_if_reached(member, group.id(), self.applied.log_floor(group.id()));
+            }
             if cost.is_out_of_room || cost.is_over_limit && !is_within_allowance {
                 abandoned.insert(member);
             }
