@@ -2,9 +2,9 @@
 //! delivers within a bound. A healthy leader with a quorum stays.
 //!
 //! [`Bounds`] counts the protocol's round trips and syncs, and its methods derive each term. No term is
-//! fitted to a measurement, and none grows with the number of requests, except through their bytes. Raise a
-//! bound only if the protocol needs the extra step in the failing trace. All times are milliseconds of the
-//! world.
+//! fitted to a measurement, and none grows with the number of requests, except through their bytes and disk
+//! reads. Raise a bound only if the protocol needs the extra step in the failing trace. All times are
+//! milliseconds of the world.
 
 use super::{Judged, OF_AVAILABILITY, Violation};
 
@@ -15,6 +15,8 @@ const WATCHES: &str = OF_AVAILABILITY[1];
 /// half a round trip.
 const WINDOW_BYTES_MAX: u64 = 2 << 20;
 const WINDOW_BYTES_MIN: u64 = 256 << 10;
+/// Disk reads that a member runs at once.
+const DISK_READERS: u64 = 8;
 /// Leases that expire in one batch.
 const EXPIRIES_PER_BATCH: u64 = 1_000;
 
@@ -132,6 +134,12 @@ impl Bounds {
         bytes / WINDOW_BYTES_MIN * (self.round_trip_ms + commits * self.commit_ms())
     }
 
+    /// The time to list the keys of so many leases. No filter answers such a scan of the index, so each may miss
+    /// the caches, and take a turn on a reader thread.
+    fn listing_ms(self, revocations: u64) -> u64 {
+        revocations.div_ceil(DISK_READERS) * (self.sync_ms + 1)
+    }
+
     /// From a write's response to its event: the watcher's member appends and syncs the entry, learns of its
     /// commit, and sends it.
     fn event_ms(self) -> u64 {
@@ -214,17 +222,18 @@ impl Observed {
             && self.due_watches().all(|watch| watch.events.last().map(|(_, revision)| revision) >= newest)
     }
 
+    fn calls_during(&self, from_ms: u64, to_ms: u64) -> impl Iterator<Item = &Call> {
+        self.calls.iter().filter(move |call| {
+            call.sent_ms <= to_ms && call.outcome.as_ref().is_none_or(|(at_ms, _)| *at_ms >= from_ms)
+        })
+    }
+
     /// The bytes that may be queued ahead of a request or event in the given period. For a request of the
     /// burst, that is all outstanding writes. Otherwise it is at most two write windows per member, each
     /// exceeded by at most one write.
     fn bytes_ahead(&self, from_ms: u64, to_ms: u64, is_of_burst: bool, bounds: Bounds) -> u64 {
-        let overlaps = |call: &&Call| {
-            call.sent_ms <= to_ms && call.outcome.as_ref().is_none_or(|(at_ms, _)| *at_ms >= from_ms)
-        };
         let (sum, largest) = self
-            .calls
-            .iter()
-            .filter(overlaps)
+            .calls_during(from_ms, to_ms)
             .fold((0, 0), |(sum, largest), call| (sum + call.bytes, call.bytes.max(largest)));
         if is_of_burst { sum } else { sum.min(2 * bounds.members * (WINDOW_BYTES_MAX + largest)) }
     }
@@ -277,8 +286,12 @@ fn check_call(call: &Call, observed: &Observed, bounds: Bounds) -> Option<String
         None => "got no response".to_owned(),
         Some((at_ms, Err(error))) => format!("failed after {} ms: {error}", at_ms - sent_ms),
         Some((at_ms, Ok(()))) => {
-            let bound_ms =
-                observed.exceeded((*sent_ms, *at_ms), bounds.request_ms(*kind), call.is_of_burst, bounds)?;
+            let mut base_ms = bounds.request_ms(*kind);
+            if *kind == Kind::Revocation {
+                let revocations = observed.calls_during(*sent_ms, *at_ms).filter(|other| other.kind == *kind);
+                base_ms += bounds.listing_ms(revocations.count() as u64);
+            }
+            let bound_ms = observed.exceeded((*sent_ms, *at_ms), base_ms, call.is_of_burst, bounds)?;
             format!("took {} ms, above the bound of {bound_ms}", at_ms - sent_ms)
         }
     };
@@ -334,10 +347,13 @@ mod tests {
     fn a_request_succeeds_within_its_bound() {
         let after = |ms| put(0, Some((ms, Ok(()))));
         let burst = |ms| vec![Call { bytes: 1 << 20, is_of_burst: true, ..after(ms) }; 100];
+        let revocations = |ms| vec![Call { kind: Kind::Revocation, ..after(ms) }; 150];
         for (calls, want, why) in [
             (vec![after(100)], true, "two round trips and four commits"),
             (vec![after(101)], false, "late"),
             (vec![after(101); 150], false, "small requests share commits"),
+            (revocations(195), true, "19 rounds of disk reads"),
+            (revocations(196), false, "they share commits too"),
             (vec![put(0, None)], false, "no response"),
             (vec![put(0, Some((1, Err("too many requests".to_owned()))))], false, "rejected"),
             (vec![put(2, None)], true, "its member reaches no majority"),
