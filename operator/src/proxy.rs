@@ -52,7 +52,7 @@ impl Proxy {
             entry => entry.strip_suffix(&port).unwrap_or(entry).trim_matches(['*', '[', ']']),
         });
         let no_proxy = entries.collect::<Vec<_>>().join(",");
-        let matcher = Matcher::builder().https(self.url.to_string()).no(no_proxy).build();
+        let matcher = Matcher::builder().https(self.url.to_string()).no(no_proxy).build_lossy();
         matcher.intercept(target).map(|_| self.url.clone())
     }
 }

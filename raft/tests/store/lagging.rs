@@ -294,6 +294,17 @@ async fn a_copy_that_the_writes_outrun_fills_no_disk_and_pauses() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_home_leader_revokes_a_hold_for_which_another_set_has_no_room() {
+    let mut scene = Scene::new(Shape::Sets).await;
+    scene.outrun_victim().await;
+    scene.cluster.copy_to(scene.victim).await;
+    // The victim does not start, and so never learns that its own set has revoked its hold.
+    scene.healthy().for_each(|id| scene.cluster.disks[slot(id)].set_room(ROOM_BYTES / 2));
+    let peak = scene.write(9).await;
+    assert!(peak <= ROOM_BYTES / 4 + HELD_BYTES_MAX - KEPT_BYTES, "{peak} bytes");
+}
+
+#[tokio::test(start_paused = true)]
 async fn repeated_rebuilds_pause_ever_longer_unless_the_quorum_needs_the_member() {
     let mut scene = Scene::new(Shape::OneGroup).await;
     scene.shrink_disks();

@@ -127,7 +127,7 @@ fn proxy_for(url: &Url, environment: impl Fn(&str) -> Option<String>) -> Option<
     });
     // The matcher starts the host after the first `@`, but Go after the last.
     let proxy = proxy.replacen('@', "%40", proxy.matches('@').count().saturating_sub(1));
-    let matcher = Matcher::builder().all(proxy).no(exceptions.collect::<Vec<_>>().join(",")).build();
+    let matcher = Matcher::builder().all(proxy).no(exceptions.collect::<Vec<_>>().join(",")).build_lossy();
     matcher.intercept(&url.as_str().parse().ok()?)
 }
 

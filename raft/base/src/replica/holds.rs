@@ -100,14 +100,18 @@ impl Holds {
 
     /// Stops retaining the log and the raft snapshot for the current copy of `member`.
     pub fn revoke(&self, member: u64) {
-        if let Some(held) = self.held.lock().get_mut(&member) {
+        if let Some(held) = self.held.lock().get_mut(&member).filter(|held| !held.is_revoked) {
+            tracing::warn!(
+                peer = %format_args!("{member:x}"),
+                "writes during a peer's copy exceed --kept-log-bytes and half of the free disk space; the copy may have to start over"
+            );
             (held.is_revoked, held.image) = (true, None);
         }
     }
 
     /// Revokes the hold of `member` if the log floor of `group` has reached it, and so is kept there by it.
     pub fn revoke_if_reached(&self, member: u64, group: GroupId, floor: u64) {
-        let index = self.held.lock().get(&member).and_then(|held| held.behind.get(&group).copied());
+        let index = self.held.lock().get(&member).map(|held| held.behind.get(&group).copied().unwrap_or(0));
         if index.is_some_and(|index| index <= floor) {
             self.revoke(member);
         }

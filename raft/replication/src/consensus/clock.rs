@@ -30,9 +30,11 @@ use super::response_times::ResponseTimes;
 /// Number of peer response times that must fit into an election timeout; the raft clock slows down until they
 /// do. Since heartbeats are sent one after another, the leader lease (half an election timeout) must outlast
 /// two responses.
-pub(super) const RESPONSES_PER_TIMEOUT: u32 = 6;
+const RESPONSES_PER_TIMEOUT: u32 = 6;
 /// The slowest response that the clock allows for, in election timeouts: two syncs of two timeouts each.
-pub(super) const RESPONSE_TIMEOUTS_MAX: u32 = 4;
+const RESPONSE_TIMEOUTS_MAX: u32 = 4;
+/// The greatest factor by which the clock slows down.
+pub(super) const SLOWDOWN_MAX: u32 = RESPONSES_PER_TIMEOUT * RESPONSE_TIMEOUTS_MAX;
 /// A slow response slows the clock for this multiple of its own duration.
 const HOLD: u32 = 8;
 
@@ -176,6 +178,13 @@ impl Clock {
         state.slow.map_or(Duration::ZERO, |(took, _)| took)
     }
 
+    /// Keeps a timer from firing every millisecond while the clock crawls towards its deadline, or stands still.
+    fn shortest_timer(&self) -> Duration {
+        let state = self.state.lock();
+        let is_slow = state.slow.is_some() || state.is_saving_vote || !state.pause.is_zero();
+        if is_slow { self.election / SLOWDOWN_MAX } else { Duration::ZERO }
+    }
+
     fn pause_for(&self, time: Duration) {
         let mut state = self.state.lock();
         state.pause = state.pause.max(time);
@@ -224,12 +233,15 @@ pub(super) async fn while_saving_vote<T>(sync: impl Future<Output = T>) -> T {
 }
 
 impl RaftInstant {
-    /// The real time at which the current task's raft clock will reach this instant, at its current speed. A
-    /// timer that fires early is harmless: openraft rechecks its deadlines at each tick and each heartbeat.
+    /// The real time at which a timer for this instant fires. The clock may regain its speed at any moment, and
+    /// openraft would not set the timer again. So a timer assumes normal speed; openraft's elections check the
+    /// clock when it fires, and wait for the rest.
     pub(super) fn due_at(self) -> Instant {
         let now = <RaftInstant as openraft_rt::Instant>::now();
-        let slowdown = CLOCK.try_with(|clock| clock.slowdown(clock.response_time())).unwrap_or(1.0);
-        now.real + (self - now).mul_f64(slowdown)
+        // openraft batches the completions of syncs for a microsecond, which a slow clock must not prolong.
+        let shortest =
+            CLOCK.try_with(|clock| clock.shortest_timer()).ok().filter(|_| (self - now).as_millis() > 0);
+        now.real + (self - now).max(shortest.unwrap_or_default())
     }
 }
 
@@ -239,6 +251,14 @@ impl openraft_rt::Instant for RaftInstant {
             let real = Instant::now();
             RaftInstant { raft: real, real }
         })
+    }
+
+    fn checked_add(&self, time: Duration) -> Option<Self> {
+        Some(RaftInstant { raft: self.raft.checked_add(time)?, real: self.real.checked_add(time)? })
+    }
+
+    fn checked_sub(&self, time: Duration) -> Option<Self> {
+        Some(RaftInstant { raft: self.raft.checked_sub(time)?, real: self.real.checked_sub(time)? })
     }
 }
 
@@ -327,6 +347,22 @@ mod tests {
             };
             CLOCK.scope(clock, check).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timer_is_not_late_if_the_clock_regains_its_speed() {
+        let ms = Duration::from_millis;
+        let clock = Arc::new(Clock::new(ms(1_200)));
+        clock.note_response(ms(1_200), true);
+        let check = async {
+            let now = RaftInstant::now();
+            assert_eq!((now + ms(600)).due_at() - now.real, ms(600), "six times as long at this speed");
+            assert_eq!((now + ms(1)).due_at() - now.real, ms(50), "the last moments are not polled");
+            assert_eq!((now + ms(1) / 1000).due_at() - now.real, ms(1) / 1000, "the batching of syncs");
+            clock.note_leader();
+            assert_eq!((now + ms(1)).due_at() - now.real, ms(1));
+        };
+        CLOCK.scope(Arc::clone(&clock), check).await;
     }
 
     #[tokio::test(start_paused = true)]

@@ -170,19 +170,21 @@ impl Format for rpc::VoteRequest<TypeConfig> {
 
     fn to_own(&self) -> VoteRequest {
         // No `..`: a field that openraft adds must not be dropped unnoticed.
-        let Self { vote, last_log_id, leadership_transfer } = self;
+        let Self { vote, last_log_id, leadership_transfer_from } = self;
         VoteRequest {
             vote: vote.to_own(),
             last_log_id: last_log_id.to_own(),
-            leadership_transfer: *leadership_transfer,
+            leadership_transfer: leadership_transfer_from.is_some(),
         }
     }
 
     fn from_own(VoteRequest { vote, last_log_id, leadership_transfer }: VoteRequest) -> io::Result<Self> {
+        let vote = Format::from_own(vote)?;
         Ok(Self {
-            vote: Format::from_own(vote)?,
+            vote,
             last_log_id: Format::from_own(last_log_id)?,
-            leadership_transfer,
+            // The message does not name the leader that transfers. The receiver substitutes its own leader.
+            leadership_transfer_from: leadership_transfer.then_some(vote),
         })
     }
 }

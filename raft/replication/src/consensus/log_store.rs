@@ -14,13 +14,13 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::{Entry, GroupId, Kind, Log, Record, Ticket};
-use futures_util::{Stream, TryStreamExt as _, stream};
+use futures_util::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use parking_lot::{Mutex, MutexGuard};
@@ -29,8 +29,8 @@ use tokio::time::Instant;
 
 use super::clock::while_saving_vote;
 use super::formats;
-use super::records::vote_term;
-use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
+use super::records::{abstention, vote_term};
+use super::types::{TypeConfig, entry_of, founding, log_id, placeholder, position, record_of};
 use crate::replica::{Availability, GroupProgress, Lifecycle, OtherGroups};
 use crate::types::{HOME, Result};
 
@@ -215,35 +215,27 @@ pub(super) struct LogStore {
     reading: Arc<AtomicUsize>,
     /// The store's lifecycle, set once the groups have started.
     running: Arc<OnceLock<Arc<Lifecycle>>>,
-    /// Raft index of the last entry that is queued for applying.
-    committed: Arc<AtomicU64>,
-    /// The read-ahead buffer: consecutive entries that follow the last entry returned. All are committed, so none can be replaced.
-    ahead: VecDeque<Entry>,
 }
 
 impl LogStore {
     /// Creates the home group's log store.
     pub(super) fn new(log: Arc<Log>, committer: Arc<Committer>) -> (Self, LogReads) {
         let (reads, asked) = mpsc::unbounded_channel();
-        let (running, reading, committed, ahead) = Default::default();
         let store = LogStore {
             log,
             group: HOME,
             progress: None,
             committer,
             reads,
-            running,
-            reading,
-            committed,
-            ahead,
+            running: Arc::default(),
+            reading: Arc::default(),
         };
         (store, LogReads(asked))
     }
 
     /// The log store of another group.
     pub(super) fn of(&self, group: GroupId, progress: Arc<GroupProgress>, all: Arc<OtherGroups>) -> Self {
-        let (committed, ahead) = Default::default();
-        LogStore { group, progress: Some((progress, all)), committed, ahead, ..self.clone() }
+        LogStore { group, progress: Some((progress, all)), ..self.clone() }
     }
 
     fn note_change(&self) {
@@ -269,18 +261,6 @@ impl LogStore {
         let (from, to) = (from.saturating_add(1), to.saturating_add(1));
         let stored = self.view().entries(from, to).await?;
         stored.into_iter().map(entry_of).collect()
-    }
-
-    /// Reads a prefix of the entries `from..to`, with read-ahead up to the commit index. openraft queues one apply per advance of the
-    /// commit index, and each would otherwise cost a lagging member a disk read.
-    async fn next_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<EntryOf<TypeConfig>>> {
-        let (from, to) = (from.saturating_add(1), to.saturating_add(1));
-        if self.ahead.front().is_none_or(|entry| entry.index != from) {
-            let end = to.max(self.committed.load(Ordering::Acquire) + 1);
-            self.ahead = self.view().entries(from, end).await?.into();
-        }
-        let count = self.ahead.partition_point(|entry| entry.index < to);
-        self.ahead.drain(..count).map(entry_of).collect()
     }
 
     pub(super) fn committer(&self) -> Arc<Committer> {
@@ -318,6 +298,11 @@ impl LogView {
 
     pub(super) fn group(&self) -> GroupId {
         self.group
+    }
+
+    /// The error for a committed entry that the log does not have.
+    pub(super) fn missing(&self, index: u64) -> io::Error {
+        io::Error::other(format!("committed entry {index} of group {} is missing from the log", self.group))
     }
 
     /// From now until the store stops, failed reads of every group's log are retried.
@@ -401,21 +386,28 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: R,
     ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
-        self.entries_stream(range).await.try_collect().await
+        let ((from, to), mut entries) = (bounds(&range), Vec::new());
+        loop {
+            let next = from + entries.len() as u64;
+            let chunk = if next < to { self.entries(next, to).await? } else { Vec::new() };
+            if chunk.is_empty() {
+                return Ok(entries);
+            }
+            entries.extend(chunk);
+        }
     }
 
+    /// Returns placeholders. openraft calls this only for entries that it passes to the state machine, which
+    /// reads them itself (see `machine::loading`).
     async fn entries_stream<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
     ) -> impl Stream<Item = io::Result<EntryOf<TypeConfig>>> + Send {
         let (from, to) = bounds(&range);
-        let pieces = stream::try_unfold((self, from), move |(store, from)| async move {
-            let piece = if from < to { store.next_entries(from, to).await? } else { Vec::new() };
-            let next = from + piece.len() as u64;
-            let piece = stream::iter(piece.into_iter().map(io::Result::Ok));
-            io::Result::Ok((next > from).then_some((piece, (store, next))))
-        });
-        pieces.try_flatten()
+        stream::iter((from + 1..=to).map(move |index| {
+            let term = self.log.term_at(self.group, index).ok_or_else(|| self.view().missing(index))?;
+            Ok(placeholder(term, index))
+        }))
     }
 
     async fn limited_get_log_entries(
@@ -429,10 +421,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<TypeConfig>>> {
-        match self.log.vote(self.group) {
-            Some(bytes) => Ok(Some(formats::from_json(&bytes)?)),
-            None => Ok(None),
-        }
+        let stored: Option<VoteOf<TypeConfig>> =
+            self.log.vote(self.group).map(|bytes| formats::from_json(&bytes)).transpose()?;
+        // A restored or imported log has entries, but no vote. A leader's term must exceed theirs.
+        let term = self.log.bounds(self.group).map_or(0, |bounds| bounds.last.0);
+        let is_behind = stored.map_or(0, |vote| vote.leader_id.term) < term;
+        Ok(if is_behind { Some(formats::from_json(&abstention(term))?) } else { stored })
     }
 }
 
@@ -477,12 +471,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let record = Record { group: self.group, kind: Kind::Truncate, term: 0, index, body };
         self.log.append([record]).map_err(into_io)?;
         self.note_change();
-        Ok(())
-    }
-
-    /// Records the commit index in memory. It is not persisted, since it only bounds the read-ahead.
-    async fn save_committed(&mut self, committed: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
-        self.committed.store(committed.map_or(0, |last| position(&last).1), Ordering::Release);
         Ok(())
     }
 

@@ -8,7 +8,7 @@
 //! * `machine`: openraft's state machines. `snapshots`: the positions that stand for raft snapshots. `memberships`: raft's
 //!   membership of each group, as applied.
 //! * `wire`, `network`: the encoding and the sending of openraft's messages. `notices`: when commit notices are sent.
-//!   `reversions`: followers that lost entries.
+//!   `reversions`: followers that lost entries. `leading`: which heartbeats are repeated.
 //! * `group`: one running group. `group_set`: all groups of a member. `confirm`: read index, one round for all waiting reads.
 //! * `replay`: what a member applies before raft starts. `startup`: the order in which groups are opened. `births`: groups that are
 //!   created later.
@@ -25,6 +25,7 @@ pub mod fuzz;
 pub(crate) mod golden;
 mod group;
 mod group_set;
+mod leading;
 mod log_costs;
 mod log_store;
 mod machine;

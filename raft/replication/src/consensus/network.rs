@@ -9,12 +9,15 @@
 //! leader gets a report. openraft matches responses by log id, not by count.
 //!
 //! HEARTBEATS. openraft sends the next one only after the response to the last. While that is late, the heartbeat is repeated, so that the
-//! follower starts no election.
+//! follower starts no election, unless this member has paused its heartbeats or no longer leads (see `leading`).
+//!
+//! TIMEOUTS. openraft waits for a response for ever, so heartbeats and votes have a timeout here. The raft clock learns from
+//! late responses, so that timeout is as long as at the clock's slowest speed.
 //!
 //! ABANDONED MEMBERS. openraft purges no entry that a running stream has yet to deliver. So a stream ends if it
 //! delays a purge. The next one starts after the purged entries, or reports them to the follower as gone.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -28,16 +31,16 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Vote};
-use parking_lot::Mutex;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::clock::Clock;
+use super::clock::{Clock, SLOWDOWN_MAX};
 use super::formats::Format;
+use super::leading::Leading;
 use super::notices::{Awaited, NoticeTimer};
 use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
@@ -61,8 +64,7 @@ pub(super) struct Network {
     pub(super) applied: Arc<AppliedState>,
     pub(super) awaited: Arc<Awaited>,
     pub(super) clock: Arc<Clock>,
-    /// The learners that get no heartbeats, because this leader has lost its quorum.
-    pub(super) paused_learners: Arc<Mutex<BTreeSet<u64>>>,
+    pub(super) leading: Arc<Leading>,
     /// Raft index up to which openraft has been requested to purge the log.
     pub(super) purge_index: Arc<AtomicU64>,
 }
@@ -100,7 +102,7 @@ impl Network {
             applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
             clock: Arc::clone(&self.clock),
-            paused_learners: Arc::clone(&self.paused_learners),
+            leading: Arc::clone(&self.leading),
             purge_index: Arc::clone(&self.purge_index),
             is_for_heartbeats: false,
             appends,
@@ -117,7 +119,7 @@ pub(super) struct Peer {
     applied: Arc<AppliedState>,
     awaited: Arc<Awaited>,
     clock: Arc<Clock>,
-    paused_learners: Arc<Mutex<BTreeSet<u64>>>,
+    leading: Arc<Leading>,
     purge_index: Arc<AtomicU64>,
     is_for_heartbeats: bool,
     /// The link for append requests. It also carries heartbeats if openraft created this `Peer` to send them.
@@ -138,11 +140,22 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    async fn ask<T: Format>(&self, kind: u8, request: &impl Format) -> Result<T, RPCError<TypeConfig>> {
+    /// Sends a request other than an append, and waits up to `limit` for its response.
+    async fn call<T: Format>(
+        &self,
+        kind: u8,
+        request: &impl Format,
+        limit: Duration,
+    ) -> Result<T, RPCError<TypeConfig>> {
         let group = Bytes::copy_from_slice(&self.group.to_le_bytes());
-        let answer = self.control.call(kind, vec![group, wire::encode(request)]).await.map_err(unanswered)?;
+        let answer = tokio::time::timeout(limit, self.control.call(kind, vec![group, wire::encode(request)]));
+        let answer = answer.await.unwrap_or(Err(CallError::Unanswered)).map_err(unanswered)?;
         wire::decode(&answer).map_err(|error| NetworkError::new(&error).into())
     }
+}
+
+fn timeout_of(option: &RPCOption) -> Duration {
+    option.hard_ttl() * SLOWDOWN_MAX
 }
 
 fn unanswered(error: CallError) -> RPCError<TypeConfig> {
@@ -212,19 +225,23 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
         }
     }
 
-    /// Sends the input's single heartbeat, and resends it every `interval` until a response arrives.
+    /// Sends the input's single heartbeat, and resends it at intervals until a response arrives or the timeout passes.
     async fn heartbeat(
         mut self,
-        interval: Duration,
+        leading: &Leading,
+        option: RPCOption,
     ) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         let (heartbeat, sent_at) = (self.input.take()?.next().await?, Instant::now());
-        loop {
-            self.send(heartbeat.clone()).expect("it has no entries to encode");
-            if let Ok(response) = tokio::time::timeout(interval, self.next()).await {
+        while sent_at.elapsed() < timeout_of(&option) {
+            if self.sent.is_empty() || leading.may_repeat(heartbeat.vote.leader_id.term, self.target) {
+                self.send(heartbeat.clone()).expect("it has no entries to encode");
+            }
+            if let Ok(response) = tokio::time::timeout(option.hard_ttl(), self.next()).await {
                 return response
                     .map(|result| result.inspect(|_| self.clock.note_peer(self.target, sent_at, true)));
             }
         }
+        Some(Err(unanswered(CallError::Unanswered)))
     }
 
     /// Sends `request` if it has entries, and otherwise keeps it in `held`. `None` marks the end of the input, and sends the held request.
@@ -293,6 +310,13 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
     }
 }
 
+/// Converts a response to openraft's type. Its hint at where the logs diverge stays empty, since the wire format has none.
+fn without_hint<E>(
+    response: Result<StreamAppendResult<TypeConfig>, E>,
+) -> Result<AppendResult<TypeConfig>, E> {
+    response.map(|result| result.map_err(Into::into))
+}
+
 async fn front(sent: &mut VecDeque<(usize, Option<Instant>, Sent, Answer)>) -> Result<Bytes, CallError> {
     let (.., answer) = sent.front_mut().expect("something was sent");
     answer.await.unwrap_or(Err(CallError::Unanswered))
@@ -313,11 +337,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let one = futures_util::stream::iter([request]);
         let mut answers = self.stream_append(one, option).await?;
-        let answer = answers.next().await.expect("one request has one answer")?;
-        Ok(answer.into())
+        answers.next().await.expect("one request has one answer")
     }
 
     fn stream_append<'s, S>(
@@ -326,10 +349,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
-            RPCError<TypeConfig>,
-        >,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -355,19 +375,21 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             purge_index: Arc::clone(&self.purge_index),
             purge_checks,
         };
-        if self.is_for_heartbeats && self.paused_learners.lock().contains(&self.target) {
+        if self.is_for_heartbeats && self.leading.is_learner_paused(self.target) {
             return Box::pin(async { Err(unanswered(CallError::Unsent)) });
         }
         if self.is_for_heartbeats {
-            let response = session.heartbeat(option.hard_ttl());
-            return Box::pin(async move { Ok(futures_util::stream::iter(response.await).boxed()) });
+            let response = session.heartbeat(&self.leading, option);
+            return Box::pin(async move {
+                Ok(futures_util::stream::iter(response.await.map(without_hint)).boxed())
+            });
         }
         let answers = futures_util::stream::unfold(Some(session), async |session| {
             let mut session = session?;
             let answer = session.next().await?;
             // After an error or a rejection, the later requests in flight are useless.
             let goes_on = matches!(answer, Ok(Ok(_)));
-            Some((answer, goes_on.then_some(session)))
+            Some((without_hint(answer), goes_on.then_some(session)))
         });
         Box::pin(async move { Ok(Box::pin(answers) as BoxStream<'s, _>) })
     }
@@ -375,10 +397,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let sent_at = Instant::now();
-        let response: VoteResponse<TypeConfig> = self.ask(wire::VOTE, &request).await?;
+        let response: VoteResponse<TypeConfig> = self.call(wire::VOTE, &request, timeout_of(&option)).await?;
         let could_grant = response.last_log_id <= request.last_log_id && !response.vote.committed;
         self.clock.note_peer(self.target, sent_at, could_grant);
         // openraft itself delays a candidate whose log is shorter.
@@ -393,14 +415,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // openraft's leader campaigns as soon as its transfer is late, and could take the term from a slow
+        // target. `abort_failed_transfers` waits longer.
+        if self.leading.leads() {
+            return Err(unanswered(CallError::Unsent));
+        }
         if let Some(delay) = self.clock.campaign_delay() {
             tokio::time::sleep(delay).await;
         }
         let sent_at = Instant::now();
         // A pre-vote needs no sync, so a prompt one says nothing of the vote.
-        self.ask(wire::PRE_VOTE, &request)
+        self.call(wire::PRE_VOTE, &request, timeout_of(&option))
             .await
             .inspect(|_| self.clock.note_peer(self.target, sent_at, false))
     }
@@ -408,9 +435,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(wire::TRANSFER_LEADER, &request).await
+        self.call(wire::TRANSFER_LEADER, &request, timeout_of(&option)).await
     }
 
     async fn full_snapshot(
@@ -418,9 +445,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: VoteOf<TypeConfig>,
         snapshot: SnapshotOf<TypeConfig, ()>,
         _: impl Future<Output = ReplicationClosed> + Send + 'static,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let has: Option<VoteOf<TypeConfig>> = self.ask(wire::GONE, &snapshot.meta.last_log_id).await?;
+        let has: Option<VoteOf<TypeConfig>> =
+            self.call(wire::GONE, &snapshot.meta.last_log_id, timeout_of(&option)).await?;
         // The follower fetches the snapshot itself, from any member. Until it has, openraft retries with pauses.
         let busy = || io::Error::other("member is installing a snapshot");
         has.map(SnapshotResponse::new).ok_or_else(|| StreamingError::Unreachable(Unreachable::new(&busy())))

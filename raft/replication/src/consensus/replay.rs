@@ -19,7 +19,7 @@ use bytes::Bytes;
 use engine::batch::{Decoder, Item};
 use futures_util::future;
 use openraft::EntryPayload;
-use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
+use openraft::storage::RaftLogStorage as _;
 use openraft::type_config::alias::EntryOf;
 
 use super::log_store::LogStore;
@@ -59,7 +59,7 @@ pub(super) async fn replay(
     known: Known,
 ) -> io::Result<Replayed> {
     let is_home = matches!(machine, Machine::Home(_));
-    let (applied, membership) = machine.applied_state().await?;
+    let (applied, membership) = machine.applied();
     // Before the first membership there is no other entry.
     let mut is_alone = applied.is_none() || membership.voter_ids().eq([member]);
     let mut next = applied.map_or(0, |applied| position(&applied).1);
@@ -101,7 +101,7 @@ pub(super) async fn replay(
         }
         chunk = ahead?;
     }
-    let applied = machine.applied_state().await?.0.map_or((0, 0), |applied| position(&applied));
+    let applied = machine.applied().0.map_or((0, 0), |applied| position(&applied));
     // A log that ends before a position which was once applied has lost entries that may have been served.
     let lost = match known {
         Known::UpTo(saved) if is_home && saved.1 > end => saved,

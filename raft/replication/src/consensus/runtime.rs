@@ -16,7 +16,7 @@ use openraft_rt::AsyncRuntime;
 use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::oneshot;
 
-use super::clock::{CLOCK, RESPONSE_TIMEOUTS_MAX, RESPONSES_PER_TIMEOUT, RaftInstant};
+use super::clock::{CLOCK, RaftInstant};
 use crate::types::{Spawner, spawn_on};
 
 tokio::task_local! {
@@ -111,9 +111,7 @@ impl AsyncRuntime for ShardRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, task: F) -> Self::Timeout<R, F> {
-        // These limit heartbeats and votes. The clock learns from their responses, so they get the time of
-        // the slowest clock.
-        TokioRuntime::timeout(duration * RESPONSES_PER_TIMEOUT * RESPONSE_TIMEOUTS_MAX, task)
+        TokioRuntime::timeout(duration, task)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(deadline: Self::Instant, task: F) -> Self::Timeout<R, F> {

@@ -100,6 +100,14 @@ pub(super) fn entry_of(stored: engine::log::Entry) -> std::io::Result<EntryOf<Ty
     Ok(Entry { log_id: log_id(stored.term, stored.index), payload })
 }
 
+/// Stands for the entry at raft index `index`. Its body is not valid, so no member would apply it by mistake.
+pub(super) fn placeholder(term: u64, index: u64) -> EntryOf<TypeConfig> {
+    Entry {
+        log_id: log_id(term, index),
+        payload: EntryPayload::Normal(BatchBody { body: Bytes::new(), at: None }),
+    }
+}
+
 /// Decodes the body of the entry at `index`; `at` is its location in this member's log.
 pub(super) fn payload_of(
     body: Bytes,
@@ -118,7 +126,7 @@ pub(super) fn payload_of(
 }
 
 /// The replicated state that the engine stores at each flush.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct StoredState {
     pub home: HomeState,
     #[serde(with = "formats::field")]

@@ -151,10 +151,6 @@ impl ImageSource {
         loop {
             for (member, index) in self.holds.until_copying().await {
                 if self.costs.local(HOME, index).is_out_of_room {
-                    tracing::warn!(
-                        peer = %format_args!("{member:x}"),
-                        "writes during a peer's copy exceed --kept-log-bytes and half of the free disk space; the copy may have to start over"
-                    );
                     self.holds.revoke(member);
                 }
             }

@@ -124,6 +124,7 @@ impl Cluster {
         self.starts += 1;
         let at = slot(id);
         let member = Member { name: format!("m{id}"), ..member(id) };
+        let election_ms = self.election_ms.get(&id).copied().unwrap_or(config().election_ms);
         let config = StoreConfig {
             identity: self.identity(id),
             member: Member { client_urls: vec![format!("http://c{id}")], ..member.clone() },
@@ -133,7 +134,8 @@ impl Cluster {
             kept_log_bytes: self.kept_log_bytes,
             compare_ms: self.compare_ms,
             progress_interval_ms: self.progress_interval_ms,
-            election_ms: self.election_ms.get(&id).copied().unwrap_or(config().election_ms),
+            election_ms,
+            heartbeat_ms: config().heartbeat_ms.min(election_ms / 5),
             seed: self.starts,
             quota_bytes: self.quotas.get(&id).copied().unwrap_or(0),
             ..config()

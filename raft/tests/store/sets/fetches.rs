@@ -59,7 +59,8 @@ async fn a_read_goes_on_when_the_set_that_it_waits_for_is_removed() {
     let cluster = six().await;
     cluster.server(1).put("x", "1").await;
     let leader = cluster.leader().await;
-    let gateway = leader % 3 + 1;
+    // Member 1 watches the move, for which it needs the other set.
+    let gateway = if leader == 2 { 3 } else { 2 };
     (4..=6).for_each(|holder| cluster.network.hold(gateway, holder, true));
     let remove = async {
         sleep(Duration::from_millis(100)).await;

@@ -33,9 +33,12 @@ pub(crate) fn unstarted() -> Cluster {
     cluster
 }
 
-/// Starts the six members of `unstarted`, and waits until all serve.
+/// Starts the six members of `unstarted`, and waits until all serve at the newest cluster version.
 pub(crate) async fn six() -> Cluster {
-    start(unstarted()).await
+    let cluster = start(unstarted()).await;
+    let is_raised = |id| cluster.store(id).allows(raft::FormatVersion::NEWEST);
+    until("the version is raised", async || (1..=6).all(is_raised)).await;
+    cluster
 }
 
 /// Opens all members, and waits until each serves.

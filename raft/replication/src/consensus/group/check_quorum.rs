@@ -12,7 +12,6 @@
 //! The leader pauses before it steps down, so that it can resume if a late response restores its quorum. Only
 //! liveness depends on the pause: a heartbeat that is not sent is like one that is lost.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -58,9 +57,8 @@ impl CheckQuorum {
         let blocks_elections = voters.len() >= VOTERS_MIN;
         let lacks_quorum = (blocks_elections || !learners.is_empty()) && !self.has_quorum(group, interval);
         learners.retain(|_| lacks_quorum);
-        *group.quorum.network.paused_learners.lock() = learners;
         let is_paused = blocks_elections && lacks_quorum;
-        group.paused_term.store(if is_paused { term } else { 0 }, Ordering::Relaxed);
+        group.leading.pause(is_paused.then_some(term), learners);
         self.paused = if is_paused { self.paused + interval } else { Duration::ZERO };
         if self.paused > group.election * PAUSE_TIMEOUTS {
             tracing::warn!(group = group.id(), term, "no quorum responds; stepping down");
@@ -87,12 +85,5 @@ impl CheckQuorum {
             **voter == group.member || follower.silence <= limit + follower.response_time
         };
         2 * voters.iter().filter(responds).count() > voters.len()
-    }
-}
-
-impl Group {
-    /// Whether this member, as the leader of `term`, must send no heartbeat now, not even for a read.
-    pub(super) fn are_heartbeats_paused(&self, term: u64) -> bool {
-        self.paused_term.load(Ordering::Relaxed) == term
     }
 }

@@ -22,7 +22,8 @@ pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counte
     let mut is_silent = false;
     loop {
         let (leader, term, has_campaigned) = {
-            let server = raft_group.server.borrow_and_update();
+            raft_group.changes.mark_unchanged();
+            let server = raft_group.server.borrow_watched();
             let candidate = server.vote.leader_id;
             // A quick election may be over before this task runs, so the vote counts, not the role alone.
             let is_running = matches!(server.state, ServerState::Candidate | ServerState::Leader);
@@ -52,7 +53,7 @@ pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counte
             Counters::add(&counters.leader_changes, 1);
         }
         current = leader;
-        let changed = tokio::time::timeout(raft_group.election, raft_group.server.changed()).await;
+        let changed = tokio::time::timeout(raft_group.election, raft_group.changes.changed()).await;
         is_silent = changed.is_err() && current != 0 && raft_group.status().leader == 0;
         match changed {
             Ok(Err(_)) => return,

@@ -69,8 +69,10 @@ impl Group {
     /// member has already voted in that term or a later one.
     pub(super) async fn step_down(&self, term: u64) {
         let last_log_id = self.data.borrow_watched().last_log;
+        // This leader's own lease yields only to a transfer that it has authorized.
+        let leadership_transfer_from = Some(Vote::new_committed(term, self.member));
         let request =
-            VoteRequest { vote: Vote::new(term + 1, NO_MEMBER), last_log_id, leadership_transfer: true };
+            VoteRequest { vote: Vote::new(term + 1, NO_MEMBER), last_log_id, leadership_transfer_from };
         // The caller checks whether this member still leads.
         let _ = self.raft.vote(request).await;
     }

@@ -1,4 +1,9 @@
 //! Handles the raft messages that other members send.
+//!
+//! A follower acknowledges a heartbeat only once the entries that it has received are durable, although openraft
+//! would do so at once. A member with a hung disk thus counts as unresponsive wherever a leader counts its
+//! followers, and slow disks slow the raft clock. The exception is a heartbeat that only confirms the leader for
+//! a read (see `quorum`), which is recognized by its lack of a commit index.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +13,9 @@ use bytes::Bytes;
 use engine::Engine;
 use engine::log::{GroupId, Log};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
+};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 
 use super::Group;
@@ -93,12 +100,7 @@ impl RaftService {
                     result.map(|result| wire::encode_append_response(&result, self.is_idle()))
                 }
                 wire::VOTE => {
-                    let request: VoteRequest<TypeConfig> = wire::decode(&message)?;
-                    // The successor's request may overtake the leader's notice.
-                    if request.leadership_transfer {
-                        group.note_transfer();
-                    }
-                    raft.vote(request).await.ok().map(|response| wire::encode(&response))
+                    vote(&group, wire::decode(&message)?).await.map(|response| wire::encode(&response))
                 }
                 wire::PRE_VOTE => {
                     raft.pre_vote(wire::decode(&message)?).await.ok().map(|response| wire::encode(&response))
@@ -209,18 +211,33 @@ fn contradicts(id: (u64, u64), applied: (u64, u64), own_term: impl FnOnce() -> O
     }
 }
 
+async fn vote(group: &Group, mut request: VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
+    if let Some(authority) = &mut request.leadership_transfer_from {
+        // The successor's request may overtake the leader's notice.
+        group.note_transfer();
+        // A lease yields only to a transfer by its own leader.
+        *authority = group.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+    }
+    group.raft.vote(request).await.ok()
+}
+
 async fn append(
     group: &Group,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Option<StreamAppendResult<TypeConfig>> {
     let (term, leader) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
-    let previous = request.prev_log_id;
-    let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+    let awaits_disk = request.entries.is_empty() && request.leader_commit.is_some();
     if term >= group.known_term() {
         // The response waits for this member's disk, which says nothing about the leader.
         group.note_contact(term, leader);
     }
-    let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
+    let response = group.raft.append_entries(request).await.ok()?.map_err(StreamAppendError::from);
+    if awaits_disk
+        && response.is_ok()
+        && let Some(sync) = group.committer.pending_sync(group.id(), u64::MAX)
+    {
+        sync.await.ok()?.ok()?;
+    }
     // An election may have begun during the sync.
     if !matches!(response, Err(StreamAppendError::HigherVote(_))) && term >= group.known_term() {
         group.note_contact(term, leader);

@@ -134,11 +134,12 @@ impl Group {
 
     /// Waits until the known leader changes, for `time` at most.
     pub async fn leader_changed_within(&self, time: Duration) {
-        let mut server = self.server.clone();
-        let leader = server.borrow_and_update().current_leader;
+        let mut changes = self.changes.clone();
+        changes.mark_unchanged();
+        let leader = self.leader();
         let changed = async {
-            while server.borrow_and_update().current_leader == leader {
-                if server.changed().await.is_err() {
+            while self.leader() == leader {
+                if changes.changed().await.is_err() {
                     // Raft has ended. The caller retries, so it must still wait.
                     std::future::pending::<()>().await;
                 }
@@ -166,7 +167,7 @@ impl Group {
     pub async fn until_leader(&mut self) -> u64 {
         loop {
             // `changed` reports every change after this.
-            drop(self.server.borrow_and_update());
+            self.changes.mark_unchanged();
             if let Some(term) = self.leads_in() {
                 return term;
             }
@@ -180,7 +181,7 @@ impl Group {
             if self.leads_in() != Some(term) {
                 return Error::LeaderChanged;
             }
-            if self.server.changed().await.is_err() {
+            if self.changes.changed().await.is_err() {
                 return Error::Stopped;
             }
         }
@@ -196,7 +197,7 @@ impl Group {
             if self.standing() != standing {
                 return None;
             }
-            if self.server.changed().await.is_err() {
+            if self.changes.changed().await.is_err() {
                 return Some(Error::Stopped);
             }
         }

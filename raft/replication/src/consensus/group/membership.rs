@@ -36,7 +36,7 @@ impl Configuration {
     pub fn of(membership: &StoredMembership) -> Self {
         Configuration {
             voters: membership.voter_ids().collect(),
-            learners: membership.membership().learner_ids().collect(),
+            learners: membership.membership().non_write_voter_ids().collect(),
         }
     }
 
@@ -81,7 +81,7 @@ impl Group {
     /// Waits until `holds` is true of the committed membership.
     pub async fn until_agreed(&mut self, holds: impl Fn(&Configuration) -> bool) {
         loop {
-            drop(self.server.borrow_and_update());
+            self.changes.mark_unchanged();
             if self.agreed_configuration().is_some_and(|agreed| holds(&agreed)) {
                 return;
             }

@@ -33,7 +33,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
@@ -41,13 +40,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::clock::Clock;
+use super::leading::Leading;
 use super::log_store::{Committer, LogView};
-use super::machine::Machine;
+use super::machine::LoadingMachine;
 use super::reversions::Reversions;
 use super::types::TypeConfig;
 use crate::types::{Boxed, Error, Result, boxed};
 
-type Raft = openraft::Raft<TypeConfig, Machine>;
+type Raft = openraft::Raft<TypeConfig, LoadingMachine>;
 
 /// A handle to one running raft group.
 #[derive(Clone)]
@@ -55,14 +55,16 @@ pub struct Group {
     raft: Raft,
     log: LogView,
     committer: Arc<Committer>,
+    /// Changes at every append, so wait for `changes` instead.
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    /// Signalled after the vote, role, leader or membership in `server` has changed. Closed when raft ends.
+    changes: watch::Receiver<()>,
     data: WatchReceiverOf<TypeConfig, RaftDataMetrics<TypeConfig>>,
     member: u64,
     heard: Arc<Mutex<Option<leadership::Contact>>>,
     /// The highest term in which an append request has matched this member's log since it started; 0 if none has.
     matched_term: Arc<AtomicU64>,
-    /// The term whose heartbeats are paused; 0 if none.
-    paused_term: Arc<AtomicU64>,
+    leading: Arc<Leading>,
     /// The last term in which this member started a leadership transfer; 0 if none.
     transfer_term: watch::Sender<u64>,
     /// The status before the last leadership transfer that this member learned of, and when it learned of it.
@@ -88,7 +90,7 @@ impl Group {
 
     /// Waits until the leader or the membership changes. Never returns once raft has ended. Cancel safe.
     pub async fn changed(&mut self) {
-        if self.server.changed().await.is_err() {
+        if self.changes.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -142,8 +144,8 @@ impl Group {
     /// [`Error::Storage`] if raft has ended.
     pub fn freeze(&self) -> Boxed<'_, Result<()>> {
         boxed(async move {
-            let frozen = self.raft.with_state_machine(|machine| {
-                machine.freeze();
+            let frozen = self.raft.with_state_machine(|loading| {
+                loading.machine.freeze();
                 Box::pin(std::future::ready(()))
             });
             frozen.await.map_err(fatal)

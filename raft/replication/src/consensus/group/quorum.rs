@@ -4,9 +4,9 @@
 //! For a read, heartbeats go first to the voters that completed the last round, and to the others only after
 //! [`SPARE_AFTER`]. With three members a round is then two messages instead of four, and wakes one follower.
 //!
-//! INVARIANT: only the response to a request that was sent during the round counts. openraft's read index and
-//! heartbeat times do not guarantee this: openraft attributes a response to the last request with the same
-//! log id, which may be a commit notice (an empty append) that was queued after the follower responded.
+//! These heartbeats carry no commit index, so a follower responds without waiting for its disk (see `inbound`).
+//!
+//! INVARIANT: only the response to a request that was sent during the round counts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Group {
 
     async fn until_accepted(&self, voter: u64, term: u64) -> Acceptance {
         loop {
-            while self.are_heartbeats_paused(term) {
+            while self.leading.is_paused(term) {
                 tokio::time::sleep(self.quorum.heartbeat).await;
             }
             match self.quorum.network.send_heartbeat(voter, self.heartbeat_for(voter, term)).await {

@@ -28,7 +28,7 @@ impl Group {
     }
 
     async fn confirm_term(&self, term: u64) -> Result<()> {
-        if self.are_heartbeats_paused(term) {
+        if self.leading.is_paused(term) {
             return Err(Error::NoLeader);
         }
         // openraft returns the read index at once while its lease lasts, and none during a leadership transfer. The

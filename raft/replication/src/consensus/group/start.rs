@@ -10,16 +10,19 @@ use openraft::{Config, EmptyNode, SnapshotPolicy};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use parking_lot::Mutex;
 use sorted::internal::VecMap;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::elections::report_elections;
 use super::handover::abort_failed_transfers;
 use super::quorum::Quorum;
 use super::retention::purge;
-use super::tasks::{drive_clock, follow_voters, readmit, supervise};
+use super::tasks::{announce_changes, drive_heartbeats, readmit, supervise};
 use super::{Group, Raft, fatal};
 use crate::consensus::births::Prepared;
 use crate::consensus::clock::{CLOCK, Clock};
+use crate::consensus::leading::Leading;
+use crate::consensus::machine::LoadingMachine;
 use crate::consensus::network::Network;
 use crate::consensus::notices::Awaited;
 use crate::consensus::reversions::Reversions;
@@ -57,6 +60,8 @@ impl Starter {
         let Prepared { id, store, machine } = prepared;
         let member = self.config.member.id;
         let (log, committer, snapshots) = (store.view(), store.committer(), machine.snapshots().clone());
+        let machine = LoadingMachine { machine, log: log.clone() };
+        let leading = Arc::new(Leading::default());
         let reversions = Arc::new(Reversions::default());
         let election = Duration::from_millis(self.config.election_ms);
         let clock = Arc::new(Clock::new(election));
@@ -67,7 +72,7 @@ impl Starter {
             reversions: Arc::clone(&reversions),
             applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
-            paused_learners: Arc::default(),
+            leading: Arc::clone(&leading),
             purge_index: Arc::default(),
         };
         let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
@@ -75,8 +80,10 @@ impl Starter {
         let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine);
         let raft =
             on_shard(self.spawners.of(id), CLOCK.scope(Arc::clone(&clock), raft)).await.map_err(fatal)?;
+        let (announcer, changes) = watch::channel(());
         let group = Group {
             server: raft.server_metrics(),
+            changes,
             data: raft.data_metrics(),
             raft,
             log,
@@ -84,7 +91,7 @@ impl Starter {
             member,
             heard: Arc::default(),
             matched_term: Arc::default(),
-            paused_term: Arc::default(),
+            leading,
             transfer_term: Default::default(),
             last_transfer: Arc::default(),
             elected: Arc::new(Mutex::new((0, Instant::now()))),
@@ -102,7 +109,7 @@ impl Starter {
         };
         let purging = purge(group.clone(), Arc::clone(&self.applied), snapshots, flushed, floor);
         self.spawners.spawn(id, unless_retired(progress.clone(), purging));
-        self.spawners.spawn(id, unless_retired(progress.clone(), drive_clock(group.clone(), heartbeat)));
+        self.spawners.spawn(id, unless_retired(progress.clone(), drive_heartbeats(group.clone(), heartbeat)));
         self.spawners.spawn(
             id,
             unless_retired(progress.clone(), supervise(group.clone(), Arc::clone(&self.lifecycle))),
@@ -111,7 +118,7 @@ impl Starter {
         self.spawners.spawn(id, unless_retired(progress.clone(), aborting));
         let readmitting = readmit(group.clone(), Arc::clone(&self.lifecycle));
         self.spawners.spawn(id, unless_retired(progress, readmitting));
-        self.spawners.spawn(id, follow_voters(group.clone()));
+        self.spawners.spawn(id, announce_changes(group.clone(), announcer));
         self.spawners.spawn(id, report_elections(group.clone(), Arc::clone(&self.counters)));
         Ok(group)
     }
@@ -157,8 +164,9 @@ async fn elect_if_alone(group: &Group) -> Result<()> {
 pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
     let config = Config {
         cluster_name: format!("{:x}", store.identity.origin.cluster_id),
-        // `drive_clock` sends the heartbeats. This is the pause before one is repeated, and sets how long
-        // openraft waits for its response.
+        // `drive_heartbeats` triggers them.
+        enable_heartbeat: false,
+        // The pause before a heartbeat is repeated. It also sets the timeout for the response.
         heartbeat_interval: store.heartbeat_ms.max(store.election_ms / 5),
         // openraft waits for a leader lease first, then for the drawn timeout: so a member campaigns 0.75 to
         // 1 election timeouts after the last heartbeat.

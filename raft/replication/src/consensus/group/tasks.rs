@@ -1,11 +1,12 @@
-//! Implements the background tasks of one raft instance. They drive its ticks and heartbeats, track its
-//! voters, readmit followers that have lost log entries (see `consensus::reversions`), and fail the store if
+//! Implements the background tasks of one raft instance. They drive its heartbeats, announce its
+//! changes, readmit followers that have lost log entries (see `consensus::reversions`), and fail the store if
 //! raft stops unexpectedly.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use super::Group;
@@ -13,13 +14,12 @@ use super::check_quorum::CheckQuorum;
 use crate::replica::Lifecycle;
 use crate::types::Error;
 
-/// Enables raft's ticks on followers only. Several ticks per heartbeat would be most of an idle leader's work, so a
-/// leader's ticks are disabled, and this task triggers its heartbeats. A group of one member needs neither.
-pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
+/// Triggers a leader's heartbeats, and checks its quorum before each. A group of one member needs neither.
+pub(super) async fn drive_heartbeats(mut group: Group, heartbeat: Duration) {
     loop {
-        group.raft.runtime_config().tick(true);
+        group.leading.set_term(None);
         let term = group.until_leader().await;
-        group.raft.runtime_config().tick(false);
+        group.leading.set_term(Some(term));
         let mut beat = tokio::time::interval(heartbeat);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut check_quorum = CheckQuorum::default();
@@ -34,7 +34,7 @@ pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
                 },
                 _ = beat.tick(), if !standing.is_alone => {
                     check_quorum.tick(&group, term, heartbeat).await;
-                    if !group.are_heartbeats_paused(term) && group.raft.trigger().heartbeat().await.is_err() {
+                    if !group.leading.is_paused(term) && group.raft.trigger().heartbeat().await.is_err() {
                         return;
                     }
                 }
@@ -43,12 +43,26 @@ pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
     }
 }
 
-/// Updates the set of voters whose response times the raft clock tracks, whenever the membership changes. Runs until raft ends.
-pub(super) async fn follow_voters(mut group: Group) {
+/// Signals `changes` whenever the vote, role, leader or membership changes, and keeps the raft clock's set of
+/// voters current. Runs until raft ends.
+///
+/// openraft's metrics also have the time of the leader's last message. Without this filter, each append would
+/// wake every task that waits for them.
+pub(super) async fn announce_changes(mut group: Group, changes: watch::Sender<()>) {
+    let mut announced = None;
     loop {
-        let mut others = group.configuration().voters;
-        others.remove(&group.member);
-        group.clock.peers.lock().set_voters(others);
+        let current = {
+            let server = group.server.borrow_and_update();
+            let memberships = [&server.membership_config, &server.committed_membership_config];
+            Some((server.vote, server.state, server.current_leader, memberships.map(|it| *it.log_id())))
+        };
+        if current != announced {
+            announced = current;
+            let mut others = group.configuration().voters;
+            others.remove(&group.member);
+            group.clock.peers.lock().set_voters(others);
+            changes.send_replace(());
+        }
         if group.server.changed().await.is_err() {
             return;
         }
@@ -58,7 +72,7 @@ pub(super) async fn follow_voters(mut group: Group) {
 /// Fails the store if raft ends by itself.
 pub(super) async fn supervise(mut group: Group, lifecycle: Arc<Lifecycle>) {
     let metrics = group.raft.metrics();
-    while group.server.changed().await.is_ok() {}
+    while group.changes.changed().await.is_ok() {}
     if !lifecycle.is_stopping() {
         let state = &metrics.borrow_watched().running_state;
         lifecycle.fail(Error::Storage(match state {

@@ -1,29 +1,31 @@
 //! openraft's state machine: that of the home group, which applies, or that of another, which only notes what is committed.
 //!
 //! * `home`, `cuts`: apply entries. `publish`: makes them visible. `other_log`: reads the logs of other groups.
-//! * `committed`: the state machine of another group.
+//! * `committed`: the state machine of another group. `loading`: reads the entries for either.
 
 mod committed;
 mod cuts;
 mod home;
+mod loading;
 mod other_log;
 mod publish;
 
 pub(in crate::consensus) use committed::Committed;
 pub(in crate::consensus) use home::Home;
 pub use home::Outputs;
+pub(in crate::consensus) use loading::LoadingMachine;
 pub(in crate::consensus) use other_log::OtherLog;
 pub use publish::Publisher;
 
 use std::io;
 
 use futures_util::{Stream, stream};
-use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::storage::EntryResponder;
+use openraft::type_config::alias::{EntryOf, LogIdOf};
 
 use super::births::Prepared;
 use super::snapshots::Snapshots;
-use super::types::TypeConfig;
+use super::types::{StoredMembership, TypeConfig};
 use home::Missing;
 
 /// The state machine of the home group, or of another group.
@@ -66,21 +68,16 @@ impl Machine {
             home.freeze();
         }
     }
-}
 
-impl RaftStateMachine<TypeConfig> for Machine {
-    type SnapshotData = ();
-    type SnapshotBuilder = Snapshots;
-
-    async fn applied_state(
-        &mut self,
-    ) -> io::Result<(Option<LogIdOf<TypeConfig>>, StoredMembershipOf<TypeConfig>)> {
-        Ok(match self {
+    /// The last applied entry, and the membership as of that entry.
+    pub(in crate::consensus) fn applied(&self) -> (Option<LogIdOf<TypeConfig>>, StoredMembership) {
+        match self {
             Machine::Home(home) => home.applied(),
             Machine::Other(other) => other.applied(),
-        })
+        }
     }
 
+    /// Applies entries while raft runs.
     async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
@@ -89,17 +86,5 @@ impl RaftStateMachine<TypeConfig> for Machine {
             Machine::Home(home) => home.apply(entries, Missing::Wait).await.map(drop),
             Machine::Other(other) => other.apply(entries).await,
         }
-    }
-
-    async fn get_snapshot_builder(&mut self) -> Snapshots {
-        self.snapshots().clone()
-    }
-
-    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<TypeConfig>, (): ()) -> io::Result<()> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "installing a snapshot through raft is not supported"))
-    }
-
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, ()>>> {
-        Ok(self.snapshots().required().map(|meta| SnapshotOf::<TypeConfig, ()> { meta, snapshot: () }))
     }
 }
