@@ -1,4 +1,8 @@
 //! Converts the responses and errors of a gRPC call to HTTP responses with JSON bodies.
+//!
+//! A long unary response is converted while it is sent (see `long`), so that it is never in memory as a whole.
+
+use std::sync::Arc;
 
 use axum::body::Body as Text;
 use axum::response::Response;
@@ -7,11 +11,12 @@ use futures_util::{Stream, StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt as _;
 use prost_reflect::MessageDescriptor;
+use raft::Budget;
 use serde::Serialize;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::{PREFIX_BYTES, json};
+use super::{PREFIX_BYTES, json, long};
 use crate::api::Readers;
 use crate::protocol::error::status;
 
@@ -26,7 +31,8 @@ const CALL_KIND: (HeaderName, HeaderValue) =
 /// Splits a gRPC response body into messages.
 pub(super) struct Messages {
     body: Body,
-    come: BytesMut,
+    /// The bytes that have arrived, and were not taken yet.
+    pub(super) come: BytesMut,
     /// The call's final status, once it is known.
     end: Option<Status>,
 }
@@ -40,8 +46,7 @@ impl Messages {
     /// The next message, or the call's error; `None` at the end.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         loop {
-            if let Some(prefix) = self.come.get(1..PREFIX_BYTES) {
-                let len = prefix.iter().fold(0, |len, &byte| len << 8 | usize::from(byte));
+            if let Some(len) = self.next_len() {
                 if self.come.len() >= PREFIX_BYTES + len {
                     self.come.advance(PREFIX_BYTES);
                     return Some(Ok(self.come.split_to(len).freeze()));
@@ -50,29 +55,45 @@ impl Messages {
                 // Yield, since many more chunks may be ready at once.
                 tokio::task::yield_now().await;
             }
-            if let Some(end) = &mut self.end {
-                let end = std::mem::replace(end, Status::ok(""));
+            if let Err(end) = self.read().await {
+                self.end = Some(Status::ok(""));
                 return (end.code() != Code::Ok).then_some(Err(end));
             }
-            match self.body.frame().await {
-                Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) if self.come.is_empty() => self.come = data.into(),
-                    Ok(data) => self.come.extend_from_slice(&data),
-                    Err(frame) => {
-                        let end = frame.trailers_ref().and_then(Status::from_header_map);
-                        self.end = Some(end.unwrap_or_else(|| Status::ok("")));
-                    }
-                },
-                Some(Err(status)) => self.end = Some(status),
-                None => self.end = Some(Status::ok("")),
-            }
         }
+    }
+
+    /// The length of the next message, if its prefix has arrived.
+    fn next_len(&self) -> Option<usize> {
+        Some(self.come.get(1..PREFIX_BYTES)?.iter().fold(0, |len, &byte| len << 8 | usize::from(byte)))
+    }
+
+    /// Adds the body's next frame to [`Messages::come`].
+    ///
+    /// # Errors
+    /// The call's final status, after the last frame.
+    pub(super) async fn read(&mut self) -> Result<(), Status> {
+        if let Some(end) = &self.end {
+            return Err(end.clone());
+        }
+        match self.body.frame().await {
+            Some(Ok(frame)) => match frame.into_data() {
+                Ok(data) if self.come.is_empty() => self.come = data.into(),
+                Ok(data) => self.come.extend_from_slice(&data),
+                Err(frame) => {
+                    let end = frame.trailers_ref().and_then(Status::from_header_map);
+                    self.end = Some(end.unwrap_or_else(|| Status::ok("")));
+                }
+            },
+            Some(Err(status)) => self.end = Some(status),
+            None => self.end = Some(Status::ok("")),
+        }
+        Ok(())
     }
 }
 
 /// Converts messages of one type to JSON.
 pub(super) struct Writer {
-    kind: MessageDescriptor,
+    pub(super) kind: MessageDescriptor,
     readers: Readers,
 }
 
@@ -83,7 +104,7 @@ impl Writer {
 
     /// Appends a message to `text`. A long one is converted on the thread for long reads, so that it does not
     /// delay the shard's other clients.
-    async fn write(&self, message: Bytes, text: &mut Vec<u8>) -> Result<(), Status> {
+    pub(super) async fn write(&self, message: Bytes, text: &mut Vec<u8>) -> Result<(), Status> {
         if message.len() <= SHORT_BYTES {
             return json::write(&self.kind, message, text);
         }
@@ -130,7 +151,14 @@ pub(super) fn refused(status: &Status) -> Response {
 }
 
 /// The HTTP response for a unary call.
-pub(super) async fn whole(mut messages: Messages, writer: &Writer) -> Response {
+pub(super) async fn whole(mut messages: Messages, writer: Writer, budget: Arc<Budget>) -> Response {
+    while messages.next_len().is_none() && messages.read().await.is_ok() {}
+    if let Some(len) = messages.next_len().filter(|len| *len > SHORT_BYTES) {
+        messages.come.advance(PREFIX_BYTES);
+        let mut response = Response::new(Text::from_stream(long::chunks(messages, len, writer, budget)));
+        response.headers_mut().extend([(header::CONTENT_TYPE, JSON), CALL_KIND]);
+        return response;
+    }
     let mut text = Vec::new();
     while let Some(message) = messages.next().await {
         let written = match message {

@@ -6,13 +6,14 @@
 //! * `routes`: the path of each method.
 //! * `json`: converts messages to and from JSON.
 //! * `requests`: parses the request body; `answers`: writes the response, one line for each message of a
-//!   stream.
+//!   stream. `long`: converts a long response in chunks.
 //! * `socket`: the same over a WebSocket.
 //!
 //! The conversion is driven by protobuf descriptors, with no code for individual methods.
 
 mod answers;
 mod json;
+mod long;
 mod requests;
 mod routes;
 mod socket;
@@ -57,6 +58,8 @@ pub(crate) struct Calls {
     /// Creates the handle that charges a request's bytes to the memory budget. Returns `None` if there is no
     /// budget.
     pub(crate) charge: Arc<dyn Fn() -> Option<raft::MemoryCharge> + Send + Sync>,
+    /// The memory budget for responses that clients have not read yet.
+    pub(crate) budget: Arc<raft::Budget>,
     /// Runs the conversion of long messages to JSON.
     pub(crate) readers: Readers,
     /// Whether the client would authenticate by its certificate's common name. Gateway calls do not carry
@@ -93,13 +96,14 @@ pub(crate) async fn answer(request: axum::extract::Request) -> Response {
     let pieces =
         body.into_data_stream().map(|piece| piece.map_err(|error| Status::unknown(error.to_string())));
     let values = Values::new(pieces.boxed(), route.call.input(), calls.message_bytes_max);
-    let writer = Writer::new(route.call.output(), calls.readers.clone());
+    let (writer, budget) =
+        (Writer::new(route.call.output(), calls.readers.clone()), Arc::clone(&calls.budget));
     let messages = match call(route, calls, headers, values).await {
         Ok(messages) => messages,
         Err(status) => return refused(&status),
     };
     if route.method.is_unary() {
-        answers::whole(messages, &writer).await
+        answers::whole(messages, writer, budget).await
     } else {
         answers::streamed(messages, writer).await
     }

@@ -318,3 +318,26 @@ fn a_connection_goes_on_after_a_body_that_nobody_read() {
         );
     });
 }
+
+#[test]
+fn a_long_response_is_the_same_json_as_its_parts() {
+    with_gateway(async |address| {
+        let key = |n: usize| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, format!("k/{n:04}"));
+        let mut rows = Vec::new();
+        // Short rows, and some that exceed a chunk.
+        for n in 0..300 {
+            let value = "dmFs".repeat(if n % 100 == 7 { 150_000 } else { 400 });
+            assert_eq!(post(address, "/v3/kv/put", json!({"key": key(n), "value": value})).await.0, 200);
+            rows.push(post(address, "/v3/kv/range", json!({"key": key(n)})).await.1["kvs"][0].take());
+            assert_eq!(rows[n]["value"], value);
+        }
+        let mut range = json!({"key": key(0), "range_end": key(300)});
+        assert!(post(address, "/v3/kv/range", &range).await.1 == json!({"kvs": rows, "count": "300"}));
+        range["limit"] = 250.into();
+        let want = json!({"kvs": rows[..250], "more": true, "count": "300"});
+        assert!(post(address, "/v3/kv/range", &range).await.1 == want);
+        range["prev_kv"] = true.into();
+        let want = json!({"deleted": "300", "prev_kvs": rows});
+        assert!(post(address, "/v3/kv/deleterange", &range).await.1 == want);
+    });
+}

@@ -24,6 +24,7 @@ mod founding;
 mod guards;
 mod hosting;
 mod logs;
+mod memory;
 mod migrate;
 mod mirror;
 mod observed;

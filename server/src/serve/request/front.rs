@@ -377,6 +377,7 @@ impl Front {
                 let (store, client) = (self.parts.store.clone(), self.client);
                 Arc::new(move || store.charge_request(client))
             },
+            budget: Arc::clone(self.parts.store.answers()),
             readers: self.parts.services.readers(),
             loses_name: certified.certified().is_some() && self.parts.store.has_auth(),
             executor: self.parts.executor.clone(),
