@@ -41,7 +41,8 @@ impl Store {
         // Under a CPU limit this thread spends the shards' quota, whatever its priority.
         let is_training_due = !self.parts.gate.are_heartbeats_late() && self.parts.compression.train();
         let was_full = engine.is_short_of_space();
-        self.parts.holds.let_go(was_full);
+        let costs = &self.parts.peer_service.images.costs;
+        self.parts.holds.let_go(was_full, |index| costs.local(HOME, index).is_out_of_room);
         let work = engine.maintain_step(budget_bytes);
         if engine.is_short_of_space() != was_full {
             self.parts.availability.space_changed.notify_one();

@@ -152,8 +152,6 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
     spawn_until_stopped(parts, async move { repairer.run().await });
     let (images, links) = (parts.peer_service.images.clone(), parts.links.clone());
     spawn_until_stopped(parts, async move { release_promises(&images, &links).await });
-    let images = parts.peer_service.images.clone();
-    spawn_until_stopped(parts, async move { images.limit_holds().await });
     let comparer = Comparer {
         interval: Duration::from_millis(parts.config.compare_ms),
         disk: parts.remote.disk.clone(),

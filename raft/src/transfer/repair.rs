@@ -121,7 +121,7 @@ impl Repairer {
         if !damage.is_io_error() && (engine.place_of(file) == Place::Table || !engine::is_store_file(file)) {
             return Ok(Outcome::Corrupt);
         }
-        if io.read_back(engine, ReadBack::of_file(file)).await?.is_none() {
+        if io.read_back(engine, ReadBack::of_file(file), &0.into()).await?.is_none() {
             tracing::info!(file, "file is intact, or no longer in use");
         } else {
             let lacks_values = match self.rewrite(sources, file).await? {
@@ -129,7 +129,7 @@ impl Repairer {
                 // The read-back decides.
                 rewritten => rewritten.unwrap_or(false),
             };
-            if io.read_back(engine, ReadBack::of_file(file)).await?.is_some() {
+            if io.read_back(engine, ReadBack::of_file(file), &0.into()).await?.is_some() {
                 return Ok(if lacks_values { Outcome::LacksValues } else { Outcome::Corrupt });
             }
             tracing::info!(file, "repaired corrupt data");

@@ -213,12 +213,12 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         (1..=2).for_each(|peer| cluster.network.hold(peer, added, true));
-        // Longer than a young copy waits for its base, and then tries the other source.
-        tokio::time::sleep(Duration::from_secs(14)).await;
+        // Longer than the sources keep their holds, which a copy notices at the end of a period.
+        tokio::time::sleep(Duration::from_secs(100)).await;
         (1..=2).for_each(|peer| cluster.network.hold(peer, added, false));
     };
     let warnings = warnings_of(async {
-        let copy = tokio::time::timeout(Duration::from_secs(30), cluster.copy_to(added));
+        let copy = tokio::time::timeout(Duration::from_secs(116), cluster.copy_to(added));
         tokio::join!(copy, silence).0.expect("it completes");
     });
     // Missing data is an error, and costs a pause.

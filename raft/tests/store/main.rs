@@ -13,6 +13,7 @@ mod cold;
 mod cold_requests;
 mod compression;
 mod consensus;
+mod copy_sources;
 mod cuts;
 mod deprecated;
 mod discard;

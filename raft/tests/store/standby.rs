@@ -33,6 +33,8 @@ async fn with_standby() -> (Cluster, u64) {
     let mut cluster = start(cluster).await;
     let standby = add_standby(&mut cluster, 0).await;
     spread(&cluster).await;
+    // Until then, a failure of the standby counts as part of its catch-up, for which the voters hold their logs.
+    sleep(11 * SECOND).await;
     follows(&cluster, standby).await;
     (cluster, standby)
 }

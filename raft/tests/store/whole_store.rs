@@ -2,7 +2,7 @@
 //! warm cache, and copy no compacted value. A copy also survives a broken link, and a restart.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -134,17 +134,20 @@ async fn check_copy(cluster: &mut Cluster, id: u64, source: u64) {
     assert_eq!(hash(id).expect("it succeeds"), hash(source).expect("it succeeds"));
 }
 
-/// Makes each read of every member's copy take 2 s.
-fn slow_down(cluster: &Cluster) {
+/// Makes each read of every member's copy take 2 s, until the returned flag is cleared.
+fn slow_down(cluster: &Cluster) -> Arc<AtomicBool> {
+    let is_slow = Arc::new(AtomicBool::new(true));
     for server in cluster.servers.iter().flatten() {
         let reader = server.store.disk_reader().expect("it succeeds");
+        let is_slow = Arc::clone(&is_slow);
         tokio::spawn(async move {
             while let Some(job) = reader.next().await {
-                sleep(2 * SECOND).await;
+                sleep(2 * SECOND * u32::from(is_slow.load(Ordering::Relaxed))).await;
                 job();
             }
         });
     }
+    is_slow
 }
 
 /// Loads a key's index block on member 1, so that its next put does not wait for the slowed reads.
@@ -235,14 +238,18 @@ async fn a_copy_resumes_after_a_restart_and_from_another_source() {
         let mut cluster = aged(Cluster::new(3), LARGE).await;
         let (leader, new) = (cluster.leader().await, cluster.add(true).await.unwrap());
         sleep(SECOND).await;
-        slow_down(&cluster);
-        let has_some = async || has_flushed(&cluster, new);
+        let is_slow = slow_down(&cluster);
+        // A move to another source flushes too, however few keys there are.
+        let has_most = || cluster.disks[slot(new)].used_bytes().unwrap() > LARGE.bytes() * 2 / 3;
+        let has_some = async || has_flushed(&cluster, new) && has_most();
         let lines = lines_of(tracing::Level::INFO, async {
             let interrupt = async {
                 until("some keys are copied", has_some).await;
                 let busiest = cluster.cold.iter().max_by_key(|(_, it)| it.read_bytes.load(Ordering::Relaxed));
                 let source = *busiest.unwrap().0;
                 cluster.cold.values().for_each(|it| it.read_bytes.store(0, Ordering::Relaxed));
+                // Trials of other sources would read bytes of their own.
+                is_slow.store(false, Ordering::Relaxed);
                 if kills_source {
                     cluster.network.cut(source, true);
                     std::future::pending::<()>().await;

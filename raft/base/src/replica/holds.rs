@@ -1,5 +1,8 @@
-//! Retains log entries and raft snapshots (images) for peers that are rebuilding their stores. A hold expires
-//! if the peer stops sending requests, and is revoked if it takes too much disk space.
+//! Retains log entries and raft snapshots (images) for peers that are rebuilding their stores.
+//!
+//! One HOLD covers a peer's copy, its verification and its catch-up. The peer's requests renew it, and then the
+//! entries that the peer acknowledges to this member as its leader. It ends when the peer has caught up, expires
+//! after [`HOLD`] without progress, and is revoked if it takes too much disk space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +11,17 @@ use engine::Image;
 use engine::log::GroupId;
 use parking_lot::Mutex;
 use sorted::internal::VecMap;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::backlogs::Backlogs;
+use super::backlogs::{Backlogs, STALL};
 use super::rebuilds::Rebuilds;
 use crate::types::HOME;
 
 /// Raft indexes by group.
 pub type Indexes = VecMap<GroupId, u64>;
 
-/// How long log entries and a raft snapshot stay retained for a peer after its last request.
-pub const HOLD: Duration = Duration::from_secs(10);
-/// How long they stay retained in the middle of a copy, whose link may be broken for a while.
-pub const COPY_HOLD: Duration = Duration::from_secs(60);
+/// How long a hold lasts after the peer's last progress. Its link may be broken for a while.
+pub const HOLD: Duration = Duration::from_secs(60);
 
 /// The log entries and raft snapshots retained for peers that are rebuilding their stores.
 #[derive(Debug, Default)]
@@ -29,7 +29,6 @@ pub struct Holds {
     held: Mutex<VecMap<u64, Held>>,
     /// The member that has consent to discard its store, and when the consent was granted.
     consent: Mutex<Option<(u64, Instant)>>,
-    renewed: Notify,
     pub backlogs: Backlogs,
     pub rebuilds: Rebuilds,
 }
@@ -37,103 +36,108 @@ pub struct Holds {
 /// The log entries and raft snapshot retained for one peer.
 #[derive(Debug)]
 struct Held {
-    /// When the hold expires, unless the peer renews it.
+    /// When the peer last requested the hold.
+    requested_at: Instant,
+    /// When the hold expires, unless it is renewed.
     until: Instant,
     /// The raft index of each group after which the peer needs the log. Every member records this, so that
-    /// any leader retains those entries.
+    /// any leader retains those entries. A missing group counts as 0.
     behind: Indexes,
-    /// The raft snapshot that the peer copies from this member, and the indexes at which it ends.
-    image: Option<(Indexes, Arc<Image>)>,
+    /// The raft snapshot that the peer may copy from this member.
+    image: Option<Arc<Image>>,
     /// A revoked hold retains nothing, and stays revoked until the peer starts another copy.
     is_revoked: bool,
 }
 
 impl Held {
-    fn new(behind: Indexes, duration: Duration) -> Self {
-        Held { until: Instant::now() + duration, behind, image: None, is_revoked: false }
+    fn new(behind: Indexes) -> Self {
+        let now = Instant::now();
+        Held { requested_at: now, until: now + HOLD, behind, image: None, is_revoked: false }
     }
 
     fn lasts(&self) -> bool {
         Instant::now() < self.until
     }
-}
 
-impl Holds {
-    /// Retains for `member` the log entries after the raft indexes `behind`, for `duration`. A home index of `u64::MAX`
-    /// instead releases its hold, and its consent to discard its store. Returns `false` if the hold is revoked.
-    pub fn hold(&self, member: u64, behind: Indexes, duration: Duration) -> bool {
-        if behind.get(&HOME) == Some(&u64::MAX) {
-            self.consent.lock().take_if(|(holder, _)| *holder == member);
-            self.held.lock().remove(&member);
-            self.backlogs.forget_copy(member);
-            return true;
-        }
-        self.rebuilds.note_copy(member, behind.is_empty());
-        self.backlogs.note_copy(member, behind.clone());
-        let mut held = Held::new(behind, duration);
-        let mut holds = self.held.lock();
-        if let Some(before) = holds.remove(&member) {
-            held.is_revoked = before.is_revoked && before.behind == held.behind;
-            // If the peer's indexes differ from the snapshot's, it is now copying from another member.
-            held.image = before.image.filter(|(ends, _)| held.behind.is_empty() || *ends == held.behind);
-        }
-        let is_granted = !held.is_revoked;
-        holds.insert(member, held);
-        self.renewed.notify_one();
-        is_granted
+    /// Whether the peer may still be building its store. It may run on its old one meanwhile.
+    fn is_building(&self) -> bool {
+        self.lasts() && (self.image.is_some() || self.requested_at.elapsed() < STALL)
     }
 
-    /// Waits until a peer's copy holds the log. Returns each such peer, with the raft index of the home log
-    /// after which it needs that log. Only one task may wait.
-    pub async fn until_copying(&self) -> Vec<(u64, u64)> {
-        let copy = |(member, held): (&u64, &Held)| {
-            held.behind.get(&HOME).filter(|_| held.lasts() && !held.is_revoked).map(|index| (*member, *index))
-        };
-        loop {
-            let copies: Vec<_> = self.held.lock().iter().filter_map(copy).collect();
-            if !copies.is_empty() {
-                return copies;
-            }
-            self.renewed.notified().await;
-        }
+    fn index(&self, group: GroupId) -> u64 {
+        self.behind.get(&group).copied().unwrap_or(0)
     }
 
-    /// Stops retaining the log and the raft snapshot for the current copy of `member`.
-    pub fn revoke(&self, member: u64) {
-        if let Some(held) = self.held.lock().get_mut(&member).filter(|held| !held.is_revoked) {
+    fn revoke(&mut self, member: u64) {
+        if !self.is_revoked {
             tracing::warn!(
                 peer = %format_args!("{member:x}"),
                 "writes during a peer's copy exceed --kept-log-bytes and half of the free disk space; the copy may have to start over"
             );
-            (held.is_revoked, held.image) = (true, None);
+        }
+        (self.is_revoked, self.image) = (true, None);
+    }
+}
+
+impl Holds {
+    /// Retains for `member` the log entries after the raft indexes `behind`, and its pinned snapshot if it
+    /// `keeps_image`. A home index of `u64::MAX` instead releases its hold, and its consent to discard its store.
+    /// Returns `false` if the hold is revoked.
+    pub fn hold(&self, member: u64, behind: Indexes, keeps_image: bool) -> bool {
+        let mut holds = self.held.lock();
+        let (before, mut held) = (holds.remove(&member), Held::new(behind));
+        if held.index(HOME) == u64::MAX {
+            self.consent.lock().take_if(|(holder, _)| *holder == member);
+            return true;
+        }
+        self.rebuilds.note_copy(member, held.behind.is_empty());
+        if let Some(before) = before {
+            held.is_revoked = before.is_revoked && before.behind == held.behind;
+            held.image = before.image.filter(|_| keeps_image);
+        }
+        !holds.entry(member).or_insert(held).is_revoked
+    }
+
+    /// Retains a raft snapshot for `member`, unless it has one.
+    pub fn pin(&self, member: u64, image: impl FnOnce() -> Option<Image>) {
+        let mut holds = self.held.lock();
+        let held = holds.entry(member).or_insert_with(|| Held::new(Indexes::new()));
+        held.image = held.image.take().or_else(|| image().map(Arc::new));
+    }
+
+    pub fn image(&self, member: u64) -> Option<Arc<Image>> {
+        self.held.lock().get(&member)?.image.clone()
+    }
+
+    /// Records that `member` has the log of `group` up to raft index `has`; `u64::MAX` once it has caught up.
+    pub fn note_progress(&self, member: u64, group: GroupId, has: u64) {
+        let mut holds = self.held.lock();
+        if let Some(held) = holds
+            .get_mut(&member)
+            .filter(|held| held.lasts() && !held.is_building() && has > held.index(group))
+        {
+            held.behind.insert(group, has);
+            held.until = Instant::now() + HOLD;
         }
     }
 
     /// Revokes the hold of `member` if the log floor of `group` has reached it, and so is kept there by it.
     pub fn revoke_if_reached(&self, member: u64, group: GroupId, floor: u64) {
-        let index = self.held.lock().get(&member).map(|held| held.behind.get(&group).copied().unwrap_or(0));
-        if index.is_some_and(|index| index <= floor) {
-            self.revoke(member);
+        if let Some(held) = self.held.lock().get_mut(&member).filter(|held| held.index(group) <= floor) {
+            held.revoke(member);
         }
     }
 
-    /// Retains the raft snapshot that a member starts to copy, which ends at `ends`.
-    pub fn show(&self, member: u64, ends: Indexes, image: Image) {
-        let mut holds = self.held.lock();
-        let held = holds.entry(member).or_insert_with(|| Held::new(Indexes::new(), HOLD));
-        held.image = Some((ends, Arc::new(image)));
-    }
-
-    pub fn image(&self, member: u64) -> Option<Arc<Image>> {
-        self.held.lock().get(&member)?.image.as_ref().map(|(_, image)| Arc::clone(image))
-    }
-
-    /// Releases expired holds, and all raft snapshots if the disk `is_short` of space.
-    pub fn let_go(&self, is_short: bool) {
+    /// Releases expired holds, and all raft snapshots if the disk `is_short` of space. Revokes each hold for which
+    /// the disk `lacks_room`, given the raft index of the home log after which it retains that log.
+    pub fn let_go(&self, is_short: bool, lacks_room: impl Fn(u64) -> bool) {
         let mut holds = self.held.lock();
         holds.retain(|_, held| held.lasts());
-        for (member, held) in holds.iter_mut().filter(|_| is_short) {
-            if held.image.take().is_some() {
+        for (member, held) in holds.iter_mut() {
+            if lacks_room(held.index(HOME)) {
+                held.revoke(*member);
+            }
+            if held.image.take_if(|_| is_short).is_some() {
                 let to = format_args!("{member:x}");
                 tracing::warn!(%to, "low on disk space; retaining the snapshot for a peer only until the next compaction");
             }
@@ -143,10 +147,10 @@ impl Holds {
     /// Grants `member` consent to discard its store. Returns `false` if another member was granted consent
     /// recently, or is still copying its new store.
     pub fn consent_to(&self, member: u64) -> bool {
-        let mut consent = self.consent.lock();
-        let copies = |holder| self.held.lock().get(&holder).is_some_and(Held::lasts);
+        let (holds, mut consent) = (self.held.lock(), self.consent.lock());
+        let copies = |holder| holds.get(&holder).is_some_and(Held::is_building);
         let is_free =
-            consent.is_none_or(|(holder, at)| holder == member || at.elapsed() >= HOLD && !copies(holder));
+            consent.is_none_or(|(holder, at)| holder == member || at.elapsed() >= STALL && !copies(holder));
         if is_free {
             *consent = Some((member, Instant::now()));
         }
@@ -156,10 +160,9 @@ impl Holds {
     /// The highest raft index up to which `group`'s log may be purged without affecting a rebuilding peer;
     /// `u64::MAX` if there is none.
     pub fn floor(&self, group: GroupId) -> u64 {
-        let mut holds = self.held.lock();
-        holds.retain(|_, held| held.lasts());
-        let granted = holds.values().filter(|held| !held.is_revoked);
-        granted.map(|held| held.behind.get(&group).copied().unwrap_or(0)).min().unwrap_or(u64::MAX)
+        let holds = self.held.lock();
+        let granted = holds.values().filter(|held| held.lasts() && !held.is_revoked);
+        granted.map(|held| held.index(group)).min().unwrap_or(u64::MAX)
     }
 }
 
@@ -170,34 +173,51 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_revoked_hold_retains_nothing_until_the_next_copy() {
-        let (holds, ends) = (Holds::default(), |index| Indexes::from([(HOME, index)]));
-        assert!(holds.hold(1, ends(5), HOLD));
-        assert_eq!((holds.until_copying().await, holds.floor(HOME)), (vec![(1, 5)], 5));
-        holds.revoke(1);
-        assert_eq!((holds.hold(1, ends(5), HOLD), holds.floor(HOME)), (false, u64::MAX));
-        assert_eq!((holds.hold(1, ends(9), HOLD), holds.floor(HOME)), (true, 9));
+    fn ends(index: u64) -> Indexes {
+        Indexes::from([(HOME, index)])
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_copied_is_kept_for_as_long_as_somebody_copies_it() {
-        let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
-        let ends = |index| Indexes::from([(0, index)]);
-        for (told, wait, is_short, want, why) in [
-            (ends(5), 9, false, true, "it copies from here"),
-            (Indexes::new(), 9, false, true, "it does not say yet"),
-            (ends(6), 0, false, false, "it copies from somebody else"),
-            (ends(5), 11, false, false, "it is silent"),
-            (ends(5), 0, true, false, "the space is needed"),
+    async fn a_revoked_hold_retains_nothing_until_the_next_copy() {
+        let holds = Holds::default();
+        assert_eq!((holds.hold(1, ends(5), true), holds.floor(HOME)), (true, 5));
+        holds.let_go(false, |index| index == 5);
+        assert_eq!((holds.hold(1, ends(5), true), holds.floor(HOME)), (false, u64::MAX));
+        assert_eq!((holds.hold(1, ends(9), true), holds.floor(HOME)), (true, 9));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hold_follows_the_catch_up_and_ends_with_it() {
+        for (steps, want, why) in [
+            (&[(5, 9)][..], 5, "the member may acknowledge entries with its old store"),
+            (&[(50, 9), (50, 20), (50, 20)], 20, "progress renews it"),
+            (&[(50, 9), (60, 9)], u64::MAX, "it expires without progress"),
+            (&[(10, u64::MAX), (1, 9)], u64::MAX, "the member has caught up"),
         ] {
             let holds = Holds::default();
-            holds.hold(1, Indexes::new(), HOLD);
-            holds.show(1, ends(5), engine.image().expect("nothing was compacted"));
-            tokio::time::advance(Duration::from_secs(5)).await;
-            holds.hold(1, told, HOLD);
+            holds.hold(1, ends(5), false);
+            for (seconds, has) in steps {
+                tokio::time::advance(Duration::from_secs(*seconds)).await;
+                holds.note_progress(1, HOME, *has);
+            }
+            assert_eq!(holds.floor(HOME), want, "{why}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_stays_pinned_during_the_copy() {
+        let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
+        for (keeps_image, wait, is_short, want, why) in [
+            (true, 59, false, true, "the copy goes on"),
+            (false, 0, false, false, "the copy has ended"),
+            (true, 60, false, false, "the peer is silent"),
+            (true, 0, true, false, "the space is needed"),
+        ] {
+            let holds = Holds::default();
+            holds.pin(1, || engine.image());
+            holds.hold(1, ends(5), keeps_image);
             tokio::time::advance(Duration::from_secs(wait)).await;
-            holds.let_go(is_short);
+            holds.let_go(is_short, |_| false);
             assert_eq!(holds.image(1).is_some(), want, "{why}");
         }
     }

@@ -6,7 +6,6 @@
 //! The peers keep this record, not the member itself: it restarts between two rebuilds, and exports no metrics
 //! during one.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,8 +14,10 @@ use tokio::time::Instant;
 
 /// A rebuild counts as repeated if it starts within this time of the last copy.
 const REPEAT_WINDOW: Duration = Duration::from_secs(3600);
-/// The shortest and the longest pause.
-const PAUSES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(600);
+/// The shortest pause.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The longest pause between two copies, for any reason.
+pub const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The recent rebuilds of each peer.
 #[derive(Debug, Default)]
@@ -48,8 +49,8 @@ impl Rebuilds {
         let Some(record) = all.get_mut(&member) else { return Duration::ZERO };
         match record.copy.take() {
             Some((began, ended)) if now - ended < REPEAT_WINDOW => {
-                let first = (ended - began).max(*PAUSES.start());
-                let pause = first.saturating_mul(2u32.saturating_pow(record.streak)).min(*PAUSES.end());
+                let first = (ended - began).max(PAUSE_MIN);
+                let pause = first.saturating_mul(2u32.saturating_pow(record.streak)).min(PAUSE_MAX);
                 record.streak += 1;
                 record.total += 1;
                 record.paused_until = Some(now + pause);

@@ -42,7 +42,7 @@ pub use effects::{BodyAt, Effects, Numbering, PartsEffect};
 pub use expiry::ExpiringLeases;
 pub use forks::is_fork_id;
 pub use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, is_single, meet, number};
-pub use history::HistoryPoint;
+pub use history::{HistoryPoint, HistoryStart};
 pub(crate) use home::GroupState;
 pub use home::HomeState;
 pub use lease::{Lease, Leases, TTL_SECONDS_MAX};

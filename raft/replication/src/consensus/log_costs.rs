@@ -56,14 +56,8 @@ impl LogCosts {
         applied: Arc<AppliedState>,
         links: Arc<Links>,
     ) -> Self {
-        LogCosts {
-            kept_log_bytes,
-            engine,
-            applied,
-            links,
-            polled: Mutex::default(),
-            is_polling: false.into(),
-        }
+        let (polled, is_polling) = Default::default();
+        LogCosts { kept_log_bytes, engine, applied, links, polled, is_polling }
     }
 
     /// The cost on this disk of a member that has the log of `group` up to raft index `has`.
@@ -89,11 +83,9 @@ impl LogCosts {
         let mut costs: Costs =
             lagging.iter().map(|(member, has)| (*member, self.local(group, *has))).collect();
         let applied = &self.applied;
-        if group != HOME
-            || costs.is_empty()
-            || !applied.is_divided()
-            || applied.cluster_version() < FormatVersion::V9
-        {
+        let may_poll =
+            group == HOME && applied.is_divided() && applied.cluster_version() >= FormatVersion::V9;
+        if costs.is_empty() || !may_poll {
             return costs;
         }
         if !self.is_polling.swap(true, Ordering::SeqCst) {

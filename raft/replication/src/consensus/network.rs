@@ -15,7 +15,7 @@
 //! late responses, so that timeout is as long as at the clock's slowest speed.
 //!
 //! ABANDONED MEMBERS. openraft purges no entry that a running stream has yet to deliver. So a stream ends if it
-//! delays a purge. The next one starts after the purged entries, or reports them to the follower as gone.
+//! delays a purge by more than one request. The next one starts after the purged entries, or reports them to the follower as gone.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -198,7 +198,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
             let sent = tokio::select! {
                 biased;
                 Some(_) = tick(&mut self.purge_checks), if !self.sent.is_empty() => {
-                    if self.sent[0].2.follows < self.purge_index.load(Ordering::Relaxed) {
+                    if self.sent[0].2.last < self.purge_index.load(Ordering::Relaxed) {
                         let error = io::Error::other("the member is too far behind");
                         return Some(Err(Unreachable::new(&error).into()));
                     }

@@ -41,8 +41,8 @@ pub(super) struct Sent {
     epoch: (u64, u64),
     /// The follower had acknowledged the entry that the request follows.
     must_match: bool,
-    /// Raft index of the entry that the request follows.
-    pub(super) follows: u64,
+    /// Raft index of the request's last entry, or of the one that it follows if it has none.
+    pub(super) last: u64,
 }
 
 impl Reversions {
@@ -56,8 +56,8 @@ impl Reversions {
             *follower = Follower { epoch: (term, 0), ..Follower::default() };
         }
         let must_match = request.prev_log_id.is_some_and(|id| position(&id).1 <= follower.acknowledged);
-        let follows = request.prev_log_id.map_or(0, |id| position(&id).1);
-        Sent { epoch: (term, follower.epoch.1), must_match, follows }
+        let last = request.prev_log_id.map_or(0, |id| position(&id).1) + request.entries.len() as u64;
+        Sent { epoch: (term, follower.epoch.1), must_match, last }
     }
 
     /// Records a response of `member`, and returns whether to pass it on to raft. Quarantines the member if

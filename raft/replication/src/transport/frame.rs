@@ -134,6 +134,11 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
         Incoming { body_bytes_max: HELLO_BYTES_MAX, ..Incoming::new(source) }
     }
 
+    /// Bytes that have arrived after the last frame.
+    pub(super) fn buffered_bytes(&self) -> u64 {
+        self.buffer.len() as u64
+    }
+
     /// Whether no bytes have arrived after the last frame.
     pub(super) fn is_drained(&self) -> bool {
         self.buffer.is_empty()

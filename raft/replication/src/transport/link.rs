@@ -500,14 +500,16 @@ impl Keeper {
             let silent_max = 4 + extra.as_nanos() / ticker.period().as_nanos();
             let mut control_ended = std::pin::pin!(control_ended);
             loop {
-                let is_waiting = !outstanding.lock().is_empty();
+                let (is_waiting, buffered) = (!outstanding.lock().is_empty(), incoming.buffered_bytes());
                 tokio::select! {
                     biased;
                     frame = incoming.more() => {
                         // A partial frame also counts as activity.
                         silent = 0;
-                        let Some(frame) = frame? else { continue };
-                        counts.received.fetch_add(frame.bytes(), Ordering::Relaxed);
+                        let frame = frame?;
+                        let arrived = frame.as_ref().map_or(0, Frame::bytes) + incoming.buffered_bytes() - buffered;
+                        counts.received.fetch_add(arrived, Ordering::Relaxed);
+                        let Some(frame) = frame else { continue };
                         if frame.kind == ALIVE {
                             continue;
                         }

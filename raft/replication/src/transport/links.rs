@@ -70,6 +70,11 @@ impl Links {
         self.for_group(member, [Lane::Data, Lane::Requests, Lane::Reads][number % 3], TRANSFERS)
     }
 
+    /// Bytes that have arrived from a member on all connections, including those of incomplete responses.
+    pub fn received_bytes(&self, member: u64) -> u64 {
+        self.us.traffic.received_from(member)
+    }
+
     /// Closes the transfer connections once their last link is dropped.
     pub fn close_transfers(&self) {
         self.made.lock().retain(|(_, _, group), _| *group != TRANSFERS);

@@ -75,6 +75,10 @@ impl Traffic {
         Arc::clone(self.0.lock().entry(member).or_default())
     }
 
+    pub(super) fn received_from(&self, member: u64) -> u64 {
+        self.0.lock().get(&member).map_or(0, |counts| counts.received.load(Ordering::Relaxed))
+    }
+
     /// Returns the current traffic counts of each peer.
     pub fn read(&self) -> Vec<PeerTraffic> {
         let of = |count: &AtomicU64| count.load(Ordering::Relaxed);

@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 use super::Failure;
 use super::inventory::Inventories;
-use super::promises::Promises;
+use super::promises::lost_quorums;
 use super::sources::Sources;
+use crate::types::Error;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Error, is_majority};
 
 /// The advice to the operator if no member has an intact copy of the data that a rebuild needs.
 pub(super) const RESTORE: &str = "restore a backup, or recover the rest with `keelson salvage`";
@@ -55,24 +55,15 @@ fn advice(failure: &Failure, sources: &Sources<'_>) -> Option<String> {
             format!("start members {silent:x?}, which may have the data; if they are lost for good, {RESTORE}")
         }
         Failure::Uncertain(_) if awaited.is_empty() => without_quorum(inventories),
-        Failure::Uncertain(_) if has_quorum(me, inventories) => {
+        Failure::Uncertain(_) if lost_quorums(me, inventories).is_some_and(|lost| lost.is_empty()) => {
             format!("start or upgrade members {awaited:x?}; if they are lost for good, use `etcdctl member remove`")
         }
         Failure::Uncertain(_) => format!(
             "start or upgrade members {awaited:x?}; if they are lost for good, the quorum is lost too: {}",
             without_quorum(inventories)
         ),
-        Failure::Here(_) | Failure::There(_) | Failure::Interrupted | Failure::NewPeers => return None,
+        Failure::Here(_) | Failure::There(_) | Failure::Interrupted | Failure::Moved | Failure::NewPeers => return None,
     })
-}
-
-/// Whether the running members can change the membership of all groups.
-fn has_quorum(me: u64, inventories: &Inventories) -> bool {
-    let is_running = |voter: u64| inventories.get(&voter).is_some_and(|it| it.is_running);
-    let groups = inventories.values().flat_map(|it| it.groups.keys());
-    let configs: Vec<_> =
-        groups.flat_map(|&group| Promises { me, group, inventories }.voters().configs).collect();
-    !configs.is_empty() && configs.iter().all(|voters| is_majority(voters, is_running))
 }
 
 fn without_quorum(inventories: &Inventories) -> String {

@@ -2,20 +2,16 @@
 //! background, while the member still serves clients.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::consent::Verifiers;
 use super::copy::Bases;
 use super::plan::{Reach, reach_of};
 use super::source::ImageSource;
 use super::sources::Sources;
-use super::{Attempt, Failure, failed, files, target};
+use super::{Attempt, Failure, PAUSE, failed, files, target};
 use crate::local::COPY_SUFFIX;
 use crate::local::identity::Identity;
 use crate::types::Error;
-
-/// How often the free space is checked during the copy.
-const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prepares the replacement of a running store. Returns whether a raft snapshot was copied; if not, the peers
 /// have consented to discarding the store.
@@ -32,7 +28,7 @@ pub(in crate::transfer) async fn prepare(
     let until_full = async {
         let mut needed = engine.retained_bytes();
         while !lacks(std::mem::take(&mut needed)) {
-            tokio::time::sleep(SPACE_INTERVAL).await;
+            tokio::time::sleep(PAUSE).await;
         }
     };
     let failure = tokio::select! {

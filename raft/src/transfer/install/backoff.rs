@@ -3,20 +3,13 @@
 //!
 //! INVARIANT: a member does not pause while a quorum needs it.
 
-use std::time::Duration;
-
 use tokio::time::{Instant, sleep, timeout};
 
+use super::POLL_INTERVAL;
 use super::peers::RebuildPort;
-use super::promises::Promises;
+use super::promises::lost_quorums;
 use super::sources::{Local, Sources};
-use crate::types::is_majority;
-
-/// How often the peers are surveyed during a pause.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
-/// A pause ends once the peers have applied nothing for this long. Either the writes have stopped, so that a
-/// copy can succeed, or they wait for this member.
-const QUIET: Duration = Duration::from_secs(10);
+use crate::replica::STALL;
 
 /// Waits until this member, which has fallen behind the log, may copy the store. Returns whether it has paused,
 /// which outdates `sources`.
@@ -29,14 +22,16 @@ pub(super) async fn back_off(port: &RebuildPort, sources: &Sources<'_>) -> bool 
         pause_ms = pause.as_millis(),
         "member cannot keep up with the writes; pausing before the next snapshot. Check its disk and network"
     );
-    let _ = timeout(pause, until_needed_or_quiet(port)).await;
+    let _ = timeout(pause, until_needed(port, true)).await;
     true
 }
 
-async fn until_needed_or_quiet(port: &RebuildPort) {
+/// Waits until a quorum needs this member or, if the wait `ends_with_writes`, until the peers have applied nothing
+/// for a while. Either the writes have then stopped, so that a copy can succeed, or they wait for this member.
+pub(super) async fn until_needed(port: &RebuildPort, ends_with_writes: bool) {
     let (old, mut newest, mut advanced_at) = (port.old(), None, Instant::now());
-    while advanced_at.elapsed() < QUIET {
-        sleep(SURVEY_INTERVAL).await;
+    while !ends_with_writes || advanced_at.elapsed() < STALL {
+        sleep(POLL_INTERVAL).await;
         let sources = Sources::survey(&port.links, Local::Stopped(&old), &port.peers()).await;
         if is_needed(&sources) {
             return;
@@ -48,11 +43,9 @@ async fn until_needed_or_quiet(port: &RebuildPort) {
     }
 }
 
-/// Whether this member votes in a group whose running voters are no majority.
+/// Whether this member votes in a group whose running voters are no majority, while any member runs.
 fn is_needed(sources: &Sources<'_>) -> bool {
     let (me, inventories) = (sources.me(), &sources.inventories);
-    let is_running = |voter: u64| inventories.get(&voter).is_some_and(|it| it.is_running);
-    let groups = inventories.values().flat_map(|it| it.groups.keys());
-    let mut configs = groups.flat_map(|&group| Promises { me, group, inventories }.voters().configs);
-    configs.any(|voters| voters.contains(&me) && !is_majority(&voters, is_running))
+    let lost = lost_quorums(me, inventories).unwrap_or_default();
+    inventories.values().any(|it| it.is_running) && lost.iter().any(|voters| voters.contains(&me))
 }

@@ -1,19 +1,20 @@
 //! Copies a raft snapshot (image) into the new store. One member, the BASE, supplies the replicated state.
-//! Any member may supply the keys and log entries.
+//! The keys and log entries come from the SOURCE, which is the base or another member that holds them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use engine::Options;
 use engine::disk::Disk;
+use sorted::internal::DynSort as _;
 
+use super::inventory::Inventory;
 use super::io::Io;
-use super::keys::Holders;
+use super::keys::{Holders, Listing};
 use super::plan::{Reach, has_reached};
 use super::progress::logging;
-use super::replay::Replay;
+use super::replay::replay;
 use super::requests::Requests;
 use super::sources::Sources;
 use super::target::Target;
@@ -27,6 +28,8 @@ use crate::types::{Error, FormatVersion};
 /// A member's replicated state, on which the new store's raft snapshot is based.
 pub(super) struct Base {
     pub(super) member: u64,
+    /// The members that may become the source, the base first.
+    candidates: Vec<u64>,
     pub(super) stored: StoredState,
     dictionaries: Vec<Bytes>,
     /// Whether this member's set has no group, and so no keys.
@@ -46,27 +49,22 @@ pub(super) struct Bases<'a> {
 
 impl<'a> Bases<'a> {
     pub(super) fn new(sources: &'a Sources<'a>, identity: &'a Identity) -> Self {
-        let stateless = sources.inventories.iter().filter(|(_, it)| it.applied.is_none());
-        Bases {
-            sources,
-            identity,
-            skipped: stateless.map(|(member, _)| *member).collect(),
-            order: Vec::new(),
-        }
+        let stateless = sources.inventories.iter().filter(|(_, it)| it.applied.is_none()).map(|it| *it.0);
+        Bases { sources, identity, skipped: stateless.collect(), order: Vec::new() }
     }
 
     /// Fetches the replicated state of the next source member; `None` once all were tried, or the writes have
     /// outrun a copy.
     pub(super) async fn next(&mut self) -> Option<Attempt<Base>> {
-        if self.sources.is_hold_revoked() {
+        if self.sources.faults.lock().is_hold_revoked {
             return None;
         }
         if self.order.is_empty() {
-            self.order.extend(self.sources.follower().await.iter().chain(&self.sources.members));
+            self.order = self.sources.by_preference().await;
         }
         let member = *self.order.iter().find(|member| self.skipped.insert(**member))?;
         // Hold the logs first, so that they continue from that state.
-        self.sources.hold(&Indexes::new()).await;
+        self.sources.remind(&Want::Hold { behind: Indexes::new() }).await;
         let (state, dictionaries) = match self.sources.ask(member, Want::State).await {
             Ok(Piece::State(state)) => (state, Vec::new()),
             Ok(Piece::StateWithDictionaries(state, dictionaries)) => (state, dictionaries),
@@ -81,7 +79,16 @@ impl<'a> Bases<'a> {
                 stored.home.start_empty();
                 stored.others.clear();
             }
-            Base { member, stored, dictionaries, is_state_alone }
+            let sources = self.sources;
+            let mut base = Base { member, candidates: vec![member], stored, dictionaries, is_state_alone };
+            // Below cluster version 9, a copy cannot continue with the keys that it has.
+            if base.has_locations() && member != sources.me() {
+                let others =
+                    self.order.iter().filter(|id| **id != sources.me() && base.is_holder(sources, **id));
+                base.candidates
+                    .extend(Vec::from_iter(others.filter(|id| sources.inventories[*id].is_running)));
+            }
+            base
         }))
     }
 
@@ -108,46 +115,48 @@ impl Base {
     /// Builds and flushes the raft snapshot, beside the store in `disk`. It continues with the keys of an
     /// interrupted copy if it can.
     pub(super) async fn copy(
-        self,
+        &self,
         sources: &Sources<'_>,
         disk: &Arc<dyn Disk>,
         options: &Options,
         io: Io,
     ) -> Attempt<()> {
-        let (home, requests) = (&self.stored.home, Requests::new(sources));
-        let (compacted, ends) = (home.compacted.max(0), ends(home));
+        let (home, requests) = (&self.stored.home, Requests::new(sources, &self.candidates));
+        let compacted = home.compacted.max(0);
         let total_bytes = sources.status_of(self.member).await.map(|(_, bytes)| bytes);
         tracing::info!(source = %format_args!("{:x}", self.member), total_bytes, "starting to copy the store");
-        let resumed_bytes = AtomicU64::new(0);
-        let copying = async {
-            let mut may_resume = self.has_locations() && self.has_keys();
-            let mut target = loop {
-                let mut target =
-                    Target::open(disk, options, io.clone(), (compacted, &self.dictionaries), may_resume)
-                        .await?;
-                resumed_bytes.store(target.resumed_bytes(), Ordering::Relaxed);
-                if self.copy_keys(&requests, &mut target).await? {
-                    break target;
-                }
-                tracing::warn!("the keys of an earlier copy differ from the source's; starting over");
-                may_resume = false;
-            };
+        let open =
+            |resumes| Target::open(disk, options, io.clone(), (compacted, &self.dictionaries), resumes);
+        let fill = |mut target: Target| async {
+            loop {
+                let resumes = match self.copy_keys(&requests, &mut target).await {
+                    Ok(true) => break,
+                    Ok(false) => {
+                        tracing::warn!("the keys of an earlier copy differ from the source's; starting over");
+                        false
+                    }
+                    Err(Failure::Moved) => target.has_keys(),
+                    Err(failure) => return Err(failure),
+                };
+                drop(target);
+                target = open(resumes).await?;
+            }
             if compacted > 0 {
                 target.end_keys().await?;
             }
-            if let Some(first) = home.history.front() {
-                Replay::new((&requests, self.member), &mut target, &first.point, home).run().await?;
+            let mut stored = self.stored.clone();
+            if let Some(start) = stored.home.history.front_mut() {
+                replay((&requests, self.member), &mut target, start, home).await?;
             }
-            target.finish(&self.stored).await
+            target.finish(&stored).await
         };
-        let left_bytes = || Some(total_bytes?.saturating_sub(resumed_bytes.load(Ordering::Relaxed)));
-        // Its future is too large for a task's stack.
-        let copying = Box::pin(logging("copying the store", &sources.received_bytes, left_bytes, copying));
-        if self.has_locations() {
-            sources.holding_copy(&ends, copying).await
-        } else {
-            sources.holding(&ends, copying).await
-        }
+        let copying = async {
+            let target = open(self.has_locations() && !self.listings(sources).is_empty()).await?;
+            let left_bytes = total_bytes.map(|total| total.saturating_sub(target.resumed_bytes()));
+            // Its future is too large for a task's stack.
+            Box::pin(logging("copying the store", &sources.received_bytes, left_bytes, fill(target))).await
+        };
+        sources.holding(self.hold(), copying).await
     }
 
     /// Whether the values and log entries of the raft snapshot take at most `room_bytes`. Fetches them or
@@ -155,11 +164,10 @@ impl Base {
     pub(super) async fn fits_in(&self, room_bytes: u64, sources: &Sources<'_>) -> Attempt<bool> {
         let (home, ends) = (&self.stored.home, ends(&self.stored.home));
         let measuring = async {
-            let requests = Requests::new(sources);
-            let holders =
-                Holders { requests: &requests, members: vec![self.member], revision: home.compacted };
-            let mut bytes =
-                if self.has_keys() { holders.measure(room_bytes, self.has_locations()).await? } else { 0 };
+            let (requests, mut bytes) = (Requests::new(sources, &[self.member]), 0);
+            for list in self.listings(sources) {
+                bytes += self.holders(&requests, *list).measure(room_bytes).await?;
+            }
             for (&group, &last) in ends.iter().filter(|(_, last)| **last != u64::MAX) {
                 let mut from = home.history_floors().find(|it| it.0 == group).map_or(1, |it| it.1.max(1));
                 while from <= last && bytes <= room_bytes {
@@ -175,12 +183,38 @@ impl Base {
             }
             Ok(bytes <= room_bytes)
         };
-        sources.holding(&ends, measuring).await
+        sources.holding(self.hold(), measuring).await
     }
 
-    /// Whether the snapshot has keys besides those of its log.
-    fn has_keys(&self) -> bool {
-        self.stored.home.compacted > 0 && !self.is_state_alone
+    /// The request that retains the snapshot, and the log that follows it.
+    fn hold(&self) -> Want {
+        let behind = ends(&self.stored.home);
+        if self.has_locations() { Want::HoldCopy { behind } } else { Want::Hold { behind } }
+    }
+
+    /// Whether `member` is not the base, and has the same keys. A member that has diverged may have others.
+    fn is_holder(&self, sources: &Sources<'_>, member: u64) -> bool {
+        let home = &self.stored.home;
+        let agrees =
+            |it: &Inventory| it.set == home.own_set && !it.applied.is_some_and(|at| home.has_dropped(at));
+        member != self.member && sources.inventories.get(&member).is_some_and(agrees)
+    }
+
+    /// The listings that together have the snapshot's keys, besides those of its log.
+    fn listings(&self, sources: &Sources<'_>) -> &'static [Listing] {
+        if self.stored.home.compacted <= 0 || self.is_state_alone {
+            &[]
+        } else if self.has_locations() {
+            &[|revision, after| Want::Index { revision, after }]
+        } else if sources.inventories.contains_key(&self.member) {
+            &[|revision, after| Want::Rows { revision, after }]
+        } else {
+            // The base predates format version 6.
+            &[
+                |revision, after| Want::Keys { revision, after, deleted: false },
+                |revision, after| Want::Keys { revision, after, deleted: true },
+            ]
+        }
     }
 
     /// Whether members list the locations of their values.
@@ -188,55 +222,25 @@ impl Base {
         self.stored.home.cluster_version >= FormatVersion::V9
     }
 
-    /// Copies the keys as of the compaction revision. Returns `false` if `target` has other keys.
-    async fn copy_keys(&self, requests: &Requests<'_>, target: &mut Target) -> Attempt<bool> {
-        let (home, sources) = (&self.stored.home, requests.sources);
-        // A member that has diverged may have other keys at the same revision.
-        let others = sources.inventories.iter().filter(|(id, it)| {
-            **id != self.member
-                && it.set == home.own_set
-                && !it.applied.is_some_and(|at| home.has_dropped(at))
-        });
-        let members = std::iter::once(self.member).chain(others.map(|(id, _)| *id)).collect();
-        let holders = Holders { requests, members, revision: home.compacted };
-        if !self.has_keys() {
-            Ok(true)
-        } else if self.has_locations() {
-            let copied = holders.copy(target).await;
-            if matches!(copied, Err(Failure::Interrupted)) {
-                target.save().await?;
-            }
-            copied
-        } else if sources.inventories.contains_key(&self.member) {
-            holders.copy_in_key_order(target).await.map(|()| true)
-        } else {
-            self.copy_intact_keys(requests, target).await.map(|()| true)
-        }
+    fn holders<'a>(&self, requests: &'a Requests<'a>, list: Listing) -> Holders<'a> {
+        let sources = requests.sources;
+        let others = sources.inventories.keys().copied().filter(|id| self.is_holder(sources, *id));
+        let mut members: Vec<u64> = std::iter::once(self.member).chain(others).collect();
+        members.dyn_sort_by_key(|member| *member != requests.source());
+        Holders { requests, members, revision: self.stored.home.compacted, list }
     }
 
-    /// Copies the keys from a source member that predates format version 6. That member must have every key
-    /// intact.
-    async fn copy_intact_keys(&self, requests: &Requests<'_>, target: &mut Target) -> Attempt<()> {
-        for deleted in [false, true] {
-            let mut after = None;
-            loop {
-                let want = Want::Keys { revision: self.stored.home.compacted, after, deleted };
-                let rows = match requests
-                    .receive(requests.send(self.member, want))
-                    .await?
-                    .map_err(Failure::There)?
-                {
-                    Piece::Keys(rows) => rows.into_iter().map(|row| (row, None)).collect(),
-                    Piece::CompressedKeys(rows) => rows,
-                    _ => return Err(malformed("response has no keys")),
-                };
-                let Some((last, _)) = rows.last() else { break };
-                after = Some(last.key.clone());
-                for (row, compression) in rows {
-                    target.add(row, compression).await?;
-                }
+    /// Copies the keys as of the compaction revision. Returns `false` if `target` has other keys.
+    async fn copy_keys(&self, requests: &Requests<'_>, target: &mut Target) -> Attempt<bool> {
+        for list in self.listings(requests.sources) {
+            let copied = self.holders(requests, *list).copy(target).await;
+            if matches!(copied, Err(Failure::Interrupted | Failure::Moved)) {
+                target.save().await?;
+            }
+            if !copied? {
+                return Ok(false);
             }
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -1,4 +1,4 @@
-//! Requests one group's log entries from the base ahead of their replay, so that a long history does not take
+//! Requests one group's log entries from the source ahead of their replay, so that a long history does not take
 //! a round trip for each response.
 //!
 //! Entries are requested by index, and their sizes are unknown. So each request names as many as would have
@@ -10,9 +10,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use engine::log::GroupId;
 
-use super::inventory::EntryId;
+use super::inventory::{EntryId, terms_before};
 use super::requests::{RESPONSE_BYTES, Requests, Sent};
-use super::{Attempt, Piece, Want};
+use super::sources::missing_entry;
+use super::{Attempt, Failure, Piece, Want};
 use crate::types::Error;
 
 /// The entries of one group that a replay has yet to receive.
@@ -30,21 +31,33 @@ impl EntryQueue {
         EntryQueue { group, ranges: [(indexes, None)].into(), count: None, in_flight_max }
     }
 
-    /// The term and body of the next entries, from `base` or else from another source. They come from a log
-    /// that contains the entry `last`. Empty at the end.
+    /// The term and body of the next entries, from the source or else from another member. They come from the
+    /// log of `base`, or from another that contains the entry `last`. Empty at the end.
     pub(super) async fn next(
         &mut self,
         requests: &Requests<'_>,
         base: u64,
         last: EntryId,
     ) -> Attempt<Vec<(u64, Bytes)>> {
-        self.send(requests, base);
-        let Some((range, Some(sent))) = self.ranges.pop_front() else { return Ok(Vec::new()) };
-        let entries = match requests.receive(sent).await {
+        let (range, response) = loop {
+            self.send(requests, base, last);
+            let Some((range, Some(sent))) = self.ranges.pop_front() else { return Ok(Vec::new()) };
+            match requests.receive(sent).await {
+                Err(Failure::Moved) => self.ranges.iter_mut().for_each(|(_, sent)| *sent = None),
+                response => break (range, response),
+            }
+            self.ranges.push_front((range, None));
+        };
+        let entries = match response {
             Ok(Ok(Piece::Entries(entries))) => requests.sources.counted(entries),
             response => {
+                let found = match term_of(requests, (self.group, last), &range) {
+                    Some((term, range)) => requests.sources.entries(self.group, term, range).await,
+                    None => Err(missing_entry(self.group, range.start)),
+                };
+                // The base has compacted since, and its next state does not need these entries.
                 let is_purged = matches!(response, Ok(Err(Error::Compacted)));
-                requests.sources.applied_entries((self.group, last), range.clone(), is_purged).await?
+                found.map_err(|missing| if is_purged { Failure::There(Error::Compacted) } else { missing })?
             }
         };
         let (count, bytes) = (entries.len() as u64, entries.iter().map(|it| it.1.len() as u64).sum::<u64>());
@@ -58,7 +71,7 @@ impl EntryQueue {
 
     /// Sends the requests for the first ranges. Those that an early end has pushed back count too, so at most
     /// twice the limit wait in memory.
-    fn send(&mut self, requests: &Requests<'_>, base: u64) {
+    fn send(&mut self, requests: &Requests<'_>, base: u64, last: EntryId) {
         let mut sent = self.ranges.iter().filter(|(_, sent)| sent.is_some()).count();
         for at in 0..self.in_flight_max {
             let Some((range, request)) = self.ranges.get_mut(at) else { return };
@@ -67,13 +80,29 @@ impl EntryQueue {
             }
             let rest = self.count.map_or(range.end, |count| range.end.min(range.start + count))..range.end;
             range.end = rest.start;
-            *request = Some(
-                requests.send(base, Want::Entries { group: self.group, from: range.start, to: range.end }),
-            );
+            let (group, from, to) = (self.group, range.start, range.end);
+            // Another member's log may differ from the base's, so its entries are requested by term.
+            *request =
+                Some(match term_of(requests, (group, last), range).filter(|_| requests.source() != base) {
+                    Some((term, Range { end: to, .. })) => {
+                        requests.send(requests.source(), Want::EntriesOfTerm { group, term, from, to })
+                    }
+                    None => requests.send(base, Want::Entries { group, from, to }),
+                });
             sent += 1;
             if !rest.is_empty() {
                 self.ranges.insert(at + 1, (rest, None));
             }
         }
     }
+}
+
+/// The term of the first entry of `range` in the log that contains `last`, and the part of `range` in that term.
+fn term_of(
+    requests: &Requests<'_>,
+    (group, last): (GroupId, EntryId),
+    range: &Range<u64>,
+) -> Option<(u64, Range<u64>)> {
+    let mut terms = terms_before(&requests.sources.inventories, group, last);
+    terms.find(|it| it.1.contains(&range.start)).map(|(term, it)| (term, range.start..range.end.min(it.end)))
 }

@@ -16,22 +16,20 @@ use crate::local::{COMMIT_FILE, COPY_SUFFIX, DIVERGED_SUFFIX};
 struct Suffixed {
     disk: Arc<dyn Disk>,
     suffix: &'static str,
+    /// Whether a swap has renamed some of them. The view then includes those, and is read-only.
+    is_swapping: bool,
 }
-
-/// A read-only view of a new store in the middle of a swap, when only some of its files have been renamed.
-#[derive(Debug)]
-struct Renaming(Arc<dyn Disk>);
 
 /// The directory of the new store.
 pub(super) fn new_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
-    Arc::new(Suffixed { disk: Arc::clone(disk), suffix: COPY_SUFFIX })
+    Arc::new(Suffixed { disk: Arc::clone(disk), suffix: COPY_SUFFIX, is_swapping: false })
 }
 
 /// The files that the member in `disk` kept when it last diverged, under their original names. It is empty if
 /// there are none.
 #[must_use]
 pub fn diverged_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
-    Arc::new(Suffixed { disk: Arc::clone(disk), suffix: DIVERGED_SUFFIX })
+    Arc::new(Suffixed { disk: Arc::clone(disk), suffix: DIVERGED_SUFFIX, is_swapping: false })
 }
 
 /// The stores of a stopped member, for a reader that changes nothing.
@@ -47,7 +45,8 @@ pub(in crate::transfer) fn stores(disk: &Arc<dyn Disk>) -> io::Result<Stores> {
     let (old, new) = (Some(Arc::clone(disk)), Some(new_store(disk)));
     Ok(match Plan::load(&**disk).ok().flatten() {
         Some(Plan { swap: Some(_), .. }) if !exists(&**disk, REBUILD)? => {
-            Stores { new: Some(Arc::new(Renaming(Arc::clone(disk)))), old: None }
+            let new = Suffixed { disk: Arc::clone(disk), suffix: COPY_SUFFIX, is_swapping: true };
+            Stores { new: Some(Arc::new(new)), old: None }
         }
         Some(_) => Stores { new, old: None },
         // The peers have the new store's data, and only the old one has the diverged writes.
@@ -115,13 +114,18 @@ fn names(disk: &dyn Disk, suffix: &str) -> io::Result<Vec<String>> {
 
 impl Suffixed {
     fn name(&self, name: &str) -> String {
-        format!("{name}{}", self.suffix)
+        let suffixed = format!("{name}{}", self.suffix);
+        if self.is_swapping && self.disk.open(name).is_ok() { name.to_owned() } else { suffixed }
+    }
+
+    fn writable(&self) -> io::Result<&dyn Disk> {
+        if self.is_swapping { Err(io::ErrorKind::ReadOnlyFilesystem.into()) } else { Ok(&*self.disk) }
     }
 }
 
 impl Disk for Suffixed {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.disk.create(&self.name(name))
+        self.writable()?.create(&self.name(name))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
@@ -133,23 +137,24 @@ impl Disk for Suffixed {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.disk.rename(&self.name(from), &self.name(to))
+        self.writable()?.rename(&self.name(from), &self.name(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.disk.remove(&self.name(name))
+        self.writable()?.remove(&self.name(name))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        names(&*self.disk, self.suffix)
+        let renamed = if self.is_swapping { names(&*self.disk, "")? } else { Vec::new() };
+        Ok([renamed, names(&*self.disk, self.suffix)?].concat())
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.disk.sync_dir()
+        self.writable().map_or(Ok(()), Disk::sync_dir)
     }
 
     fn is_read_only(&self) -> bool {
-        self.disk.is_read_only()
+        self.is_swapping || self.disk.is_read_only()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -158,42 +163,5 @@ impl Disk for Suffixed {
 
     fn total_bytes(&self) -> io::Result<u64> {
         self.disk.total_bytes()
-    }
-}
-
-impl Disk for Renaming {
-    fn create(&self, _: &str) -> io::Result<Arc<dyn File>> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        match new_store(&self.0).open(name) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.0.open(name),
-            opened => opened,
-        }
-    }
-
-    fn rename(&self, _: &str, _: &str) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn remove(&self, _: &str) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn list(&self) -> io::Result<Vec<String>> {
-        Ok([names(&*self.0, "")?, names(&*self.0, COPY_SUFFIX)?].concat())
-    }
-
-    fn sync_dir(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
-
-    fn free_bytes(&self) -> io::Result<u64> {
-        self.0.free_bytes()
     }
 }

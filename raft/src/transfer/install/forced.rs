@@ -4,17 +4,16 @@
 //! it would drop every write that only they have. Members that an earlier force has dropped never count.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use engine::disk::Disk;
 use tokio::time::Instant;
 
-use super::files;
 use super::inventory::Inventory;
 use super::old_store::OldStore;
 use super::peers::{Directory, RebuildPort};
 use super::plan::JOINING;
 use super::sources::{Local, Sources};
+use super::{PAUSE, files};
 use crate::consensus::Voters;
 use crate::local::{Identity, Lineage, Versions};
 use crate::types::request::Member;
@@ -23,8 +22,6 @@ use crate::types::{Boxed, Dialer, HOME, Result, boxed, build_of, is_majority};
 /// Number of election timeouts for which peers are polled, so that one failed connection does not make the
 /// cluster appear down.
 const PATIENCE: u32 = 3;
-/// Pause between two surveys.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether the stopped member in `disk` should start as a member of its cluster instead of forcing a new one.
 /// Reads the end of its log. `listed` is as in [`crate::Rebuild::open`].

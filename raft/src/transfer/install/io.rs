@@ -40,20 +40,11 @@ impl Io {
         }
     }
 
-    /// Runs the scrub `round`, and returns the first corruption that it finds.
+    /// Runs the scrub `round`, and returns the first corruption that it finds. Adds the bytes read to `read_bytes`.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] for a failed read that shows no corruption.
     pub(in crate::transfer) async fn read_back(
-        &self,
-        engine: &Arc<Engine>,
-        round: ReadBack,
-    ) -> Result<Option<Damage>> {
-        self.read_back_counting(engine, round, &AtomicU64::new(0)).await
-    }
-
-    /// As [`Io::read_back`], and adds the bytes that it reads to `read_bytes`.
-    pub(super) async fn read_back_counting(
         &self,
         engine: &Arc<Engine>,
         round: ReadBack,

@@ -5,7 +5,7 @@
 //! 3. The other rows are sorted by location, in a temporary file of the target. Their values are requested in
 //!    that order, so the source reads each file once, in large pieces.
 //!
-//! The source neither sorts nor writes anything. A page of the index that the base cannot read comes from
+//! The source neither sorts nor writes anything. A page of the index that it cannot read comes from
 //! another holder, and so do that page's values. A value that fails its checksum is fetched by key and revision
 //! from any member.
 //!
@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::requests::{IN_FLIGHT_MAX, RESPONSE_BYTES, Requests, Sent};
 use super::sources::missing_value;
 use super::target::Target;
-use super::{Attempt, Clue, Failure, IndexPage, IndexRow, Piece, Rows, StoredRow, Want, malformed};
+use super::{Attempt, Clue, Failure, IndexPage, IndexRow, Piece, Row, StoredRow, Want, malformed};
 use crate::types::Error;
 
 /// Maximum number of rows that wait for one response.
@@ -33,11 +33,15 @@ const READ_BYTES_MAX: u64 = 4 * RESPONSE_BYTES;
 /// The members that hold a raft snapshot's keys.
 pub(super) struct Holders<'a> {
     pub(super) requests: &'a Requests<'a>,
-    /// The base comes first.
+    /// The source comes first.
     pub(super) members: Vec<u64>,
     /// The snapshot's compaction revision.
     pub(super) revision: i64,
+    pub(super) list: Listing,
 }
+
+/// Builds the request for the page of keys after a key, at a revision.
+pub(super) type Listing = fn(i64, Option<Bytes>) -> Want;
 
 /// Rows whose values are requested together, from the holder that listed them.
 #[derive(Default)]
@@ -63,12 +67,12 @@ impl Holders<'_> {
     /// Copies the keys that `target` lacks. Returns `false` if it has others, from an earlier attempt.
     pub(super) async fn copy(&self, target: &mut Target) -> Attempt<bool> {
         let mut fetcher = Fetcher { holders: self, next: Batch::default(), in_flight: VecDeque::new() };
-        let mut next = Some((self.request_index(None), None));
+        let mut next = Some(self.request_page(None));
         while let Some((sent, after)) = next.take() {
-            let (holder, page) = self.index_page(sent, after.clone()).await?;
-            let last = page.rows.last().filter(|_| !page.is_last).map(|last| last.row.key.clone());
-            next = last.clone().map(|last| (self.request_index(Some(last.clone())), Some(last)));
-            let Some(rows) = target.without_copied(page.rows, (after, last)).await? else { return Ok(false) };
+            let (holder, page) = self.page((sent, after.clone())).await?;
+            next = page.continues_after().map(|last| self.request_page(Some(last)));
+            let keys = (after, page.continues_after());
+            let Some(rows) = target.without_copied(page.rows, keys).await? else { return Ok(false) };
             let (cold, rows) = rows.into_iter().partition(|it| page.are_cold && it.location.is_some());
             target.defer(holder, cold).await?;
             fetcher.push(rows.into_iter().map(|row: IndexRow| (holder, row)), false, target).await?;
@@ -83,94 +87,67 @@ impl Holders<'_> {
         Ok(true)
     }
 
-    /// Copies the keys below cluster version 9.
-    pub(super) async fn copy_in_key_order(&self, target: &mut Target) -> Attempt<()> {
-        let mut after = None;
-        loop {
-            let page = self.rows(after).await?;
-            after = page.rows.last().map(|last| last.row.key.clone());
-            for row in page.rows {
-                target.add(row.row, row.compression).await?;
-            }
-            if page.is_last || after.is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Adds up the lengths of the values, until they exceed `bytes_max`. With `has_locations`, it fetches none.
-    pub(super) async fn measure(&self, bytes_max: u64, has_locations: bool) -> Attempt<u64> {
+    /// Adds up the lengths of the values, until they exceed `bytes_max`.
+    pub(super) async fn measure(&self, bytes_max: u64) -> Attempt<u64> {
         let (mut bytes, mut after) = (0, None);
         loop {
-            let (lengths, is_last): (Vec<_>, _) = if has_locations {
-                let (_, page) = self.index_page(self.request_index(after.clone()), after).await?;
-                (page.rows.into_iter().map(|it| (it.value_bytes(), it.row.key)).collect(), page.is_last)
-            } else {
-                let page = self.rows(after).await?;
-                let length = |it: StoredRow| (it.row.value.map_or(0, |value| value.len() as u64), it.row.key);
-                (page.rows.into_iter().map(length).collect(), page.is_last)
-            };
-            bytes += lengths.iter().map(|(len, _)| len).sum::<u64>();
-            after = lengths.last().map(|(_, key)| key.clone());
-            if is_last || after.is_none() || bytes > bytes_max {
+            let (_, page) = self.page(self.request_page(after)).await?;
+            bytes += page.rows.iter().map(IndexRow::value_bytes).sum::<u64>();
+            after = page.continues_after();
+            if after.is_none() || bytes > bytes_max {
                 return Ok(bytes);
             }
         }
     }
 
-    fn request_index(&self, after: Option<Bytes>) -> Sent {
-        self.requests.send(self.members[0], Want::Index { revision: self.revision, after })
+    fn request_page(&self, after: Option<Bytes>) -> (Sent, Option<Bytes>) {
+        (self.requests.send(self.members[0], (self.list)(self.revision, after.clone())), after)
     }
 
-    /// The page of the index after `after`, which `sent` has requested, and the holder that has supplied it.
-    async fn index_page(&self, sent: Sent, after: Option<Bytes>) -> Attempt<(u64, IndexPage)> {
-        match self.page(sent, Want::Index { revision: self.revision, after: after.clone() }, after).await? {
-            (holder, Piece::Index(page)) => Ok((holder, page)),
-            _ => Err(malformed("response has no keys")),
-        }
-    }
-
-    /// The next keys with all their values.
-    async fn rows(&self, after: Option<Bytes>) -> Attempt<Rows> {
-        let want = Want::Rows { revision: self.revision, after: after.clone() };
-        let sent = self.requests.send(self.members[0], want.clone());
-        let (_, Piece::Rows(mut page)) = self.page(sent, want, after).await? else {
-            return Err(malformed("response has no keys"));
-        };
-        self.complete(&mut page.rows).await.map(|()| page)
-    }
-
-    /// The base's response to `sent`, or else that of the first other holder that can serve `want`.
-    async fn page(&self, sent: Sent, want: Want, after: Option<Bytes>) -> Attempt<(u64, Piece)> {
-        let failure = match self.requests.receive(sent).await {
-            Ok(Ok(piece)) => return Ok((self.members[0], piece)),
-            Ok(Err(Error::Storage(_))) => Failure::Missing(format!(
-                "no responding member has an intact index of the keys after {:?} at revision {}",
-                String::from_utf8_lossy(&after.unwrap_or_default()),
-                self.revision
-            )),
-            Ok(Err(error)) => Failure::There(error),
-            Err(failure) => failure,
-        };
-        for member in &self.members[1..] {
-            if let Ok(piece) = self.requests.sources.ask(*member, want.clone()).await {
-                return Ok((*member, piece));
+    /// The requested page, and the first holder that could supply it.
+    async fn page(&self, (sent, after): (Sent, Option<Bytes>)) -> Attempt<(u64, IndexPage)> {
+        let (mut holder, mut response) = (self.members[0], self.requests.receive(sent).await?);
+        for &other in &self.members[1..] {
+            if response.is_err()
+                && let Ok(piece) =
+                    self.requests.sources.ask(other, (self.list)(self.revision, after.clone())).await
+            {
+                (holder, response) = (other, Ok(piece));
             }
         }
-        Err(failure)
+        let (rows, is_last): (Vec<_>, _) = match response {
+            Ok(Piece::Index(page)) => return Ok((holder, page)),
+            Ok(Piece::Rows(page)) => (self.complete(page.rows).await?, page.is_last),
+            Ok(Piece::Keys(rows)) => (rows.into_iter().map(|row| (row, None)).collect(), false),
+            Ok(Piece::CompressedKeys(rows)) => (rows, false),
+            Ok(_) => return Err(malformed("response has no keys")),
+            Err(Error::Storage(_)) => {
+                let (after, at) = (after.unwrap_or_default(), self.revision);
+                let keys = format!("the keys after {:?} at revision {at}", String::from_utf8_lossy(&after));
+                return Err(Failure::Missing(format!("no responding member has an intact index of {keys}")));
+            }
+            Err(error) => return Err(Failure::There(error)),
+        };
+        let rows = rows.into_iter().map(|(row, compression)| IndexRow { row, compression, location: None });
+        Ok((holder, IndexPage { rows: rows.collect(), are_cold: false, is_last }))
     }
 
-    /// Fetches the values that the source of `rows` could not read.
-    async fn complete(&self, rows: &mut [StoredRow]) -> Attempt<()> {
-        let sources = self.requests.sources;
-        sources.charge(rows.iter().map(|it| it.row.value.as_ref().map_or(0, Bytes::len) as u64).sum());
+    /// Fetches the values that the source of `rows` could not read. Returns each row with its compression.
+    async fn complete(&self, mut rows: Vec<StoredRow>) -> Attempt<Vec<(Row, Option<(u32, u32)>)>> {
         let wanted =
             rows.iter().filter_map(|it| Some((it.row.key.clone(), it.row.revision, it.corrupt.clone()?)));
-        let found = sources.values(wanted.collect()).await;
+        let found = self.requests.sources.values(wanted.collect()).await;
         for (StoredRow { row, .. }, value) in rows.iter_mut().filter(|it| it.corrupt.is_some()).zip(found) {
             row.value = Some(value.ok_or_else(|| missing_value(&row.key, row.revision.0))?);
         }
-        Ok(())
+        Ok(rows.into_iter().map(|it| (it.row, it.compression)).collect())
+    }
+}
+
+impl IndexPage {
+    /// Its last key, unless it is the last page.
+    fn continues_after(&self) -> Option<Bytes> {
+        self.rows.last().filter(|_| !self.is_last).map(|last| last.row.key.clone())
     }
 }
 
@@ -240,10 +217,11 @@ impl Fetcher<'_> {
             }
             StoredRow { row, compression, corrupt }
         };
-        let mut rows: Vec<_> = batch.rows.into_iter().map(verified).collect();
-        self.holders.complete(&mut rows).await?;
-        for row in rows {
-            target.add(row.row, row.compression).await?;
+        self.holders.requests.sources.charge(batch.rows.iter().map(IndexRow::value_bytes).sum());
+        for (row, compression) in
+            self.holders.complete(batch.rows.into_iter().map(verified).collect()).await?
+        {
+            target.add(row, compression).await?;
         }
         Ok(())
     }

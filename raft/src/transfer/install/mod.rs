@@ -8,7 +8,7 @@
 //! * the home group's replicated state at p, and the compression dictionaries. Values stay compressed.
 //!
 //! Only members of the same replica set can supply the image. While a set has no raft group, its image is
-//! just the replicated state, which any member can supply. The supplying member keeps the image readable
+//! just the replicated state, which any member can supply. All members of the set keep the image readable
 //! across compactions until the copy ends, the copy pauses for a minute, or disk space runs low.
 //!
 //! READING ORDER
@@ -17,7 +17,7 @@
 //! 2. `source` supplies data from a running member, and `old_store` from one whose raft is stopped. `rows`
 //!    reads pages of keys, and `search` finds values without the index.
 //! 3. `sources` selects the members to fetch from, and `peers` tracks their addresses. `requests` keeps a copy's
-//!    requests in flight, across broken links.
+//!    requests in flight, across broken links, to the source that `choice` names.
 //! 4. `plan` records the progress in marker files, `files` swaps the old and new stores, `kept` reads entries
 //!    that older releases saved, and `io` runs the disk I/O.
 //! 5. `copy` fetches the image: its `keys`, and its log `entries`, which `replay` applies. `target` writes it,
@@ -35,6 +35,7 @@
 mod advice;
 mod background;
 mod backoff;
+mod choice;
 mod combine;
 mod consent;
 mod copy;
@@ -92,6 +93,11 @@ pub(super) use search::Clue;
 pub(crate) use source::ImageSource;
 pub(super) use sources::{Local, Sources, missing_value};
 
+/// Pause before a request or an attempt is repeated.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How often peers are polled during a longer pause.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Why an attempt to build a store has failed.
 #[derive(Debug)]
 pub(super) enum Failure {
@@ -101,6 +107,8 @@ pub(super) enum Failure {
     Here(Error),
     /// A source stopped responding, which implies nothing about its data.
     Interrupted,
+    /// The copy continues from another source, and must send its requests again.
+    Moved,
     /// No source has an intact copy of the data that the text describes.
     Missing(String),
     /// This member cannot determine which votes it may have cast or which entries it may have acknowledged;
@@ -146,9 +154,24 @@ impl std::fmt::Display for Failure {
             Failure::Here(Error::NoSpace) => "not enough disk space to install a snapshot",
             Failure::There(error) | Failure::Here(error) => return error.fmt(f),
             Failure::Missing(reason) | Failure::Uncertain(reason) => reason,
-            Failure::Interrupted => "a peer stopped responding",
+            Failure::Interrupted | Failure::Moved => "a peer stopped responding",
             Failure::NewPeers => "the members have changed",
         })
+    }
+}
+
+/// Runs `work`, and `step` after each `interval` meanwhile.
+async fn beside<T, F: Future>(work: impl Future<Output = T>, interval: Duration, step: impl Fn() -> F) -> T {
+    let steps = async {
+        loop {
+            tokio::time::sleep(interval).await;
+            step().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        output = work => output,
+        never = steps => never,
     }
 }
 
@@ -178,7 +201,7 @@ pub(crate) enum Want {
     Keys { revision: i64, after: Option<Bytes>, deleted: bool },
     /// Requests a group's log entries with `from <= raft index < to`. The response may end before `to`.
     Entries { group: GroupId, from: u64, to: u64 },
-    /// Requests that the member retain each group's log after these raft indexes for a few seconds; its
+    /// Requests that the member retain each group's log after these raft indexes for a while; its
     /// entire logs if `behind` is empty. The response is [`Error::Compacted`] if the member has no room for that.
     Hold { behind: Indexes },
     /// The values of these keys, as written at these revisions (main and sub).
@@ -215,7 +238,7 @@ pub(crate) enum Want {
     /// The bytes at `locations`, which the member has listed in its index at the compaction revision `revision`.
     /// The response is [`Piece::Values`], and may be corrupt. If they `are_cold`, the member reads wide gaps too.
     ValuesAt { revision: i64, locations: Vec<Location>, are_cold: bool },
-    /// As [`Want::Hold`], but for long enough to outlast a broken link.
+    /// As [`Want::Hold`], and the member also retains its raft snapshot.
     HoldCopy { behind: Indexes },
     /// Reports that the requester has fallen behind the log, and requests its [`Piece::Backoff`].
     Backoff,
@@ -261,12 +284,8 @@ pub(crate) enum Piece {
 }
 
 impl Piece {
-    fn state(state: Bytes, dictionaries: Vec<Bytes>) -> Piece {
-        if dictionaries.is_empty() {
-            Piece::State(state)
-        } else {
-            Piece::StateWithDictionaries(state, dictionaries)
-        }
+    fn state(state: Bytes, encoded: Vec<Bytes>) -> Piece {
+        if encoded.is_empty() { Piece::State(state) } else { Piece::StateWithDictionaries(state, encoded) }
     }
 
     fn entries(term: u64, bodies: Vec<Bytes>) -> Result<Piece> {

@@ -52,10 +52,8 @@ impl OldStore {
         let group = |id: &GroupId| {
             let last = plan.reach.get(id).copied().unwrap_or_default();
             let term = plan.votes.get(id).and_then(|vote| vote_term(vote)).unwrap_or(0).max(last.0);
-            (
-                *id,
-                GroupInventory { term, last, is_vote_known: true, is_last_known: true, ..Default::default() },
-            )
+            let known = GroupInventory { is_vote_known: true, is_last_known: true, ..Default::default() };
+            (*id, GroupInventory { term, last, ..known })
         };
         let inventory = Inventory {
             store_id: identity.store_id,
@@ -187,18 +185,11 @@ impl OldStore {
                     parts.ok_or_else(|| Error::Storage("a dictionary is corrupt".into()))?;
                 Ok(Piece::state(state, dictionaries))
             }
-            (Want::Rows { revision, after }, Some(files)) => {
+            (want @ (Want::Rows { revision, .. } | Want::Index { revision, .. }), Some(files)) => {
                 let keys = |range: &_, deleted, limit| files.keys(revision, range, deleted, limit);
-                let value = |at: &Pointer| {
-                    files
-                        .stored_value(&Value::Pointer(*at))
-                        .ok_or_else(|| Clue::new(at, files.unverified_bytes(at)))
-                };
-                Ok(Piece::Rows(rows::page(after.as_ref(), PAGE_KEYS, &keys, value)?))
-            }
-            (Want::Index { revision, after }, Some(files)) => {
-                let keys = |range: &_, deleted, limit| files.keys(revision, range, deleted, limit);
-                Ok(Piece::Index(rows::index_page(after, &keys, |pointers| files.are_cold(pointers))?))
+                let clue = |at: &Pointer| Clue::new(at, files.unverified_bytes(at));
+                let value = |at: &Pointer| files.stored_value(&Value::Pointer(*at)).ok_or_else(|| clue(at));
+                rows::page(want, (&keys, PAGE_KEYS), value, |at| files.are_cold(at))
             }
             (Want::ValuesAt { locations, are_cold, .. }, Some(files)) => {
                 Ok(Piece::Values(files.bytes_at(&rows::pointers(&locations)?, are_cold)))

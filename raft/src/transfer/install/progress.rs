@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// Time between two log lines.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -13,23 +13,16 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub(super) async fn logging<T>(
     message: &str,
     counter: &AtomicU64,
-    total_bytes: impl Fn() -> Option<u64>,
+    total_bytes: Option<u64>,
     work: impl Future<Output = T>,
 ) -> T {
     let (begun, before) = (Instant::now(), counter.load(Ordering::Relaxed));
-    let log = async {
-        loop {
-            sleep(INTERVAL).await;
-            let bytes = counter.load(Ordering::Relaxed) - before;
-            let total_bytes = total_bytes().map(|total| total.max(bytes));
-            let bytes_per_second = bytes / begun.elapsed().as_secs().max(1);
-            let seconds_left = total_bytes.and_then(|total| (total - bytes).checked_div(bytes_per_second));
-            tracing::info!(bytes, total_bytes, bytes_per_second, seconds_left, "{message}");
-        }
+    let log = || async {
+        let bytes = counter.load(Ordering::Relaxed) - before;
+        let total_bytes = total_bytes.map(|total| total.max(bytes));
+        let bytes_per_second = bytes / begun.elapsed().as_secs().max(1);
+        let seconds_left = total_bytes.and_then(|total| (total - bytes).checked_div(bytes_per_second));
+        tracing::info!(bytes, total_bytes, bytes_per_second, seconds_left, "{message}");
     };
-    tokio::select! {
-        biased;
-        output = work => output,
-        never = log => never,
-    }
+    super::beside(work, INTERVAL, log).await
 }

@@ -20,6 +20,16 @@ pub(super) struct Promises<'a> {
     pub(super) inventories: &'a Inventories,
 }
 
+/// The configurations of all groups that the running members are no majority of; `None` if no configuration is known.
+pub(super) fn lost_quorums(me: u64, inventories: &Inventories) -> Option<Vec<BTreeSet<u64>>> {
+    let groups = inventories.values().flat_map(|it| it.groups.keys());
+    let mut all = groups.flat_map(|&group| Promises { me, group, inventories }.voters().configs).peekable();
+    let is_running = |voter: u64| inventories.get(&voter).is_some_and(|it| it.is_running);
+    all.peek()
+        .is_some()
+        .then(|| all.filter(|voters| !crate::types::is_majority(voters, is_running)).collect())
+}
+
 impl Promises<'_> {
     /// Checks that the new log may end at `last`.
     ///

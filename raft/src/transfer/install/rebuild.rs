@@ -10,7 +10,7 @@ use engine::log::RESERVE;
 use tokio::time::{Instant, sleep};
 
 use super::advice::{RESTORE, WaitLog};
-use super::backoff::back_off;
+use super::backoff::{back_off, until_needed};
 use super::consent::Verifiers;
 use super::copy::{Base, Bases};
 use super::io::{Io, STEP_BYTES};
@@ -21,7 +21,7 @@ use super::promises::Promises;
 use super::room::Shortage;
 use super::sources::{Local, Sources};
 use super::tail::{NewStore, groups_of, vote_of};
-use super::{Attempt, Failure, ends, failed, files, kept, target};
+use super::{Attempt, Failure, PAUSE, POLL_INTERVAL, Want, ends, failed, files, kept, target};
 use crate::local::identity::Identity;
 use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Lineage, Versions, record_set, stored_set};
 use crate::replica::Replacement;
@@ -29,17 +29,11 @@ use crate::state::HomeState;
 use crate::types::request::Member;
 use crate::types::{Boxed, Dialer, Error, HOME, Result, boxed, build_of};
 
-/// Pause between attempts.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Pause after an attempt that has built part of a store.
-const PAUSE_WITHOUT_DATA: Duration = Duration::from_millis(500);
-/// Pause after an attempt that has filled the disk, or the space that a peer has for its log.
+/// Pause after an attempt that has filled the disk.
 const PAUSE_WITHOUT_SPACE: Duration = Duration::from_secs(5);
 /// Number of election timeouts within which a running voter leads or campaigns, and so dials every other
 /// voter.
 const DIAL_ELECTIONS: u32 = 2;
-/// Extra time to wait for a peer to dial this member. It exceeds a peer's maximum redial backoff.
-const DIAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whether the directory still holds the old store during a rebuild.
 enum Stage {
@@ -110,15 +104,8 @@ impl Rebuild {
                     let old = OldStore::read(&disk, &identity, replacement.has_diverged).await?;
                     let known = &old.inventory;
                     let met = known.stores.keys().map(|id| Member { id: *id, ..Member::default() });
-                    let all = identity
-                        .origin
-                        .members
-                        .iter()
-                        .chain(&known.members)
-                        .cloned()
-                        .chain(members)
-                        .chain(met);
-                    directory.learn(all, known.departed.iter().copied());
+                    let all = [&identity.origin.members[..], &known.members, &members].concat();
+                    directory.learn(all.into_iter().chain(met), known.departed.iter().copied());
                     (Stage::Beside(replacement), old)
                 }
                 (plan, _) => {
@@ -155,7 +142,7 @@ impl Rebuild {
     fn run_boxed(mut self) -> Boxed<'static, Result<()>> {
         boxed(async move {
             let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
-            let mut log = WaitLog::default();
+            let (mut log, lifecycle) = (WaitLog::default(), Arc::clone(&self.port.lifecycle));
             let mut is_outrun = matches!(&self.stage, Stage::Beside(it) if it.is_behind() && !it.has_image);
             loop {
                 if let Stage::Empty(plan) = &self.stage {
@@ -172,14 +159,19 @@ impl Rebuild {
                 if std::mem::take(&mut is_outrun) && back_off(&self.port, &sources).await {
                     continue;
                 }
-                let Err(failure) = self.attempt(&sources, &old).await else { continue };
-                is_outrun = sources.is_hold_revoked();
+                let attempt = tokio::select! {
+                    biased;
+                    attempt = self.attempt(&sources, &old) => attempt,
+                    error = lifecycle.until_failed() => return Err(error),
+                };
+                let Err(failure) = attempt else { continue };
+                is_outrun = sources.faults.lock().is_hold_revoked;
                 if matches!(failure, Failure::Here(Error::NoSpace)) && self.make_room(&sources, &old).await? {
                     self.shortage = None;
                     continue;
                 }
                 let outdated = peers.iter().find_map(|peer| links.us.versions.outdated(me, *peer));
-                match (&failure, self.port.lifecycle.failure().or(outdated.map(Error::Version))) {
+                match (&failure, lifecycle.failure().or(outdated.map(Error::Version))) {
                     (_, Some(error)) => return Err(error),
                     (Failure::NewPeers, _) => continue,
                     // The image may have the last copy of a deleted file, so it stays for the next start.
@@ -195,8 +187,11 @@ impl Rebuild {
                     sources.release().await;
                 }
                 match failure {
-                    _ if is_outrun => sleep(PAUSE_WITHOUT_SPACE).await,
-                    Failure::Missing(_) => sources.pause(PAUSE_WITHOUT_DATA).await,
+                    Failure::Missing(_) => tokio::select! {
+                        biased;
+                        () = sources.pause(POLL_INTERVAL) => {}
+                        () = until_needed(&self.port, false) => {}
+                    },
                     // Members that both lack room must not keep splitting the consents.
                     Failure::Here(_) => sleep(PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000)).await,
                     _ => sleep(PAUSE).await,
@@ -208,7 +203,8 @@ impl Rebuild {
     /// Waits briefly for any peer to connect, and returns whether a peer is known. A member that founded its
     /// cluster alone may have lost every record of the members added later.
     async fn is_dialled(&self) -> bool {
-        let deadline = Instant::now() + DIAL_ELECTIONS * self.port.links.silence + DIAL_PAUSE;
+        // The interval exceeds a peer's maximum redial backoff.
+        let deadline = Instant::now() + DIAL_ELECTIONS * self.port.links.silence + POLL_INTERVAL;
         while self.port.peers().is_empty() && Instant::now() < deadline {
             sleep(PAUSE).await;
         }
@@ -219,10 +215,8 @@ impl Rebuild {
     /// member's state, and last a replay of the whole log. An interrupted attempt leaves its copy for the next.
     async fn attempt(&mut self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
         let all = || sources.inventories.values();
-        self.learn(
-            all().flat_map(|it| it.members.clone()).collect(),
-            all().flat_map(|it| it.departed.clone()).collect(),
-        )?;
+        let departed = all().flat_map(|it| it.departed.clone()).collect();
+        self.learn(all().flat_map(|it| it.members.clone()).collect(), departed)?;
         let promises = Promises { me: sources.me(), group: HOME, inventories: &sources.inventories };
         promises.ends().map_err(Failure::Uncertain)?;
         self.shortage.take_if(|shortage| !shortage.lasts(&*self.disk));
@@ -293,12 +287,8 @@ impl Rebuild {
 
     async fn copy(&mut self, base: Base, sources: &Sources<'_>) -> Attempt<()> {
         let (home, disk) = (&base.stored.home, &*self.disk);
-        self.port
-            .links
-            .us
-            .versions
-            .advance(disk, &self.identity, home.cluster_version)
-            .map_err(Failure::Here)?;
+        let versions = &self.port.links.us.versions;
+        versions.advance(disk, &self.identity, home.cluster_version).map_err(Failure::Here)?;
         record_set(&self.identity, disk, home.own_set).map_err(Failure::Here)?;
         if self.has_image {
             self.remove_image().map_err(Failure::Here)?;
@@ -326,7 +316,7 @@ impl Rebuild {
         {
             tracing::error!(file = kept::FILE, %failure, "failed to read the saved log entries; fetching them from peers");
         }
-        sources.holding(&ends(&new.home), new.complete(sources, old)).await?;
+        sources.holding(Want::Hold { behind: ends(&new.home) }, new.complete(sources, old)).await?;
         let keeps_old = matches!(&self.stage, Stage::Beside(replacement) if replacement.has_diverged);
         if keeps_old {
             files::remove_store(&*self.disk, DIVERGED_SUFFIX)
@@ -462,10 +452,7 @@ impl Rebuild {
     }
 
     fn options(&self) -> Options {
-        if matches!(self.stage, Stage::Beside(_)) {
-            target::options_beside(&self.options)
-        } else {
-            self.options.clone()
-        }
+        let is_beside = matches!(self.stage, Stage::Beside(_));
+        if is_beside { target::options_beside(&self.options) } else { self.options.clone() }
     }
 }

@@ -3,9 +3,13 @@
 //!
 //! The home group's log drives the replay. It contains cuts: records that assign revisions to another group's
 //! entries. Those entries are fetched too, in chunks that each cover many cuts.
+//!
+//! The base's history may start well before its compaction revision. The entries before the one that has this
+//! revision hold compacted values, so the new store skips them.
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use engine::batch::KIND_BATCH;
 use engine::log::{Entry, GroupId};
 use sorted::internal::VecMap;
@@ -15,14 +19,14 @@ use super::inventory::EntryId;
 use super::requests::{IN_FLIGHT_MAX, Requests};
 use super::target::Target;
 use super::{Failure, malformed};
-use crate::state::{Effects, HistoryPoint, HomeState, Numbering, Place};
+use crate::state::{BodyAt, Effects, HistoryPoint, HistoryStart, HomeState, Numbering, Place};
 use crate::transfer::loader::body_at;
 use crate::types::HOME;
 
 type Result<T> = std::result::Result<T, Failure>;
 
 /// Replays the fetched logs into a new store.
-pub(super) struct Replay<'a> {
+struct Replay<'a> {
     requests: &'a Requests<'a>,
     /// The member that has supplied `home`.
     base: u64,
@@ -37,33 +41,36 @@ pub(super) struct Replay<'a> {
     queues: VecMap<GroupId, EntryQueue>,
 }
 
-impl<'a> Replay<'a> {
-    /// A replay from `start` that must lead to `home`.
-    pub(super) fn new(
-        (requests, base): (&'a Requests<'a>, u64),
-        target: &'a mut Target,
-        start: &HistoryPoint,
-        home: &'a HomeState,
-    ) -> Self {
-        Replay {
-            requests,
-            base,
-            target,
-            home,
-            state: HomeState::at(start).leading_to(home),
-            ahead: VecMap::new(),
-            queues: VecMap::new(),
-        }
-    }
+/// Replays the logs from `start` into `target`, which must lead to `home`, the state of member `base`. Moves `start`
+/// to the first entry that `target` gets.
+pub(super) async fn replay(
+    (requests, base): (&Requests<'_>, u64),
+    target: &mut Target,
+    start: &mut HistoryStart,
+    home: &HomeState,
+) -> Result<()> {
+    let state = HomeState::at(&start.point).leading_to(home);
+    Replay { requests, base, target, home, state, ahead: VecMap::new(), queues: VecMap::new() }
+        .run(start)
+        .await
+}
 
-    /// Fetches and applies all entries to the target.
-    pub(super) async fn run(mut self) -> Result<()> {
+impl Replay<'_> {
+    async fn run(mut self, start: &mut HistoryStart) -> Result<()> {
+        let (mut fetched, last) = (self.skip_compacted(start).await?, (self.home.term, self.home.index));
+        self.state = HomeState::at(&start.point).leading_to(self.home);
         while self.state.index < self.home.index {
-            for entry in self
-                .fetch((HOME, (self.home.term, self.home.index)), self.state.index + 1, self.home.index)
-                .await?
-            {
-                self.apply(entry).await?;
+            let from = self.state.index + 1;
+            if fetched.is_empty() {
+                fetched = self.fetch((HOME, last), from, last.1).await?;
+            }
+            for entry in self.target.continue_log(HOME, from, std::mem::take(&mut fetched)).await? {
+                let mut effects =
+                    self.apply((entry.term, entry.index), entry.body.clone(), body_at(&entry))?;
+                if let Some(numbering) = effects.numbering.take() {
+                    self.number(numbering, &mut effects).await?;
+                }
+                self.target.apply(self.state.revision, effects).await?;
             }
         }
         if (self.state.revision, self.state.order) == (self.home.revision, self.home.order) {
@@ -73,30 +80,57 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Copies the next entries of `group` to the new log, from index `from` up to at most its last one, `to`.
-    /// They must come from a
-    /// log that contains the entry `last`. Returns them with their local positions.
-    async fn fetch(&mut self, (group, last): (GroupId, EntryId), from: u64, to: u64) -> Result<Vec<Entry>> {
-        let groups = 1 + self.home.groups.keys().filter(|group| self.home.is_local(**group)).count();
-        let new = || EntryQueue::new(group, from..to + 1, IN_FLIGHT_MAX.div_ceil(groups));
-        let entries =
-            self.queues.entry(group).or_insert_with(new).next(self.requests, self.base, last).await?;
-        self.target.continue_log(group, from, entries).await
+    /// Moves `start` to the last point before the compaction revision. Returns the entries from there on that it
+    /// has fetched.
+    async fn skip_compacted(&mut self, start: &mut HistoryStart) -> Result<Vec<(u64, Bytes)>> {
+        let (home, mut groups, mut fetched) = (self.home, start.groups.clone(), VecDeque::new());
+        // Other members forget a retired group only when their own history passes it.
+        let end = home.retired.values().map(|it| it.at.saturating_sub(1)).fold(home.index, u64::min);
+        while self.state.revision < home.compacted && self.state.index < end {
+            let index = self.state.index + 1;
+            let at = (index - start.point.index) as usize;
+            if at == fetched.len() {
+                fetched.extend(self.fetch((HOME, (home.term, home.index)), index, home.index).await?);
+            }
+            let (term, body) =
+                fetched.get(at).cloned().ok_or_else(|| malformed("response has no log entries"))?;
+            let effects = self.apply((term, index), body, BodyAt { segment: 0, offset: 0 })?;
+            groups.extend(
+                effects.numbering.iter().flat_map(|it| &it.cuts).map(|cut| (cut.group, cut.to.index)),
+            );
+            let HomeState { revision, order, .. } = self.state;
+            if revision < home.compacted && self.state.parts.is_none() {
+                let point = HistoryPoint { revision, index: index + 1, order };
+                *start = HistoryStart { point, groups: groups.clone() };
+                fetched.drain(..=at);
+            }
+        }
+        Ok(fetched.into())
     }
 
-    async fn apply(&mut self, entry: Entry) -> Result<()> {
-        let place = (entry.term, entry.index);
-        if entry.body.first() != Some(&KIND_BATCH) {
-            self.state.skip(place);
-            return Ok(());
-        }
+    /// The term and body of the next entries of `group`, from index `from` up to at most its last one, `to`.
+    /// They must come from a log that contains the entry `last`.
+    async fn fetch(
+        &mut self,
+        (group, last): (GroupId, EntryId),
+        from: u64,
+        to: u64,
+    ) -> Result<Vec<(u64, Bytes)>> {
+        let groups = 1 + self.home.groups.keys().filter(|group| self.home.is_local(**group)).count();
+        let new = || EntryQueue::new(group, from..to + 1, IN_FLIGHT_MAX.div_ceil(groups));
+        self.queues.entry(group).or_insert_with(new).next(self.requests, self.base, last).await
+    }
+
+    /// Applies an entry of the home log to the state.
+    fn apply(&mut self, place: EntryId, body: Bytes, at: BodyAt) -> Result<Effects> {
         let mut effects = Effects::default();
-        let applied = self.state.apply(place, entry.body.clone(), body_at(&entry), false, &mut effects);
-        applied.map_err(|error| malformed(&format!("entry {}: {error}", entry.index)))?;
-        if let Some(numbering) = effects.numbering.take() {
-            self.number(numbering, &mut effects).await?;
+        if body.first() == Some(&KIND_BATCH) {
+            let applied = self.state.apply(place, body, at, false, &mut effects);
+            applied.map_err(|error| malformed(&format!("entry {}: {error}", place.1)))?;
+        } else {
+            self.state.skip(place);
         }
-        self.target.apply(self.state.revision, effects).await
+        Ok(effects)
     }
 
     /// Applies the entries that the cuts assign revisions to.
@@ -137,7 +171,8 @@ impl<'a> Replay<'a> {
             return Err(malformed("cut references entries beyond the end of its group's log"));
         }
         let last = self.home.groups.get(&group).map_or(cut_end, |state| state.numbered);
-        let mut fetched = VecDeque::from(self.fetch((group, (last.term, last.index)), index, end).await?);
+        let fetched = self.fetch((group, (last.term, last.index)), index, end).await?;
+        let mut fetched = VecDeque::from(self.target.continue_log(group, index, fetched).await?);
         let next = fetched.pop_front().ok_or_else(|| malformed("response has no log entries"))?;
         self.ahead.insert(group, fetched);
         Ok(next)

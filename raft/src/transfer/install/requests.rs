@@ -1,23 +1,19 @@
-//! Sends the requests of a copy, several at a time, and repeats those that a broken link has lost.
+//! Sends the requests of a copy to its source, several at a time, and measures the bytes that the source
+//! delivers for `choice`.
 //!
-//! A request names the data that it wants, and the source keeps no position for it. So any request can be sent
-//! again, on any connection.
-//!
-//! Waiting for a source pays as long as starting over would cost more. So the copy waits for as long as it has
-//! run, within [`PATIENCE`]. A source that refuses connections is down, so the copy leaves it at once if
-//! another one is connected.
+//! A request names the data that it wants, and the source keeps no position for it. So a request that a broken
+//! link has lost is just sent again. Only the time in which the copy waits counts against the source.
 
-use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::choice::Choice;
 use super::sources::Sources;
-use super::{Attempt, Failure, Piece, Want};
-use crate::replica::COPY_HOLD;
+use super::{Attempt, Failure, PAUSE, Piece, Want};
+use crate::replica::HOLD;
 use crate::transport::{Answer, kinds};
 use crate::types::{Error, Result, codec};
 
@@ -26,82 +22,105 @@ use crate::types::{Error, Result, codec};
 pub(super) const RESPONSE_BYTES: u64 = 512 << 10;
 /// Maximum number of requests in flight. They fill a link of 160 MB/s with a round trip of 100 ms.
 pub(super) const IN_FLIGHT_MAX: usize = 32;
-/// The least and the most time to wait for a source. It retains its data no longer than the latter.
-const PATIENCE: RangeInclusive<Duration> = Duration::from_secs(5)..=COPY_HOLD;
-/// Pause before a request is repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The requests of one copy.
 pub(super) struct Requests<'a> {
     pub(super) sources: &'a Sources<'a>,
-    begun: Instant,
     /// Number of requests so far, which selects the connection of the next.
     count: AtomicUsize,
-    /// The members that this copy no longer waits for.
-    lost: Mutex<BTreeSet<u64>>,
+    choice: Mutex<Choice>,
+    /// The wait in the present period, and the bytes received from the source before that period.
+    period: Mutex<(Duration, u64)>,
 }
 
 /// A request whose response has not been taken yet.
 pub(super) struct Sent {
     member: u64,
     want: Want,
-    /// `None` if the request is for this member, or for a lost one.
+    /// `None` if it is yet to be sent, since it is for this member or for another than the source.
     response: Option<Answer>,
 }
 
 impl<'a> Requests<'a> {
-    pub(super) fn new(sources: &'a Sources<'a>) -> Self {
-        Requests { sources, begun: Instant::now(), count: AtomicUsize::new(0), lost: Mutex::default() }
+    /// `candidates` are the possible sources, the preferred one first.
+    pub(super) fn new(sources: &'a Sources<'a>, candidates: &[u64]) -> Self {
+        let period = Mutex::new((Duration::ZERO, sources.links.received_bytes(candidates[0])));
+        Requests { sources, count: 0.into(), choice: Mutex::new(Choice::new(candidates)), period }
     }
 
-    /// Sends a request. Its response arrives without being polled.
+    pub(super) fn source(&self) -> u64 {
+        self.choice.lock().source()
+    }
+
+    /// Sends a request. The source's response arrives without being polled.
     pub(super) fn send(&self, member: u64, want: Want) -> Sent {
-        let is_sent = member != self.sources.me() && !self.lost.lock().contains(&member);
+        let is_sent = member == self.source() && member != self.sources.me();
         Sent { member, response: is_sent.then(|| self.transmit(member, &want)), want }
     }
 
-    /// Waits for the source's response, which may be its error.
+    /// Waits for the response, which may be the member's error.
     ///
     /// # Errors
-    /// [`Failure::Interrupted`] if the source stays unreachable.
-    pub(super) async fn receive(&self, Sent { member, want, mut response }: Sent) -> Attempt<Result<Piece>> {
-        if member == self.sources.me() {
-            return Ok(self.sources.ask(member, want).await);
-        }
-        // When this request first failed, and when the present outage began.
-        let mut failed: Option<(Instant, Instant)> = None;
-        while let Some(pending) = response.take() {
-            let sent_at = Instant::now();
-            if let Ok(Ok(bytes)) = pending.await {
-                return Ok(codec::decode(&bytes).unwrap_or(Err(Error::NoLeader)));
-            }
-            let (now, is_retry) = (Instant::now(), failed.is_some());
-            let (first, since) = failed.get_or_insert((now, now));
-            // A request that outlives the inactivity timeout has had keepalives, so the link was back.
-            if now - sent_at > 2 * self.sources.links.silence {
-                *since = now;
-            }
-            let patience = (*since - self.begun).clamp(*PATIENCE.start(), *PATIENCE.end());
-            let link = self.sources.links.for_transfer(member);
-            let is_replaced = link.is_refused_since(*since) && self.has_other_source(member);
-            let is_overdue = now - *since >= patience || now - *first >= *PATIENCE.end();
-            if !is_overdue && !is_replaced && !self.lost.lock().contains(&member) {
-                // Once the link is back, the other lost requests are repeated without a pause.
-                if is_retry || link.connected_since().is_none() {
-                    sleep(RETRY_PAUSE).await;
+    /// [`Failure::Moved`] if the copy has another source now; [`Failure::Interrupted`] if it needs another base.
+    pub(super) async fn receive(&self, Sent { member, want, response }: Sent) -> Attempt<Result<Piece>> {
+        let Some(mut pending) = response else { return Ok(self.sources.ask(member, want).await) };
+        let mut is_retry = false;
+        let mut response = std::pin::pin!(async {
+            loop {
+                if let Ok(Ok(bytes)) = pending.await {
+                    return codec::decode(&bytes).unwrap_or(Err(Error::NoLeader));
                 }
-                response = Some(link.send(kinds::IMAGE, vec![codec::encode(&want)]));
+                // Once the link is back, the other lost requests are repeated without a pause.
+                let is_down = self.sources.links.for_transfer(member).connected_since().is_none();
+                if std::mem::replace(&mut is_retry, true) || is_down {
+                    sleep(PAUSE).await;
+                }
+                pending = self.transmit(member, &want);
+            }
+        });
+        while self.source() == member {
+            let (length, began) = (self.choice.lock().period, Instant::now());
+            let left = length.saturating_sub(self.period.lock().0);
+            let response = timeout(left, &mut response).await;
+            self.period.lock().0 += began.elapsed();
+            match response {
+                Ok(response) => {
+                    if response == Err(Error::Compacted) {
+                        self.choice.lock().drop_current();
+                    }
+                    if self.source() == member {
+                        return Ok(response);
+                    }
+                }
+                Err(_) => self.end_period(member).await?,
+            }
+            *self.period.lock() = (Duration::ZERO, self.sources.links.received_bytes(self.source()));
+            if self.source() != member {
+                tracing::info!(source = %format_args!("{:x}", self.source()), "continuing the copy from another source");
+                // The responses on their way would load the link.
+                self.sources.links.close_transfers();
             }
         }
-        self.lost.lock().insert(member);
-        self.sources.note_interruption();
-        Err(Failure::Interrupted)
+        Err(Failure::Moved)
     }
 
-    fn has_other_source(&self, member: u64) -> bool {
-        let sources = self.sources;
-        let mut others = sources.members.iter().filter(|other| ![member, sources.me()].contains(other));
-        others.any(|other| sources.links.for_transfer(*other).connected_since().is_some())
+    /// Measures the source `member`. Fails once its hold has expired, or if it is unreachable, no other
+    /// candidate is left, and a member responds that could be the base of another copy.
+    async fn end_period(&self, member: u64) -> Attempt<()> {
+        let (sources, (waited, before)) = (self.sources, *self.period.lock());
+        let rate = sources.rate_since(member, before, waited);
+        self.choice.lock().note_rate(rate);
+        let silence = self.choice.lock().silence;
+        let is_stuck = rate == 0 && self.source() == member && sources.responding(&[member]).await == 0;
+        let is_other =
+            |id: &u64| *id != sources.me() && sources.rank(*id).0 && !self.choice.lock().includes(*id);
+        let mut others = [&sources.members[..], &sources.silent].concat();
+        others.retain(|id| is_stuck && is_other(id));
+        if silence < HOLD && sources.responding(&others).await == 0 {
+            return Ok(());
+        }
+        sources.faults.lock().was_interrupted = true;
+        Err(Failure::Interrupted)
     }
 
     fn transmit(&self, member: u64, want: &Want) -> Answer {

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use engine::{Direction, KeyMeta, KeyRange, Pointer, Value};
 
-use super::{Clue, IndexPage, IndexRow, Location, Row, Rows, StoredRow};
+use super::{Clue, IndexPage, IndexRow, Location, Piece, Row, Rows, StoredRow, Want};
 use crate::types::{Error, Result};
 
 /// Maximum number of keys in a page with values, and in one read of the index.
@@ -25,22 +25,30 @@ pub(super) fn range_after(after: Option<&Bytes>) -> KeyRange {
     after.map_or_else(KeyRange::all, |after| KeyRange::all().after(after, Direction::Forward))
 }
 
-/// Reads a page of at most `limit` live and deleted keys after `after`, with their values.
+/// Responds to a request for a page of keys. A page with values has at most `limit` keys.
 pub(super) fn page(
-    after: Option<&Bytes>,
-    limit: usize,
-    keys: Keys<'_>,
+    want: Want,
+    (keys, limit): (Keys<'_>, usize),
     value: impl Fn(&Pointer) -> std::result::Result<Bytes, Clue>,
-) -> engine::Result<Rows> {
-    let (found, is_last) = next_keys(after, limit, keys)?;
-    let count = found.len();
-    let rows = with_values(found, value);
-    Ok(Rows { is_last: is_last && rows.len() == count, rows })
+    are_cold: impl Fn(&[Pointer]) -> bool,
+) -> Result<Piece> {
+    match want {
+        Want::Index { after, .. } => Ok(Piece::Index(index_page(after, keys, are_cold)?)),
+        Want::Rows { after, .. } => {
+            let (found, is_last) = next_keys(after.as_ref(), limit, keys)?;
+            let (count, rows) = (found.len(), with_values(found, value));
+            Ok(Piece::Rows(Rows { is_last: is_last && rows.len() == count, rows }))
+        }
+        Want::Keys { after, deleted, .. } => {
+            Piece::keys(with_values(keys(&range_after(after.as_ref()), deleted, limit)?, value))
+        }
+        _ => Err(Error::Malformed("not a request for keys".to_owned())),
+    }
 }
 
 /// Reads a page of the live and deleted keys after `after`, with the locations of their values. `are_cold`
 /// tests whether values miss the page cache.
-pub(super) fn index_page(
+fn index_page(
     mut after: Option<Bytes>,
     keys: Keys<'_>,
     are_cold: impl Fn(&[Pointer]) -> bool,
@@ -78,7 +86,7 @@ pub(super) fn pointers(locations: &[Location]) -> Result<Vec<Pointer>> {
 }
 
 /// Reads the stored values of as many leading `keys` as fit into a page.
-pub(super) fn with_values(
+fn with_values(
     keys: Vec<KeyMeta>,
     read: impl Fn(&Pointer) -> std::result::Result<Bytes, Clue>,
 ) -> Vec<StoredRow> {
@@ -110,11 +118,8 @@ pub(super) fn split(meta: KeyMeta) -> (Row, Option<(u32, u32)>, Option<Pointer>)
         Some(Value::Pointer(pointer)) => (None, Some(pointer)),
         None => (None, None),
     };
-    (
-        Row { key, revision: (modified.main, modified.sub), create, version, lease, value },
-        compression,
-        pointer,
-    )
+    let row = Row { key, revision: (modified.main, modified.sub), create, version, lease, value };
+    (row, compression, pointer)
 }
 
 /// At most `limit` live and deleted keys after `after`, and fewer before a corrupt part of the index. Also

@@ -1,8 +1,9 @@
 //! Serves a running member's raft snapshot (image) to a peer that rebuilds its store. Each part is read on
 //! request, outside the shard.
 //!
-//! When the peer requests the replicated state, this member pins the snapshot, so that it stays readable
-//! across compactions. If a restart loses the pin, the remaining parts are read from the current store, which
+//! When the peer requests the replicated state, or begins to copy from another member, this member pins the
+//! snapshot, so that it stays readable across compactions.
+//! If a restart loses the pin, the remaining parts are read from the current store, which
 //! returns the same data until the next compaction.
 
 use std::sync::Arc;
@@ -15,21 +16,17 @@ use super::inventory::{GroupInventory, Inventory};
 use super::io::Io;
 use super::plan::{Reach, has_reached};
 use super::search::{Clue, search};
-use super::{Location, Piece, Want, ends, rows};
+use super::{Location, Piece, Want, rows};
 use crate::consensus::{GroupSet, LogCosts, Memberships, StoredState};
 use crate::local::{Keeping, Met, Versions};
-use crate::replica::{
-    AppliedState, COPY_HOLD, CorruptFiles, DiskReads, HOLD, Holds, Indexes, Lifecycle, Replacement,
-};
+use crate::replica::{AppliedState, CorruptFiles, DiskReads, Holds, Indexes, Lifecycle, Replacement};
 use crate::state::HomeState;
 use crate::transfer::digest::digest;
 use crate::types::request::Member;
-use crate::types::{Error, FormatVersion, HOME, Result};
+use crate::types::{Error, FormatVersion, Result};
 
 /// How long a request waits for the state machine, which may itself wait for a repair.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval of the checks whether the disk has room for the log that copies hold.
-const ROOM_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// Serves the requests of members that rebuild or repair their store.
 pub(crate) struct ImageSource {
@@ -65,41 +62,28 @@ impl ImageSource {
             Want::State => {
                 let (state, image) = self.state().await?;
                 let dictionaries = image.dictionaries().iter().map(|one| one.encoded().clone()).collect();
-                self.holds.show(member, ends(&state.home), image);
+                self.holds.pin(member, || Some(image));
                 Ok(Piece::state(self.groups.home.encode(state).await?, dictionaries))
             }
             Want::Status => Ok(Piece::Status {
                 is_leader: self.groups.home.leads_in().is_some(),
                 bytes: engine.value_bytes(),
             }),
-            Want::Index { revision, after } => {
+            Want::Index { revision, .. } | Want::Rows { revision, .. } | Want::Keys { revision, .. } => {
                 let image = self.image(member, revision)?;
                 let read = move |engine: &Engine| {
                     let keys = |range: &_, deleted, limit| engine.keys_of(&image, range, deleted, limit);
-                    Ok(Piece::Index(rows::index_page(after, &keys, |pointers| engine.are_cold(pointers))?))
+                    rows::page(
+                        want,
+                        (&keys, rows::KEYS_MAX),
+                        |at| value(engine, at),
+                        |at| engine.are_cold(at),
+                    )
                 };
                 self.read(read).await
             }
             Want::ValuesAt { revision, locations, are_cold } => {
                 self.values_at(member, revision, locations, are_cold).await.map(Piece::Values)
-            }
-            Want::Rows { revision, after } => {
-                let image = self.image(member, revision)?;
-                let read = move |engine: &Engine| {
-                    let keys = |range: &_, deleted, limit| engine.keys_of(&image, range, deleted, limit);
-                    Ok(Piece::Rows(rows::page(after.as_ref(), rows::KEYS_MAX, &keys, |at| {
-                        value(engine, at)
-                    })?))
-                };
-                self.read(read).await
-            }
-            Want::Keys { revision, after, deleted } => {
-                let (image, range) = (self.image(member, revision)?, rows::range_after(after.as_ref()));
-                let read = move |engine: &Engine| {
-                    let keys = engine.keys_of(&image, &range, deleted, rows::KEYS_MAX)?;
-                    Piece::keys(rows::with_values(keys, |at| value(engine, at)))
-                };
-                self.read(read).await
             }
             Want::Entries { group, from, to } => {
                 let _reading = self.reading.lock().await;
@@ -112,12 +96,22 @@ impl ImageSource {
             }
             Want::UnverifiedEntry { group, term, index } => {
                 let log = Arc::clone(engine.log());
-                Ok(Piece::UnverifiedEntry(
-                    self.io().run(move || log.unverified_entry(group, term, index)).await??,
-                ))
+                let read = move || log.unverified_entry(group, term, index);
+                Ok(Piece::UnverifiedEntry(self.io().run(read).await??))
             }
-            Want::Hold { behind } => self.hold(member, behind, HOLD),
-            Want::HoldCopy { behind } => self.hold(member, behind, COPY_HOLD),
+            Want::Hold { behind } => {
+                // Below version 9, a peer sends this during its copy too.
+                let keeps_image = !behind.is_empty() && !self.versions.allows(FormatVersion::V9);
+                self.hold(member, behind, keeps_image)
+            }
+            Want::HoldCopy { behind } => {
+                let (held, sets) = (self.hold(member, behind, true)?, &self.applied.placement().sets);
+                let is_in_set = sets.of_member(member) == self.applied.own_set();
+                if is_in_set && member != self.groups.home.member() && !engine.is_short_of_space() {
+                    self.holds.pin(member, || engine.image());
+                }
+                Ok(held)
+            }
             Want::Backoff => {
                 let pause = self.holds.rebuilds.pause_of(member);
                 Ok(Piece::Backoff { pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX) })
@@ -142,19 +136,6 @@ impl ImageSource {
             }
             Want::Renewal { reach } => self.consent(member, &reach).await.map(|()| Piece::Held),
             Want::Keep { reach } => self.promise(member, &reach).await.map(|()| Piece::Held),
-        }
-    }
-
-    /// Revokes the hold of each copy whose log takes over half of the disk space that would otherwise be free.
-    /// Never returns.
-    pub(crate) async fn limit_holds(&self) {
-        loop {
-            for (member, index) in self.holds.until_copying().await {
-                if self.costs.local(HOME, index).is_out_of_room {
-                    self.holds.revoke(member);
-                }
-            }
-            tokio::time::sleep(ROOM_CHECK_EVERY).await;
         }
     }
 
@@ -209,7 +190,7 @@ impl ImageSource {
         };
         tokio::time::timeout(APPLY_TIMEOUT, applying).await.map_err(|_| Error::Unhealthy)?;
         if self.corrupt.is_empty()
-            && let Some(damage) = self.io().read_back(&self.engine, ReadBack::default()).await?
+            && let Some(damage) = self.io().read_back(&self.engine, ReadBack::default(), &0.into()).await?
         {
             self.corrupt.report(&damage);
             return Err(Error::Unhealthy);
@@ -308,8 +289,8 @@ impl ImageSource {
         Ok(found)
     }
 
-    fn hold(&self, member: u64, behind: Indexes, duration: Duration) -> Result<Piece> {
-        if self.holds.hold(member, behind, duration) { Ok(Piece::Held) } else { Err(Error::Compacted) }
+    fn hold(&self, member: u64, behind: Indexes, keeps_image: bool) -> Result<Piece> {
+        if self.holds.hold(member, behind, keeps_image) { Ok(Piece::Held) } else { Err(Error::Compacted) }
     }
 }
 

@@ -4,34 +4,32 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt as _, join, join_all};
 use parking_lot::Mutex;
 use sorted::internal::DynSort as _;
 use tokio::time::Instant;
 
 use super::combine::combine;
-use super::inventory::{EntryId, Inventories, Inventory, terms_before};
+use super::inventory::{EntryId, Inventories, Inventory};
 use super::old_store::OldStore;
 use super::search::{CLUES_MAX, Clue};
 use super::source::ImageSource;
-use super::{Attempt, Failure, Piece, Want};
-use crate::replica::Indexes;
+use super::{Attempt, Failure, POLL_INTERVAL, Piece, Want, beside};
+use crate::replica::{HOLD, PAUSE_MAX};
 use crate::transport::{Links, kinds};
 use crate::types::{Error, FormatVersion, HOME, Result, codec};
 
 /// How often peers are reminded to keep their logs. They do so for several times as long.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
-/// Timeout for a peer's response that needs no disk I/O.
+/// Timeout for a peer's response that needs one read of the disk at most.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Upper bound on the extra pause after a failed attempt, which grows with the work that the attempt caused.
-const COST_MAX: Duration = Duration::from_secs(600);
-/// How often silent peers are polled during a pause.
-const RETURN_INTERVAL: Duration = Duration::from_secs(1);
+/// A member that sends fewer bytes than this in an election timeout counts as silent. Keepalives take less.
+const SILENT_BYTES: u128 = 1024;
 /// A follower is a source of choice only if it has applied all but this many entries of the home log.
 const FOLLOWER_LAG_MAX: u64 = 1000;
 
@@ -53,14 +51,22 @@ pub(in crate::transfer) struct Sources<'a> {
     pub(super) members: Vec<u64>,
     /// The peers that have not responded.
     pub(super) silent: Vec<u64>,
-    /// Whether a request has failed in transit since the survey.
-    was_interrupted: AtomicBool,
-    /// Whether a member has revoked its hold since the survey.
-    was_revoked: AtomicBool,
-    /// How long to pause after a failed attempt, so that repeated attempts move 4 MiB a second at most.
-    cost: Mutex<Duration>,
+    pub(super) faults: Mutex<Faults>,
     /// Bytes of values and log entries that were received.
     pub(super) received_bytes: AtomicU64,
+}
+
+/// The faults since the survey.
+#[derive(Default)]
+pub(super) struct Faults {
+    /// The members that have left a request without a response. They get no further ones.
+    hung: BTreeSet<u64>,
+    /// Whether a request has failed in transit.
+    pub(super) was_interrupted: bool,
+    /// Whether a member has run out of room for the log that follows the copy. No member retains that log now.
+    pub(super) is_hold_revoked: bool,
+    /// The time that searches for values have taken.
+    searched: Duration,
 }
 
 impl<'a> Sources<'a> {
@@ -71,17 +77,8 @@ impl<'a> Sources<'a> {
         local: Local<'a>,
         peers: &[u64],
     ) -> Sources<'a> {
-        let mut sources = Sources {
-            links,
-            local,
-            inventories: Inventories::new(),
-            members: peers.to_vec(),
-            silent: Vec::new(),
-            was_interrupted: AtomicBool::new(false),
-            was_revoked: AtomicBool::new(false),
-            cost: Mutex::default(),
-            received_bytes: AtomicU64::new(0),
-        };
+        let (members, (inventories, silent, faults, received_bytes)) = (peers.to_vec(), Default::default());
+        let mut sources = Sources { links, local, inventories, members, silent, faults, received_bytes };
         let me = sources.me();
         sources.members.push(me);
         for _ in 0..2 {
@@ -97,18 +94,14 @@ impl<'a> Sources<'a> {
             }
         }
         sources.silent = peers.iter().copied().filter(|peer| !sources.members.contains(peer)).collect();
-        *sources.was_interrupted.get_mut() = false;
         // A member that has lost its directory would deny what it has acknowledged.
         let all = &sources.inventories;
         let is_wiped = |id, it: &Inventory| {
             all.values().any(|by| by.stores.get(id).is_some_and(|known| *known != it.store_id))
         };
         let is_departed = |id| all.values().any(|by| by.departed.contains(id));
-        let strangers: BTreeSet<u64> = all
-            .iter()
-            .filter(|(id, it)| **id != me && (is_wiped(*id, it) || is_departed(*id)))
-            .map(|it| *it.0)
-            .collect();
+        let strangers = all.iter().filter(|(id, it)| **id != me && (is_wiped(*id, it) || is_departed(*id)));
+        let strangers: BTreeSet<u64> = strangers.map(|it| *it.0).collect();
         sources.members.retain(|member| !strangers.contains(member));
         sources.inventories.retain(|member, _| !strangers.contains(member));
         let mut members = std::mem::take(&mut sources.members);
@@ -129,12 +122,10 @@ impl<'a> Sources<'a> {
     /// Whether a member that responded to the survey has since become unreachable. If so, data that seems
     /// missing may be intact on that member.
     pub(in crate::transfer) async fn has_lost_contact(&self) -> bool {
-        if !self.was_interrupted.load(Ordering::Relaxed)
-            && join_all(self.members.iter().map(|member| self.responds(*member))).await.contains(&false)
-        {
-            self.was_interrupted.store(true, Ordering::Relaxed);
+        if !self.faults.lock().was_interrupted && self.responding(&self.members).await < self.members.len() {
+            self.faults.lock().was_interrupted = true;
         }
-        self.was_interrupted.load(Ordering::Relaxed)
+        self.faults.lock().was_interrupted
     }
 
     /// The cause of a failed attempt: data counts as missing only if every source was reachable.
@@ -145,33 +136,47 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Backs off after a failed attempt, for `least` plus the attempt's `cost`. Another source may change the
-    /// outcome, so the wait ends early once a silent peer responds, and `cost` is left out if a request
-    /// failed in transit.
+    /// Backs off after a failed attempt, for `least`. Unless a request failed in transit, it waits so much longer that
+    /// repeated attempts move 4 MB a second at most, and search for a fifth of the time. Ends once a silent peer responds.
     pub(in crate::transfer) async fn pause(&self, least: Duration) {
-        let cost =
-            if self.was_interrupted.load(Ordering::Relaxed) { Duration::ZERO } else { *self.cost.lock() };
+        let Faults { was_interrupted, searched, .. } = *self.faults.lock();
+        let cost = Duration::from_micros(self.received_bytes.load(Ordering::Relaxed) / 4) + 4 * searched;
+        let cost = if was_interrupted { Duration::ZERO } else { cost };
         let until_peer_returns = async {
-            loop {
-                tokio::time::sleep(RETURN_INTERVAL).await;
-                if join_all(self.silent.iter().map(|peer| self.responds(*peer))).await.contains(&true) {
-                    return;
-                }
-            }
+            while tokio::time::sleep(POLL_INTERVAL).then(|()| self.responding(&self.silent)).await == 0 {}
         };
-        let _ = tokio::time::timeout(least + cost.min(COST_MAX), until_peer_returns).await;
+        let _ = tokio::time::timeout(least + cost.min(PAUSE_MAX), until_peer_returns).await;
     }
 
+    /// Sends a request once, and waits for the response as long as the member delivers bytes.
     pub(super) async fn ask(&self, member: u64, want: Want) -> Result<Piece> {
-        self.try_ask(member, want).await.unwrap_or_else(|| {
-            self.note_interruption();
-            Err(Error::NoLeader)
-        })
+        let patience = match want {
+            // These read a whole store, and the next ones many values.
+            Want::Search(_) | Want::Renewal { .. } | Want::Keep { .. } => Duration::MAX,
+            Want::Keys { .. } | Want::Rows { .. } | Want::Values(_) | Want::ValuesAt { .. } => HOLD,
+            _ if member == self.me() => Duration::MAX,
+            _ => SURVEY_TIMEOUT + self.links.silence,
+        };
+        let mut response = std::pin::pin!(self.try_ask(member, want));
+        while !self.faults.lock().hung.contains(&member) {
+            let before = self.links.received_bytes(member);
+            match tokio::time::timeout(patience, &mut response).await {
+                Ok(Some(response)) => return response,
+                Ok(None) => break,
+                Err(_) if self.rate_since(member, before, patience) > 0 => {}
+                Err(_) => _ = self.faults.lock().hung.insert(member),
+            }
+        }
+        self.faults.lock().was_interrupted = true;
+        Err(Error::NoLeader)
     }
 
-    /// Notes that a request for data has failed in transit.
-    pub(super) fn note_interruption(&self) {
-        self.was_interrupted.store(true, Ordering::Relaxed);
+    /// The bytes per second that `member` has delivered within `time`, since it had delivered `before`; 0 if it
+    /// was silent.
+    pub(super) fn rate_since(&self, member: u64, before: u64, time: Duration) -> u64 {
+        let (bytes, ms) = (self.links.received_bytes(member) - before, time.as_millis().max(1));
+        let is_silent = u128::from(bytes) * self.links.silence.as_millis() < SILENT_BYTES * ms;
+        if is_silent { 0 } else { u64::try_from(u128::from(bytes) * 1000 / ms).unwrap_or(u64::MAX) }
     }
 
     /// Sends a request once; `None` if it fails in transit.
@@ -187,57 +192,26 @@ impl<'a> Sources<'a> {
         })
     }
 
-    /// Makes all members retain each group's log after its raft index in `behind`; their entire logs if
-    /// `behind` is empty.
-    pub(super) async fn hold(&self, behind: &Indexes) {
-        self.remind(&Want::Hold { behind: behind.clone() }).await;
-    }
-
-    /// Repeats [`Sources::hold`] during `work`.
-    pub(super) async fn holding<T>(&self, behind: &Indexes, work: impl Future<Output = T>) -> T {
-        self.reminding(Want::Hold { behind: behind.clone() }, work).await
-    }
-
-    /// As [`Sources::holding`], but until `work` ends the holds outlast a broken link. Needs cluster version 9.
-    pub(super) async fn holding_copy<T>(&self, behind: &Indexes, work: impl Future<Output = T>) -> T {
-        let begun = Instant::now();
-        let output = self.reminding(Want::HoldCopy { behind: behind.clone() }, work).await;
-        if begun.elapsed() >= HOLD_INTERVAL {
-            self.hold(behind).await;
-        }
-        output
-    }
-
-    /// Whether a member has run out of room for the log that follows the copy. No member retains that log now.
-    pub(super) fn is_hold_revoked(&self) -> bool {
-        self.was_revoked.load(Ordering::Relaxed)
-    }
-
-    async fn reminding<T>(&self, hold: Want, work: impl Future<Output = T>) -> T {
-        let remind = async {
-            loop {
-                tokio::time::sleep(HOLD_INTERVAL).await;
-                // A copy whose disk hangs makes no progress, and must let its holds expire.
-                if let Local::Running(source) = self.local {
-                    let _ = source.io().run(|| ()).await;
-                }
-                self.remind(&hold).await;
+    /// Sends the request `hold` to all members, and repeats it during `work`.
+    pub(super) async fn holding<T>(&self, hold: Want, work: impl Future<Output = T>) -> T {
+        let remind = || async {
+            // A copy whose disk hangs makes no progress, and must let its holds expire.
+            if let Local::Running(source) = self.local {
+                let _ = source.io().run(|| ()).await;
             }
+            self.remind(&hold).await;
         };
-        tokio::select! {
-            biased;
-            output = work => output,
-            never = remind => never,
-        }
+        join(self.remind(&hold), beside(work, HOLD_INTERVAL, remind)).await.1
     }
 
-    async fn remind(&self, hold: &Want) {
-        if self.is_hold_revoked() {
+    /// Sends the request `hold` to all members.
+    pub(super) async fn remind(&self, hold: &Want) {
+        if self.faults.lock().is_hold_revoked {
             return;
         }
         self.broadcast(hold).await;
         // A leader's hold retains the log on all members, including the one without room.
-        if self.is_hold_revoked() {
+        if self.faults.lock().is_hold_revoked {
             self.release().await;
         }
     }
@@ -245,7 +219,7 @@ impl<'a> Sources<'a> {
     async fn broadcast(&self, hold: &Want) {
         let request = |member| async move {
             if self.try_ask(member, hold.clone()).await == Some(Err(Error::Compacted)) {
-                self.was_revoked.store(true, Ordering::Relaxed);
+                self.faults.lock().is_hold_revoked = true;
             }
         };
         // A member that does not respond in time may be down, and then purges nothing.
@@ -293,24 +267,6 @@ impl<'a> Sources<'a> {
         combine(&copies).map(|body| vec![(term, body)]).ok_or_else(|| missing_entry(group, from))
     }
 
-    /// Fetches the first entries of `wanted`, which the base has applied but could not supply. `last` is an
-    /// applied entry at or after the start of `wanted`, and identifies the log that they must come from.
-    pub(super) async fn applied_entries(
-        &self,
-        (group, last): (GroupId, EntryId),
-        wanted: Range<u64>,
-        is_purged: bool,
-    ) -> Attempt<Vec<(u64, Bytes)>> {
-        let (from, to) = (wanted.start, wanted.end);
-        let found =
-            match terms_before(&self.inventories, group, last).find(|(_, indexes)| indexes.contains(&from)) {
-                Some((term, indexes)) => self.entries(group, term, from..indexes.end.min(to)).await,
-                None => Err(missing_entry(group, from)),
-            };
-        // The base has compacted since, and its next state does not need these entries.
-        found.map_err(|missing| if is_purged { Failure::There(Error::Compacted) } else { missing })
-    }
-
     /// The stored bytes of corrupt values, by key and revision; `None` for one that no member has intact.
     pub(in crate::transfer) async fn values(
         &self,
@@ -328,8 +284,7 @@ impl<'a> Sources<'a> {
                     Want::Values(named.map(|(key, revision, _)| (key, revision)).collect())
                 };
                 let Ok(Piece::Values(found)) = self.ask(*member, want).await else { break };
-                // A search reads a whole store.
-                *self.cost.lock() += 4 * began.elapsed();
+                self.faults.lock().searched += began.elapsed();
                 for (at, found) in some.iter().zip(found) {
                     values[*at] = found.filter(|bytes| wanted[*at].2.matches(bytes));
                 }
@@ -341,10 +296,10 @@ impl<'a> Sources<'a> {
     /// Whether `member` leads the home group, and about how many bytes of values it has; `None` below cluster
     /// version 9, and from a member whose raft is stopped.
     pub(super) async fn status_of(&self, member: u64) -> Option<(bool, u64)> {
-        let Piece::Status { is_leader, bytes } = self.ask_at_version_9(member, Want::Status).await? else {
-            return None;
-        };
-        Some((is_leader, bytes))
+        match self.ask_at_version_9(member, Want::Status).await? {
+            Piece::Status { is_leader, bytes } => Some((is_leader, bytes)),
+            _ => None,
+        }
     }
 
     /// Reports that this member has fallen behind the log. Returns the longest pause that a peer requests
@@ -355,7 +310,7 @@ impl<'a> Sources<'a> {
             Piece::Backoff { pause_ms } => Some(Duration::from_millis(pause_ms)),
             _ => None,
         });
-        pauses.max().unwrap_or_default().min(COST_MAX)
+        pauses.max().unwrap_or_default().min(PAUSE_MAX)
     }
 
     /// Sends a request that needs cluster version 9, and no disk I/O.
@@ -367,24 +322,25 @@ impl<'a> Sources<'a> {
         tokio::time::timeout(SURVEY_TIMEOUT, self.ask(member, want)).await.ok()?.ok()
     }
 
-    /// A follower that is as good a source as the best member. A copy from it leaves the leader's disk and
-    /// network to the clients.
-    pub(super) async fn follower(&self) -> Option<u64> {
-        let rank = |member: &u64| Some((self.inventories.get(member)?.applied?, self.rank(*member)));
-        let ((term, index), (set, is_running, is_near, _)) = rank(self.members.first()?)?;
+    /// The members in order of preference. The followers that are as good a source as the best member come
+    /// first, since a copy from one leaves the leader's disk and network to the clients.
+    pub(super) async fn by_preference(&self) -> Vec<u64> {
         // A state of the newest term has not diverged.
-        let least = (set, is_running, is_near, Some((term, index.saturating_sub(FOLLOWER_LAG_MAX))));
-        for member in self.members.iter().filter(|member| rank(member).is_some_and(|(_, it)| it >= least)) {
-            if let Some((false, _)) = self.status_of(*member).await {
-                return Some(*member);
-            }
-        }
-        None
+        let best = self.members.first().map(|member| self.rank(*member));
+        let least =
+            best.map(|it| (it.0, it.1, it.2, it.3.map(|at| (at.0, at.1.saturating_sub(FOLLOWER_LAG_MAX)))));
+        let key = async |member: &u64| {
+            let is_good = self.inventories.contains_key(member) && Some(self.rank(*member)) >= least;
+            (!is_good || !matches!(self.status_of(*member).await, Some((false, _))), *member)
+        };
+        let mut members = join_all(self.members.iter().map(key)).await;
+        members.dyn_sort_by_key(|(is_later, _)| *is_later);
+        members.into_iter().map(|(_, member)| member).collect()
     }
 
     /// How good a source `member` is: whether it is in this member's set, is another running member, is no
     /// standby, and how far it has applied the log.
-    fn rank(&self, member: u64) -> (bool, bool, bool, Option<EntryId>) {
+    pub(super) fn rank(&self, member: u64) -> (bool, bool, bool, Option<EntryId>) {
         let (me, Some(it)) = (self.me(), self.inventories.get(&member)) else {
             return (true, true, true, None);
         };
@@ -401,20 +357,21 @@ impl<'a> Sources<'a> {
                 return Some(None);
             }
         }
-        match self.ask(member, Want::Inventory).await {
+        match self.try_ask(member, Want::Inventory).await? {
             Ok(Piece::Inventory(inventory)) => Some(Some(*inventory)),
             _ => None,
         }
     }
 
-    async fn responds(&self, member: u64) -> bool {
-        tokio::time::timeout(SURVEY_TIMEOUT, self.inventory_of(member)).await.is_ok_and(|it| it.is_some())
+    /// The number of `members` that respond now.
+    pub(super) async fn responding(&self, members: &[u64]) -> usize {
+        let ask = |member: &u64| tokio::time::timeout(SURVEY_TIMEOUT, self.inventory_of(*member));
+        join_all(members.iter().map(ask)).await.into_iter().flatten().flatten().count()
     }
 
     /// Counts received bytes.
     pub(super) fn charge(&self, bytes: u64) {
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
-        *self.cost.lock() += Duration::from_micros(bytes / 4);
     }
 
     pub(super) fn counted(&self, entries: Vec<(u64, Bytes)>) -> Vec<(u64, Bytes)> {

@@ -53,12 +53,7 @@ impl NewStore {
             while follows && let Some(term) = old.term_at(group, last.1 + 1) {
                 let bodies = old.intact_entries(group, term, last.1 + 1..u64::MAX)?;
                 follows = !bodies.is_empty();
-                append_entries(
-                    log,
-                    group,
-                    last.1 + 1,
-                    bodies.into_iter().map(|body| (term, body)).collect(),
-                )?;
+                append_entries(log, group, last.1 + 1, bodies.into_iter().map(|it| (term, it)).collect())?;
                 last = self.last(group);
             }
         }
@@ -96,12 +91,10 @@ impl NewStore {
             }
         }
         log.close()?;
-        let (read_bytes, total_bytes) = (AtomicU64::new(0), || Some(self.engine.db_size_bytes()));
-        let reading = Io::Inline.read_back_counting(&self.engine, ReadBack::default(), &read_bytes);
-        match logging("verifying the copied store", &read_bytes, total_bytes, reading)
-            .await
-            .map_err(Failure::Here)?
-        {
+        let (read_bytes, total_bytes) = (AtomicU64::new(0), Some(self.engine.db_size_bytes()));
+        let reading = Io::Inline.read_back(&self.engine, ReadBack::default(), &read_bytes);
+        let damage = logging("verifying the copied store", &read_bytes, total_bytes, reading).await;
+        match damage.map_err(Failure::Here)? {
             Some(damage) => Err(Failure::Missing(format!("the new store is corrupt too: {damage}"))),
             None => Ok(()),
         }

@@ -167,7 +167,12 @@ impl Target {
     /// Makes the keys so far durable, so that a later attempt can continue with them.
     pub(super) async fn save(&mut self) -> Result<()> {
         self.write_keys().await?;
-        self.flush(Indexes::new(), Bytes::new()).await
+        if self.has_keys() { self.flush(Indexes::new(), Bytes::new()).await } else { Ok(()) }
+    }
+
+    /// Whether a copy that starts over would lose anything.
+    pub(super) fn has_keys(&self) -> bool {
+        self.value_entries > 0
     }
 
     /// Adds a key as of the compaction revision. For a compressed value, `compression` is its original length
@@ -196,7 +201,7 @@ impl Target {
         self.deferred.lock().1 = None;
         self.write_keys().await?;
         self.engine.compact(self.compacted);
-        if self.value_entries > 0 {
+        if self.has_keys() {
             let truncate =
                 Record { group: HOME, kind: Kind::Truncate, term: 0, index: 1, body: Bytes::new() };
             self.on_disk(|engine| append_records(engine.log(), [truncate])).await?;

@@ -5,7 +5,8 @@
 //!
 //! A member that costs too much log (see `log_costs`) is ABANDONED: the floor passes it, and it must replace its
 //! store (`transfer::install`). An unavailable member is abandoned at the limit. One that responds may exceed
-//! the limit by the allowance for its backlog (`replica::backlogs`), as long as the disk has room.
+//! the limit by the allowance for its backlog (`replica::backlogs`), as long as the disk has room. After a copy
+//! of the store, its hold retains the log until it has caught up (`replica::holds`).
 //!
 //! INVARIANT: a voter is abandoned only while the remaining voters that respond are a majority.
 //!
@@ -65,8 +66,13 @@ impl Retention {
         let mut members = self.applied.replicas_of(group.id());
         members.extend(group.configuration().members());
         let replicas: VecMap<_, _> = members.iter().map(|id| (*id, self.replica(group, term, *id))).collect();
-        for (member, _) in replicas.iter().filter(|(_, replica)| replica.has >= useful) {
-            self.holds.backlogs.clear(*member, group.id());
+        for (&member, &Replica { has, .. }) in &replicas {
+            // An index of 0 is also that of a member that has not responded.
+            let has_caught_up = has >= useful.max(1);
+            self.holds.note_progress(member, group.id(), if has_caught_up { u64::MAX } else { has });
+            if has_caught_up {
+                self.holds.backlogs.clear(member, group.id());
+            }
         }
         if useful <= known {
             return None;
@@ -155,9 +161,7 @@ impl Retention {
         let is_active = member == group.member
             || progress.is_some_and(|progress| progress.is_active)
             || group.since_elected(term) < group.election;
-        // A member may respond before it has acknowledged its copy.
-        let copied = if is_active { self.holds.backlogs.copied(member, group.id()) } else { 0 };
-        Replica { is_active, has: progress.map_or(0, |progress| progress.has).max(copied) }
+        Replica { is_active, has: progress.map_or(0, |progress| progress.has) }
     }
 
     /// With several groups below cluster version 3, a member cannot carry entries over to a new store.
