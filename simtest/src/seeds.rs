@@ -75,6 +75,9 @@ pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
     } else {
         check_floors(&mut summary, arguments);
     }
+    if arguments.members == 3 && arguments.sets == 1 && !arguments.noisy {
+        summary.below_floor.extend(summary.coverage.below_copy_floor(summary.seeds));
+    }
     match serde_json::to_string_pretty(&summary) {
         Ok(text) => println!("{text}"),
         Err(error) => return refuse(&format!("the summary can't be written: {error}")),

@@ -139,6 +139,18 @@ fn a_half_alive_member_costs_the_others_a_bounded_log() {
 }
 
 #[test]
+fn a_copy_ends_although_its_source_or_its_link_fails() {
+    for (fault, step, covers) in [
+        (json!("hung_source"), "transfer", "copies_with_a_hung_source"),
+        (json!({ "silent_link": 2_500 }), "catch_up", "copies_with_a_silent_link"),
+    ] {
+        let mut scenario = json!(without_clients(Plan::calm(1, 3)));
+        scenario["copy"] = json!({ "fault": fault, "step": step, "after_ms": 500 });
+        assert_eq!(replay(&scenario)["coverage"][covers], 1);
+    }
+}
+
+#[test]
 fn a_lease_expires_across_sets_whose_locks_outlast_a_request() {
     let mut scenario = json!(without_clients(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }));
     scenario["lease_time"] = json!({ "disks": vec![json!({ "min_ms": 1_500, "max_ms": 1_500 }); 6] });
@@ -320,7 +332,7 @@ fn lasting_rot_is_repaired_from_a_peer() {
 /// Runs a repair world of three members with one round. Returns its coverage.
 fn repair_world(round: Value) -> Value {
     let mut scenario = json!(Scenario::of_repair(&Plan::calm(1, 3)));
-    scenario["repair"] = json!([round]);
+    (scenario["repair"], scenario["copy"]) = (json!([round]), Value::Null);
     replay(&scenario)["coverage"].clone()
 }
 

@@ -144,6 +144,14 @@ const LASTING_FAULT_FLOORS: [(&str, u64); 13] = [
     ("timed_watches_resumed", 400),
 ];
 
+/// Additional minimum counts for worlds of three members, including repair worlds.
+const COPY_FLOORS: [(&str, u64); 4] = [
+    ("copies_with_a_hung_source", 10),
+    ("copies_with_a_dead_source", 10),
+    ("copies_with_a_slow_source", 10),
+    ("copies_with_a_silent_link", 30),
+];
+
 /// Minimum counts for repair worlds, of any shape.
 const REPAIR_FLOORS: [(&str, u64); 24] = [
     ("rounds_files", 800),
@@ -208,6 +216,12 @@ impl Coverage {
     #[must_use]
     pub fn below_repair_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, REPAIR_FLOORS.iter())
+    }
+
+    /// The copy phase's counters that stayed below their required minimum for `seeds` worlds of three members.
+    #[must_use]
+    pub fn below_copy_floor(&self, seeds: u64) -> Vec<String> {
+        self.below(seeds, COPY_FLOORS.iter())
     }
 
     /// The compression counters that stayed below their required minimum for `seeds` worlds.

@@ -65,7 +65,6 @@ use crate::tally::Tally;
 use crate::workload::noise::{Setup, Stage};
 use crate::workload::{self, Operations, REQUEST_BYTES_MAX, Session, recovery};
 pub use availability::Scenario;
-use availability::{LeasePhase, Phase, RetentionPhase};
 use computer::Computer;
 pub use coverage::Coverage;
 use dice::Dice;
@@ -156,40 +155,33 @@ impl Report {
 /// Runs `plan`. The calling thread must be new, and the process must have run no other world.
 #[must_use]
 pub fn run(plan: &Plan, trace: &Trace) -> Report {
-    run_phases(plan, None, None, None, trace)
+    let (retention, copy, lease_time, availability, repair) = Default::default();
+    run_phases(&Scenario { plan: plan.clone(), retention, copy, lease_time, availability, repair }, trace)
 }
 
-/// Runs the scenario's plan and, if that passes, its retention, lease time and availability phases. A repair
-/// world runs its rounds instead.
+/// Runs the scenario's plan and, if that passes, its retention, copy, lease time and availability phases. A
+/// repair world runs its rounds instead, and then its copy phase.
 #[must_use]
 pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
     match &scenario.repair {
-        Some(rounds) => run_repair(&scenario.plan, rounds, trace),
-        None => run_phases(
-            &scenario.plan,
-            scenario.retention.as_ref(),
-            scenario.lease_time.as_ref(),
-            scenario.availability.as_ref(),
-            trace,
-        ),
+        Some(rounds) => run_repair(scenario, rounds, trace),
+        None => run_phases(scenario, trace),
     }
 }
 
-fn run_repair(plan: &Plan, rounds: &[repair::Round], trace: &Trace) -> Report {
+fn run_repair(Scenario { plan, copy, .. }: &Scenario, rounds: &[repair::Round], trace: &Trace) -> Report {
     system::begin(plan.seed);
     panics::watch();
     let mut world = World::new(plan, trace.clone());
-    let failure = world.check_repair(plan, rounds).err();
+    let mut failure = world.check_repair(plan, rounds).err();
+    if let Some(phase) = copy.as_ref().filter(|_| failure.is_none()) {
+        failure = world.stop_members().and_then(|()| world.check_copy(plan, phase)).err();
+    }
     report(plan, world, Vec::new(), panicked().or(failure))
 }
 
-fn run_phases(
-    plan: &Plan,
-    retention: Option<&RetentionPhase>,
-    lease_time: Option<&LeasePhase>,
-    availability: Option<&Phase>,
-    trace: &Trace,
-) -> Report {
+fn run_phases(scenario: &Scenario, trace: &Trace) -> Report {
+    let Scenario { plan, retention, copy, lease_time, availability, .. } = scenario;
     system::begin(plan.seed);
     panics::watch();
     let mut world = World::new(plan, trace.clone());
@@ -235,15 +227,19 @@ fn run_phases(
     for operation in &history.operations {
         trace.line("client", format_args!("{operation:?}"));
     }
-    if let Some(phase) = retention.filter(|_| violations.is_empty() && failure.is_none()) {
+    if let Some(phase) = retention.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
         failure = world.check_retention(plan, phase).err();
         failure = panicked().or(failure);
     }
-    if let Some(phase) = lease_time.filter(|_| violations.is_empty() && failure.is_none()) {
+    if let Some(phase) = copy.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
+        failure = world.check_copy(plan, phase).err();
+        failure = panicked().or(failure);
+    }
+    if let Some(phase) = lease_time.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
         failure = world.check_lease_time(plan, phase).err();
         failure = panicked().or(failure);
     }
-    if let Some(phase) = availability.filter(|_| violations.is_empty() && failure.is_none()) {
+    if let Some(phase) = availability.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
         match world.check_availability(plan, phase, &mut judged) {
             Ok(found) => violations = found,
             Err(reason) => failure = Some(reason),

@@ -20,7 +20,6 @@ use crate::client::balancer::Balancer;
 use crate::model::refuse;
 use crate::op::{Answer, Put, Range, Request};
 use crate::settings;
-use crate::world::computer::Computer;
 use crate::world::dice::Dice;
 use crate::world::network::Port;
 use crate::world::plan::Times;
@@ -143,9 +142,7 @@ impl World {
         }
         self.coverage.count("leases_timed");
         self.coverage.count_if("leases_timed_on_slow_disks", bounds.sync_ms >= defaults.election_ms);
-        std::mem::replace(&mut self.clients, Process::start(self.now_ms, async {})).kill();
-        self.members.iter_mut().for_each(|member| member.stop(END_MS));
-        self.until("the members end", |world| world.members.iter().all(Computer::is_off).then_some(()))
+        self.stop_members()
     }
 
     /// Applies the phase's conditions until the interruption is over and the orphan has ended.

@@ -3,11 +3,12 @@
 //! The members restart on what the faults have left, with default limits and policies: the tiny ones of the
 //! plan reject and serialize requests on purpose. Once all serve, the `faults` begin, and an `administrator`
 //! may act. The `topology` says which members must still serve. When all that has settled, the `clients` are
-//! timed. With replica sets, the `layout` decides which set has which of their keys. `retention` and
+//! timed. With replica sets, the `layout` decides which set has which of their keys. `retention`, `copy` and
 //! `lease_time` are phases of their own, before this one.
 
 mod administrator;
 mod clients;
+mod copy;
 mod faults;
 mod layout;
 mod lease_time;
@@ -25,6 +26,7 @@ use raft::ranges::RangePolicy;
 use server::flag::Flag;
 use server::serve::Settings;
 
+use super::computer::Computer;
 use super::member::TELL_MS;
 use super::process::Process;
 use super::sets::SET_SIZE;
@@ -33,13 +35,12 @@ use crate::checkers::availability::{self, Bounds, Observed};
 use crate::checkers::{Judged, Violation};
 use crate::settings;
 use clients::{Clients, Stage};
+pub(super) use copy::CopyPhase;
 use faults::Faults;
 pub(super) use layout::Layout;
-pub(super) use lease_time::LeasePhase;
 pub(super) use plan::Phase;
 pub use plan::Scenario;
 use plan::{Burst, LastingFault};
-pub(super) use retention::RetentionPhase;
 
 /// Election timeouts until a fault has settled: one to notice it, three until streams without a leader end,
 /// and one for their check.
@@ -55,6 +56,14 @@ const START_ELECTIONS: u64 = 1;
 const SEGMENT_BYTES: u32 = 4 << 20;
 
 impl World {
+    /// Ends the clients, and stops all members.
+    pub(super) fn stop_members(&mut self) -> Result<(), String> {
+        self.limit_ms = self.now_ms + END_MS;
+        std::mem::replace(&mut self.clients, Process::start(self.now_ms, async {})).kill();
+        self.members.iter_mut().for_each(|member| member.stop(END_MS));
+        self.until("the members end", |world| world.members.iter().all(Computer::is_off).then_some(()))
+    }
+
     /// Runs the phase. All members must be stopped.
     pub(super) fn check_availability(
         &mut self,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::copy::CopyPhase;
 use super::lease_time::LeasePhase;
 use super::retention::RetentionPhase;
 use super::topology::Topology;
@@ -22,6 +23,8 @@ pub struct Scenario {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) retention: Option<RetentionPhase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::world) copy: Option<CopyPhase>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) lease_time: Option<LeasePhase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) availability: Option<Phase>,
@@ -37,6 +40,7 @@ impl Scenario {
         let lease_time = LeasePhase::draw(&plan).filter(|_| allows_phase(&plan));
         Scenario {
             retention: RetentionPhase::draw(&plan).filter(|_| allows_phase(&plan)),
+            copy: CopyPhase::draw(&plan).filter(|_| allows_phase(&plan) && !plan.faults.is_empty()),
             lease_time,
             availability: allows_phase(&plan).then(|| Phase::new(&plan)),
             repair: None,
@@ -49,6 +53,12 @@ impl Scenario {
     /// # Errors
     /// If a phase or the repair rounds are invalid, or incompatible with the plan.
     pub fn check(&self) -> Result<(), String> {
+        if self.copy.as_ref().is_some_and(|phase| !phase.is_valid(&self.plan) || !allows_phase(&self.plan)) {
+            return Err(
+                "invalid `copy`: it needs three members, times of at most 26 s, and no `lies_from_ms`"
+                    .to_owned(),
+            );
+        }
         if let Some(rounds) = &self.repair {
             return check_rounds(self, rounds);
         }

@@ -5,7 +5,7 @@
 //! it must do so without a rebuild.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,10 +67,12 @@ enum Impairment {
 
 /// The flags that the world and the clients share.
 #[derive(Default)]
-struct Signals {
-    is_over: AtomicBool,
+pub(super) struct Signals {
+    pub(super) is_over: AtomicBool,
+    /// Number of acknowledged writes.
+    pub(super) writes: AtomicU64,
     was_out_of_space: AtomicBool,
-    have_all_caught_up: AtomicBool,
+    pub(super) have_all_caught_up: AtomicBool,
 }
 
 impl RetentionPhase {
@@ -102,8 +104,7 @@ impl World {
         let leader = self.restart_with_short_logs()?;
         let (members, signals) = (self.members.len(), Arc::new(Signals::default()));
         let prefixes = phase.prefix.map_or(&PREFIXES[..], |prefix| &PREFIXES[prefix..=prefix]).to_vec();
-        let load =
-            Load { access: self.access.clone(), host: self.members[leader].host, signals: signals.clone() };
+        let load = Load::new(self, leader, &signals);
         self.clients =
             Process::start(self.now_ms, load.run(prefixes, members, Dice::new(plan.seed).apart(23)));
         let warm_ms = self.now_ms + WARM_UP_MS;
@@ -140,13 +141,11 @@ impl World {
             Impairment::Burst => "retention_in_a_burst",
         });
         self.coverage.count_many("retention_rebuilds", rebuilds);
-        std::mem::replace(&mut self.clients, Process::start(self.now_ms, async {})).kill();
-        self.members.iter_mut().for_each(|member| member.stop(END_MS));
-        self.until("the members end", |world| world.members.iter().all(Computer::is_off).then_some(()))
+        self.stop_members()
     }
 
     /// Starts the members on a fast network and fast disks, and returns the home leader once all serve.
-    fn restart_with_short_logs(&mut self) -> Result<usize, String> {
+    pub(super) fn restart_with_short_logs(&mut self) -> Result<usize, String> {
         let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
         self.forget_removed_set();
         self.limit_ms = self.now_ms + END_MS;
@@ -194,22 +193,34 @@ impl World {
 }
 
 /// The clients, which all use one healthy member.
-struct Load {
+pub(super) struct Load {
     access: Access,
     host: Host,
     signals: Arc<Signals>,
+    /// Number of keys that are written once, at the start.
+    live_values: u64,
 }
 
 impl Load {
+    pub(super) fn new(world: &World, member: usize, signals: &Arc<Signals>) -> Load {
+        let (access, host) = (world.access.clone(), world.members[member].host);
+        Load { access, host, signals: Arc::clone(signals), live_values: 0 }
+    }
+
+    pub(super) fn with_live_values(self, live_values: u64) -> Load {
+        Load { live_values, ..self }
+    }
+
     /// Writes until the fault is over, and then waits until each of the `members` has the last write.
-    async fn run(self, prefixes: Vec<&'static str>, members: usize, mut dice: Dice) {
+    pub(super) async fn run(self, prefixes: Vec<&'static str>, members: usize, mut dice: Dice) {
         // Random bytes, so that compression saves nothing.
         let mut value = || Bytes::from_iter((0..VALUE_BYTES / 8).flat_map(|_| dice.draw().to_le_bytes()));
         let pause = Duration::from_millis(
             1_000 * VALUE_BYTES * prefixes.len() as u64 / BOUNDS.written_bytes_per_second,
         );
         let writers = Vec::from_iter(prefixes.iter().map(|prefix| self.write(prefix, value(), pause)));
-        tokio::join!(join_all(writers), self.compact());
+        let live = Vec::from_iter((0..self.live_values).map(|n| (format!("a~live/{n}"), value())));
+        tokio::join!(join_all(writers), self.write_once(live), self.compact());
 
         let mut client = self.access.client(self.host);
         while client.set(LAST, LAST.to_owned()).await.is_err() {
@@ -231,10 +242,22 @@ impl Load {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.signals.is_over.load(Relaxed) {
             // Other errors are expected if the faulty member leads the key's group.
-            if client.ask(&request).await.is_err_and(|error| error == refuse::no_space()) {
-                self.signals.was_out_of_space.store(true, Relaxed);
+            match client.ask(&request).await {
+                Ok(_) => _ = self.signals.writes.fetch_add(1, Relaxed),
+                Err(error) => {
+                    _ = self.signals.was_out_of_space.fetch_or(error == refuse::no_space(), Relaxed)
+                }
             }
             ticks.tick().await;
+        }
+    }
+
+    async fn write_once(&self, pairs: Vec<(String, Bytes)>) {
+        for (key, value) in pairs {
+            let request = Request::Put(Put { key: key.into(), value, ..Put::default() });
+            while self.access.client(self.host).ask(&request).await.is_err() {
+                sleep(SECOND / 5).await;
+            }
         }
     }
 

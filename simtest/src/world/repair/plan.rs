@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::world::availability::CopyPhase;
 use crate::world::dice::Dice;
 use crate::world::plan::{Outage, Sizes};
 use crate::world::{Plan, Scenario};
@@ -130,8 +131,10 @@ impl Scenario {
             ..Plan::calm(shape.seed, shape.members)
         };
         let count = if plan.members < 3 { 0 } else { ROUNDS };
-        let rounds = (1..=count).map(|number| Round::draw(&plan, number == count, &mut dice)).collect();
-        Scenario { plan, retention: None, lease_time: None, availability: None, repair: Some(rounds) }
+        let rounds: Vec<Round> =
+            (1..=count).map(|number| Round::draw(&plan, number == count, &mut dice)).collect();
+        let copy = CopyPhase::draw(&plan).filter(|_| rounds.iter().all(|it| it.shape != Shape::Destroyed));
+        Scenario { plan, retention: None, copy, lease_time: None, availability: None, repair: Some(rounds) }
     }
 }
 
