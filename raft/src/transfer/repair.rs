@@ -224,7 +224,7 @@ impl Repairer {
                 let lost = some.clone();
                 let wanted =
                     self.on_disk(move |engine| lost.iter().map(|it| describe(engine, it)).collect()).await?;
-                for (value, found) in some.into_iter().zip(sources.values(wanted).await) {
+                for (value, found) in some.into_iter().zip(sources.values(None, wanted).await) {
                     let Some(bytes) = found else {
                         missing.push(value);
                         continue;

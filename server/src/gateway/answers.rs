@@ -1,6 +1,6 @@
 //! Converts the responses and errors of a gRPC call to HTTP responses with JSON bodies.
 //!
-//! A long unary response is converted while it is sent (see `long`), so that it is never in memory as a whole.
+//! A long unary response is converted while it is sent (see `long`), one top-level field at a time.
 
 use std::sync::Arc;
 

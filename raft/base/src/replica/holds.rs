@@ -121,11 +121,15 @@ impl Holds {
         }
     }
 
-    /// Revokes the hold of `member` if the log floor of `group` has reached it, and so is kept there by it.
-    pub fn revoke_if_reached(&self, member: u64, group: GroupId, floor: u64) {
-        if let Some(held) = self.held.lock().get_mut(&member).filter(|held| held.index(group) <= floor) {
-            held.revoke(member);
-        }
+    /// The raft index after which `member` needs the log of `group`, if its hold keeps the log floor at `floor`.
+    pub fn reached(&self, member: u64, group: GroupId, floor: u64) -> Option<u64> {
+        let holds = self.held.lock();
+        let held = holds.get(&member).filter(|held| held.lasts() && !held.is_revoked)?;
+        held.behind.get(&group).copied().filter(|index| *index <= floor)
+    }
+
+    pub fn revoke(&self, member: u64) {
+        self.held.lock().get_mut(&member).into_iter().for_each(|held| held.revoke(member));
     }
 
     /// Releases expired holds, and all raft snapshots if the disk `is_short` of space. Revokes each hold for which
@@ -134,7 +138,7 @@ impl Holds {
         let mut holds = self.held.lock();
         holds.retain(|_, held| held.lasts());
         for (member, held) in holds.iter_mut() {
-            if lacks_room(held.index(HOME)) {
+            if held.behind.get(&HOME).is_some_and(|index| lacks_room(*index)) {
                 held.revoke(*member);
             }
             if held.image.take_if(|_| is_short).is_some() {
@@ -180,7 +184,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_revoked_hold_retains_nothing_until_the_next_copy() {
         let holds = Holds::default();
+        holds.hold(1, Indexes::new(), false);
+        holds.let_go(false, |_| true);
+        assert_eq!(holds.floor(HOME), 0, "the log from before a copy is not its cost");
         assert_eq!((holds.hold(1, ends(5), true), holds.floor(HOME)), (true, 5));
+        assert_eq!([4, 5].map(|floor| holds.reached(1, HOME, floor)), [None, Some(5)]);
         holds.let_go(false, |index| index == 5);
         assert_eq!((holds.hold(1, ends(5), true), holds.floor(HOME)), (false, u64::MAX));
         assert_eq!((holds.hold(1, ends(9), true), holds.floor(HOME)), (true, 9));

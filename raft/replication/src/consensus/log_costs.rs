@@ -4,8 +4,8 @@
 //! of all groups, from the first segment with an entry that the member lacks.
 //!
 //! With several replica sets, the same home entries share their segments with different groups in each set, and
-//! can cost one set far more than the home leader's. So while a member lags, the home leader polls the voters
-//! of the other sets for their costs. That requires cluster version 9.
+//! can cost one set far more than the home leader's. Free space differs within a set too. So while a member lags,
+//! the home leader polls the other voters for their costs. That requires cluster version 9.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +37,7 @@ pub struct LogCost {
 /// A cost for each member.
 type Costs = VecMap<u64, LogCost>;
 
-/// Measures the costs on this member's disk, and collects those of the other replica sets.
+/// Measures the costs on this member's disk, and collects those of the other voters.
 pub struct LogCosts {
     /// The limit: bytes of log that are retained for any member, however full the disk is.
     pub kept_log_bytes: u64,
@@ -77,15 +77,14 @@ impl LogCosts {
         known.map(|(member, has)| (*member, self.local(HOME, *has))).filter(|it| it.1.is_over_limit).collect()
     }
 
-    /// The highest cost in any replica set of each `lagging` member, which has the log of `group` up to the
-    /// given raft index. The other sets are polled in the background, for a later call.
+    /// The highest cost on any voter of each `lagging` member, which has the log of `group` up to the
+    /// given raft index. The others are polled in the background, for a later call.
     pub(super) fn highest(self: &Arc<Self>, group: GroupId, lagging: &VecMap<u64, u64>) -> Costs {
         let mut costs: Costs =
             lagging.iter().map(|(member, has)| (*member, self.local(group, *has))).collect();
         let applied = &self.applied;
-        let may_poll =
-            group == HOME && applied.is_divided() && applied.cluster_version() >= FormatVersion::V9;
-        if costs.is_empty() || !may_poll {
+        let may_differ = costs.values().any(|cost| applied.is_divided() || cost.is_over_limit);
+        if !may_differ || group != HOME || applied.cluster_version() < FormatVersion::V9 {
             return costs;
         }
         if !self.is_polling.swap(true, Ordering::SeqCst) {
@@ -104,9 +103,9 @@ impl LogCosts {
     }
 
     async fn poll(self: Arc<Self>, lagging: VecMap<u64, u64>) {
-        let mut sets = self.applied.sets_with_groups();
-        sets.remove(&self.applied.own_set());
-        let voters: Vec<u64> = sets.into_iter().flat_map(|set| self.applied.voters_of(set)).collect();
+        let sets = &self.applied.sets_with_groups() | &[self.applied.own_set()].into();
+        let voters = sets.into_iter().flat_map(|set| self.applied.voters_of(set));
+        let voters: Vec<u64> = voters.filter(|voter| *voter != self.links.us.member_id).collect();
         let responses = join_all(voters.into_iter().map(|voter| self.costs_on(voter, &lagging))).await;
         *self.polled.lock() = Some((Instant::now(), responses.into_iter().flatten().collect()));
         self.is_polling.store(false, Ordering::SeqCst);

@@ -82,7 +82,7 @@ impl Choice {
         }
     }
 
-    /// Drops the source, which no longer has the snapshot, unless it is the last candidate.
+    /// Drops the source, which lacks the snapshot, unless it is the last candidate.
     pub(super) fn drop_current(&mut self) {
         if self.candidates.len() > 1 {
             self.candidates.remove(std::mem::take(&mut self.current));
@@ -119,7 +119,7 @@ mod tests {
             ),
             (vec![[0, 100]; 6], "122221", "it is silent"),
             ([vec![fast, [0, 100_000]], vec![fast; 7]].concat(), "112222111", "a short fault"),
-            ([vec![[0, 0]; 3], vec![fast; 9]].concat(), "121222222211", "the own link was silent"),
+            ([vec![[0, 0]; 3], vec![fast; 9]].concat(), "121222222221", "the own link was silent"),
         ] {
             assert_eq!(sources(&rates).await, want, "{why}");
         }

@@ -117,7 +117,7 @@ impl Holders<'_> {
         }
         let (rows, is_last): (Vec<_>, _) = match response {
             Ok(Piece::Index(page)) => return Ok((holder, page)),
-            Ok(Piece::Rows(page)) => (self.complete(page.rows).await?, page.is_last),
+            Ok(Piece::Rows(page)) => (self.complete(None, page.rows).await?, page.is_last),
             Ok(Piece::Keys(rows)) => (rows.into_iter().map(|row| (row, None)).collect(), false),
             Ok(Piece::CompressedKeys(rows)) => (rows, false),
             Ok(_) => return Err(malformed("response has no keys")),
@@ -133,10 +133,14 @@ impl Holders<'_> {
     }
 
     /// Fetches the values that the source of `rows` could not read. Returns each row with its compression.
-    async fn complete(&self, mut rows: Vec<StoredRow>) -> Attempt<Vec<(Row, Option<(u32, u32)>)>> {
+    async fn complete(
+        &self,
+        holder: Option<u64>,
+        mut rows: Vec<StoredRow>,
+    ) -> Attempt<Vec<(Row, Option<(u32, u32)>)>> {
         let wanted =
             rows.iter().filter_map(|it| Some((it.row.key.clone(), it.row.revision, it.corrupt.clone()?)));
-        let found = self.requests.sources.values(wanted.collect()).await;
+        let found = self.requests.sources.values(holder, wanted.collect()).await;
         for (StoredRow { row, .. }, value) in rows.iter_mut().filter(|it| it.corrupt.is_some()).zip(found) {
             row.value = Some(value.ok_or_else(|| missing_value(&row.key, row.revision.0))?);
         }
@@ -219,7 +223,7 @@ impl Fetcher<'_> {
         };
         self.holders.requests.sources.charge(batch.rows.iter().map(IndexRow::value_bytes).sum());
         for (row, compression) in
-            self.holders.complete(batch.rows.into_iter().map(verified).collect()).await?
+            self.holders.complete(Some(batch.holder), batch.rows.into_iter().map(verified).collect()).await?
         {
             target.add(row, compression).await?;
         }

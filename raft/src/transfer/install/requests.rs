@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::choice::Choice;
 use super::sources::Sources;
 use super::{Attempt, Failure, PAUSE, Piece, Want};
-use crate::replica::HOLD;
+use crate::replica::{HOLD, STALL};
 use crate::transport::{Answer, kinds};
 use crate::types::{Error, Result, codec};
 
@@ -85,7 +85,7 @@ impl<'a> Requests<'a> {
             self.period.lock().0 += began.elapsed();
             match response {
                 Ok(response) => {
-                    if response == Err(Error::Compacted) {
+                    if matches!(response, Err(Error::Compacted | Error::FutureRevision | Error::NoLeader)) {
                         self.choice.lock().drop_current();
                     }
                     if self.source() == member {
@@ -111,7 +111,8 @@ impl<'a> Requests<'a> {
         let rate = sources.rate_since(member, before, waited);
         self.choice.lock().note_rate(rate);
         let silence = self.choice.lock().silence;
-        let is_stuck = rate == 0 && self.source() == member && sources.responding(&[member]).await == 0;
+        let is_stuck =
+            silence >= STALL && self.source() == member && sources.responding(&[member]).await == 0;
         let is_other =
             |id: &u64| *id != sources.me() && sources.rank(*id).0 && !self.choice.lock().includes(*id);
         let mut others = [&sources.members[..], &sources.silent].concat();

@@ -266,22 +266,15 @@ impl ImageSource {
         locations: Vec<Location>,
         are_cold: bool,
     ) -> Result<Vec<Option<Bytes>>> {
-        let (pointers, pinned) = (rows::pointers(&locations)?, self.holds.image(member));
+        let pointers = rows::pointers(&locations)?;
         let read = move |engine: &Engine| {
-            let (_pin, mut is_complete) = (engine.pin(), true);
-            let found = engine.bytes_at(&pointers, are_cold);
-            for (location, bytes) in locations.iter().zip(&found) {
-                if !bytes.as_ref().is_some_and(|bytes| location.matches(bytes)) {
-                    is_complete = false;
-                    // Without the snapshot the location may be outdated. With it, this read reports the corruption.
-                    if pinned.is_some() {
-                        drop(value(engine, &location.pointer()));
-                    }
-                }
-            }
-            Ok((found, is_complete))
+            let _pin = engine.pin();
+            Ok(engine.bytes_at(&pointers, are_cold))
         };
-        let (found, is_complete) = self.read(read).await?;
+        let found = self.read(read).await?;
+        // A location may be outdated, so only the peer's next request, by key, reports a corrupt value.
+        let is_complete =
+            locations.iter().zip(&found).all(|(at, it)| it.as_ref().is_some_and(|it| at.matches(it)));
         if !is_complete {
             // A value that a compaction has removed is not missing.
             self.image(member, revision)?;

@@ -268,12 +268,15 @@ impl<'a> Sources<'a> {
     }
 
     /// The stored bytes of corrupt values, by key and revision; `None` for one that no member has intact.
+    /// The member `first` is asked first, and so learns of its corruption.
     pub(in crate::transfer) async fn values(
         &self,
+        first: Option<u64>,
         wanted: Vec<(Bytes, (i64, u32), Clue)>,
     ) -> Vec<Option<Bytes>> {
         let mut values = vec![None; wanted.len()];
-        let lookups = self.members.iter().map(|member| (member, false));
+        let lookups =
+            first.iter().chain(self.members.iter().filter(|it| Some(**it) != first)).map(|it| (it, false));
         for (member, is_search) in lookups.chain(self.inventories.keys().map(|member| (member, true))) {
             let missing: Vec<usize> = (0..values.len()).filter(|at| values[*at].is_none()).collect();
             for some in missing.chunks(if is_search { CLUES_MAX } else { usize::MAX }) {

@@ -125,21 +125,23 @@ impl Retention {
         }
         let lagging =
             replicas.iter().filter(|(member, replica)| **member != group.member && replica.has < useful);
-        let lagging = lagging.map(|(member, replica)| (*member, replica.has)).collect();
+        let floor = self.applied.log_floor(group.id());
+        let held = |member| self.holds.reached(member, group.id(), floor);
+        let lagging = lagging.map(|(member, it)| (*member, it.has.max(held(*member).unwrap_or(0)))).collect();
         for (member, cost) in self.costs.highest(group.id(), &lagging) {
             let Replica { is_active, has } = replicas[&member];
             if cost.lacked_bytes <= limit {
                 // The backlog of a member that the floor has passed shrinks with each purge.
-                if has >= self.applied.log_floor(group.id()) {
+                if has >= floor {
                     backlogs.clear(member, group.id());
                 }
                 continue;
             }
             let is_within_allowance =
                 is_active && backlogs.excess(member, (group.id(), term), has, cost.lacked_bytes) <= limit;
-            // The member without room revokes a hold too, but may be in another set, and this one sets the floor.
-            if cost.is_out_of_room {
-                self.holds.revoke_if_reached(member, group.id(), self.applied.log_floor(group.id()));
+            // The member without room revokes a hold too, but this one sets the floor.
+            if cost.is_out_of_room && held(member).is_some() {
+                self.holds.revoke(member);
             }
             if cost.is_out_of_room || cost.is_over_limit && !is_within_allowance {
                 abandoned.insert(member);
