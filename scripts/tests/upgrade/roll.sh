@@ -2,6 +2,7 @@
 # Rolls three members from a release to this build and back under write load, and checks that no acknowledged write is lost.
 # Then rolls forward and removes the hold. If that raises the cluster version, the old binary must neither start on a directory nor join;
 # otherwise a rollback must still work. It does so for each number of raft groups, and then for six members in two replica sets.
+# In each roll, leadership passes between the two binaries in both directions.
 # On the way, learners copy the compacted store and must serve the voters' data: a new binary from old members, an old binary from
 # new members under the hold, and a new binary from new members without it.
 #
@@ -107,6 +108,24 @@ verify() { # WHEN: every member has every acknowledged key, with its value and r
   if has_sets; then verify_sets "$1"; fi
   echo "  $1: $(wc -l <"$DIR/expected") acknowledged keys are on all members"
 }
+takes_lead() { # MEMBER: only the leader accepts the request
+  local id member
+  id=$(post "$1" maintenance/status '{}' | jq -r .header.member_id)
+  for member in 1 2 3; do
+    if post "$member" maintenance/transfer-leadership "{\"targetID\":\"$id\"}"; then
+      post "$1" maintenance/status '{}' | jq -e '.leader == .header.member_id'
+      return
+    fi
+  done
+  false
+}
+pass_leadership() { # while member 1 runs another binary than member 2
+  local member
+  for member in 2 1 2; do
+    await "member $member to take over" takes_lead "$member"
+    progress
+  done
+}
 roll() { # BINARY HOLD: the second member of each set is killed, the others are stopped
   local member
   if has_sets; then start_move; fi
@@ -116,6 +135,7 @@ roll() { # BINARY HOLD: the second member of each set is killed, the others are 
     start "$member" "$1" "$2"
     ready "$member"
     progress
+    if ((member == 1)); then pass_leadership; fi
   done
   if has_sets; then finish_move; fi
 }
