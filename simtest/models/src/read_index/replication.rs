@@ -107,8 +107,7 @@ impl World {
         let (sent, is_undetectable) =
             (self.progress.map(|progress| progress.sent), self.followers[n].is_undetectable);
         if let Some(round) = self.round_by_heartbeat_time(rules) {
-            // openraft's `drain_acked` dates a response by the last queued request that ends at or before its
-            // log id.
+            // With the bug, a response is dated by the last queued request that ends at or before its log id.
             round.has_quorum |= round.notice_after[n] == index && !is_undetectable;
             if commits {
                 round.notice_after = sent;
