@@ -90,13 +90,15 @@ impl VersionRaiser {
     }
 
     async fn raise(&self) {
-        let mut group = Group::clone(&self.groups.home);
+        let (mut group, mut pause_ms) = (Group::clone(&self.groups.home), 1);
         while !self.versions.allows(self.versions.build().max_version()) {
             group.until_leader().await;
             let pause = match self.try_raise().await {
                 // A member has stopped, or the quorum is lost. This leader or the next one continues later.
                 Ok(()) | Err(Error::NoLeader | Error::LeaderChanged | Error::Stopped | Error::Timeout) => {
-                    Duration::from_millis(self.config.heartbeat_ms)
+                    // The members of a new cluster connect within moments, and one may be stopped soon after.
+                    pause_ms = self.config.heartbeat_ms.min(2 * pause_ms);
+                    Duration::from_millis(pause_ms)
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to raise the cluster version; retrying");
