@@ -198,7 +198,8 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
     }
     tokio::time::sleep(Duration::from_secs(6)).await;
     let added = cluster.add(false).await.expect("added");
-    cluster.network.delay(added, Duration::from_millis(20));
+    // Otherwise all responses in flight could arrive before the silence.
+    cluster.network.throttle(added, Some(1_000_000));
     let disk = cluster.disks[2].clone();
     let copied = || {
         disk.list()
@@ -215,6 +216,7 @@ async fn a_copy_starts_over_at_once_after_its_sources_were_silent_for_long() {
         (1..=2).for_each(|peer| cluster.network.hold(peer, added, true));
         // Longer than the sources keep their holds, which a copy notices at the end of a period.
         tokio::time::sleep(Duration::from_secs(100)).await;
+        cluster.network.throttle(added, None);
         (1..=2).for_each(|peer| cluster.network.hold(peer, added, false));
     };
     let warnings = warnings_of(async {

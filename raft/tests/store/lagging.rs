@@ -305,6 +305,29 @@ async fn the_home_leader_revokes_a_hold_for_which_another_set_has_no_room() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_leader_revokes_a_hold_for_which_a_follower_has_no_room() {
+    let mut scene = Scene::new(Shape::OneGroup).await;
+    scene.outrun_victim().await;
+    scene.cluster.copy_to(scene.victim).await;
+    scene.cluster.disks[slot(2)].set_room(ROOM_BYTES / 2);
+    let peak = scene.write(9).await;
+    assert!(peak <= ROOM_BYTES / 4 + HELD_BYTES_MAX - KEPT_BYTES, "{peak} bytes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_is_revoked_even_if_its_member_has_caught_up_with_the_home_log() {
+    let mut scene = Scene::new(Shape::Sets).await;
+    scene.outrun_victim().await;
+    scene.cluster.copy_to(scene.victim).await;
+    scene.healthy().for_each(|id| scene.cluster.disks[slot(id)].set_room(ROOM_BYTES / 2));
+    // The home log's entries are small, so only the other group's lag behind.
+    scene.cluster.network.throttle(scene.victim, SLOW);
+    scene.cluster.open(scene.victim).await;
+    let peak = scene.write(9).await;
+    assert!(peak <= ROOM_BYTES / 4 + HELD_BYTES_MAX - KEPT_BYTES, "{peak} bytes");
+}
+
+#[tokio::test(start_paused = true)]
 async fn repeated_rebuilds_pause_ever_longer_unless_the_quorum_needs_the_member() {
     let mut scene = Scene::new(Shape::OneGroup).await;
     scene.shrink_disks();

@@ -112,10 +112,8 @@ impl Holds {
     /// Records that `member` has the log of `group` up to raft index `has`; `u64::MAX` once it has caught up.
     pub fn note_progress(&self, member: u64, group: GroupId, has: u64) {
         let mut holds = self.held.lock();
-        if let Some(held) = holds
-            .get_mut(&member)
-            .filter(|held| held.lasts() && !held.is_building() && has > held.index(group))
-        {
+        let is_progress = |held: &&mut Held| held.lasts() && !held.is_building() && has > held.index(group);
+        if let Some(held) = holds.get_mut(&member).filter(is_progress) {
             held.behind.insert(group, has);
             held.until = Instant::now() + HOLD;
         }

@@ -28,12 +28,10 @@ impl WaitLog {
         if self.0.as_ref().is_some_and(|(last, at)| *last == line && at.elapsed() < LOG_INTERVAL) {
             return;
         }
-        match (failure, advice) {
-            (_, None) => tracing::warn!(reason, "failed to install a snapshot; retrying"),
-            (Failure::Here(_), Some(advice)) => {
-                tracing::warn!(reason, advice, "failed to install a snapshot; retrying")
-            }
-            (_, Some(advice)) => tracing::error!(reason, advice, "cannot rebuild the store yet"),
+        if advice.is_none() || matches!(failure, Failure::Here(_)) {
+            tracing::warn!(reason, advice, "failed to install a snapshot; retrying");
+        } else {
+            tracing::error!(reason, advice, "cannot rebuild the store yet");
         }
         self.0 = Some((line, Instant::now()));
     }

@@ -56,9 +56,8 @@ pub(in crate::transfer) async fn prepare(
 async fn copy(own: &ImageSource, identity: &Identity, sources: &Sources<'_>) -> Attempt<()> {
     let (disk, options) = (own.engine.disk(), target::options_beside(own.engine.options()));
     // The old log has the entries after this.
-    let log = own.engine.log();
-    let floor: Reach =
-        log.groups().into_iter().filter_map(|group| Some((group, log.bounds(group)?.purged))).collect();
+    let purged = |group| Some((group, own.engine.log().bounds(group)?.purged));
+    let floor: Reach = own.engine.log().groups().into_iter().filter_map(purged).collect();
     let (mut bases, mut failure) = (Bases::new(sources, identity), Failure::There(Error::NoLeader));
     while let Some(base) = bases.next().await {
         let copied = match base.and_then(|base| bases.check(&base, &floor).map(|()| base)) {

@@ -1,8 +1,8 @@
 //! Chooses the source of a copy by the bytes that each candidate delivers. It does no I/O.
 //!
 //! The copy takes the first candidate, in order of preference, that is not much slower than another could be. A
-//! candidate that has not been measured could be fast, and so could one whose measurement is old. While none
-//! delivers, all take turns.
+//! candidate that has not been measured could be fast, and so could a connected one whose measurement is old.
+//! While none delivers, all take turns.
 //!
 //! INVARIANTS, checked by `simtest/models/src/repair/copy/choice.rs`
 //! * A copy ends within a bound whenever one candidate is healthy, however slow.
@@ -21,7 +21,7 @@ const FACTOR: u64 = 4;
 
 /// The candidates of one copy, the preferred one first.
 pub(super) struct Choice {
-    candidates: Vec<Candidate>,
+    pub(super) candidates: Vec<Candidate>,
     current: usize,
     /// The wait over which the source is measured. It grows with `silence`, so that sources with long gaps are not
     /// left before they deliver.
@@ -30,8 +30,8 @@ pub(super) struct Choice {
     pub(super) silence: Duration,
 }
 
-struct Candidate {
-    member: u64,
+pub(super) struct Candidate {
+    pub(super) member: u64,
     /// Bytes per second in its last period; 0 if it was silent.
     rate: u64,
     /// When the copy last left it, and how often it has.
@@ -54,12 +54,8 @@ impl Choice {
         self.candidates[self.current].member
     }
 
-    pub(super) fn includes(&self, member: u64) -> bool {
-        self.candidates.iter().any(|it| it.member == member)
-    }
-
     /// Records the source's `rate` in a period, and chooses again.
-    pub(super) fn note_rate(&mut self, rate: u64) {
+    pub(super) fn note_rate(&mut self, rate: u64, is_connected: impl Fn(u64) -> bool) {
         let count = self.candidates.len();
         self.silence = if rate == 0 { self.silence + self.period } else { Duration::ZERO };
         self.period =
@@ -69,7 +65,9 @@ impl Choice {
             let periods = if at < self.current || it.rate == 0 { 2 } else { 32 };
             if at == self.current {
                 it.rate = rate.min(FAST);
-            } else if it.left.0.elapsed() >= PERIOD * (periods << it.left.1.min(16)) {
+            } else if it.left.0.elapsed() >= PERIOD * (periods << it.left.1.min(16))
+                && is_connected(it.member)
+            {
                 it.rate = FAST;
             }
         }
@@ -101,7 +99,7 @@ mod tests {
             let (member, period) = (choice.source(), choice.period);
             sources += &member.to_string();
             tokio::time::advance(period).await;
-            choice.note_rate(rates[usize::from(member == 2)] << 10);
+            choice.note_rate(rates[usize::from(member == 2)] << 10, |_| true);
         }
         sources
     }

@@ -171,9 +171,8 @@ impl Base {
             for (&group, &last) in ends.iter().filter(|(_, last)| **last != u64::MAX) {
                 let mut from = home.history_floors().find(|it| it.0 == group).map_or(1, |it| it.1.max(1));
                 while from <= last && bytes <= room_bytes {
-                    let response =
-                        sources.ask(self.member, Want::Entries { group, from, to: last + 1 }).await;
-                    let entries = match response.map_err(Failure::There)? {
+                    let want = Want::Entries { group, from, to: last + 1 };
+                    let entries = match sources.ask(self.member, want).await.map_err(Failure::There)? {
                         Piece::Entries(entries) if !entries.is_empty() => entries,
                         _ => return Err(malformed("response has no log entries")),
                     };

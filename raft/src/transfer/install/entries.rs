@@ -43,10 +43,10 @@ impl EntryQueue {
             self.send(requests, base, last);
             let Some((range, Some(sent))) = self.ranges.pop_front() else { return Ok(Vec::new()) };
             match requests.receive(sent).await {
-                Err(Failure::Moved) => self.ranges.iter_mut().for_each(|(_, sent)| *sent = None),
+                Err(Failure::Moved) => self.ranges.push_front((range, None)),
                 response => break (range, response),
             }
-            self.ranges.push_front((range, None));
+            self.ranges.iter_mut().for_each(|(_, sent)| _ = sent.take_if(|sent| requests.is_lost(sent)));
         };
         let entries = match response {
             Ok(Ok(Piece::Entries(entries))) => requests.sources.counted(entries),
@@ -82,13 +82,13 @@ impl EntryQueue {
             range.end = rest.start;
             let (group, from, to) = (self.group, range.start, range.end);
             // Another member's log may differ from the base's, so its entries are requested by term.
-            *request =
-                Some(match term_of(requests, (group, last), range).filter(|_| requests.source() != base) {
-                    Some((term, Range { end: to, .. })) => {
-                        requests.send(requests.source(), Want::EntriesOfTerm { group, term, from, to })
-                    }
-                    None => requests.send(base, Want::Entries { group, from, to }),
-                });
+            let by_term = term_of(requests, (group, last), range).filter(|_| requests.source() != base);
+            *request = Some(match by_term {
+                Some((term, it)) => {
+                    requests.send(requests.source(), Want::EntriesOfTerm { group, term, from, to: it.end })
+                }
+                None => requests.send(base, Want::Entries { group, from, to }),
+            });
             sent += 1;
             if !rest.is_empty() {
                 self.ranges.insert(at + 1, (rest, None));

@@ -96,9 +96,8 @@ pub(super) fn swap(disk: &dyn Disk, swap: Swap) -> io::Result<()> {
 }
 
 fn rename_store(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
-    names(disk, from)?
-        .iter()
-        .try_for_each(|name| disk.rename(&format!("{name}{from}"), &format!("{name}{to}")))?;
+    let rename = |name: &String| disk.rename(&format!("{name}{from}"), &format!("{name}{to}"));
+    names(disk, from)?.iter().try_for_each(rename)?;
     disk.sync_dir()
 }
 

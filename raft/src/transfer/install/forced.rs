@@ -118,13 +118,8 @@ impl StoppedMember {
     /// The other members.
     #[must_use]
     pub fn peers(&self) -> Vec<Member> {
-        self.old
-            .inventory
-            .members
-            .iter()
-            .filter(|it| it.id != self.identity.origin.member_id)
-            .cloned()
-            .collect()
+        let me = self.identity.origin.member_id;
+        self.old.inventory.members.iter().filter(|it| it.id != me).cloned().collect()
     }
 
     /// Whether this member and `peers` are a majority of the voters.

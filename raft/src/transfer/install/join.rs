@@ -25,9 +25,8 @@ use crate::types::{Dialer, Error, Result};
 pub fn unfinished(disk: &dyn Disk) -> Result<Option<Identity>> {
     if !disk.list().map_err(failed)?.iter().any(|name| [JOINING, REBUILD].contains(&&name[..])) {
         // A crash may have left these, before the store was marked or after it was replaced.
-        files::remove(disk, kept::FILE)
-            .and_then(|()| files::remove_store(disk, COPY_SUFFIX))
-            .map_err(failed)?;
+        files::remove(disk, kept::FILE).map_err(failed)?;
+        files::remove_store(disk, COPY_SUFFIX).map_err(failed)?;
         return Ok(None);
     }
     let identity = Identity::load(disk)?;

@@ -67,6 +67,17 @@ impl Holders<'_> {
     /// Copies the keys that `target` lacks. Returns `false` if it has others, from an earlier attempt.
     pub(super) async fn copy(&self, target: &mut Target) -> Attempt<bool> {
         let mut fetcher = Fetcher { holders: self, next: Batch::default(), in_flight: VecDeque::new() };
+        let copied = self.copy_with(&mut fetcher, target).await;
+        // The connections are not equally fast, so many later responses may have arrived.
+        while matches!(copied, Err(Failure::Moved)) && !fetcher.in_flight.is_empty() {
+            if let Err(failure @ Failure::Here(_)) = fetcher.receive(target).await {
+                return Err(failure);
+            }
+        }
+        copied
+    }
+
+    async fn copy_with(&self, fetcher: &mut Fetcher<'_>, target: &mut Target) -> Attempt<bool> {
         let mut next = Some(self.request_page(None));
         while let Some((sent, after)) = next.take() {
             let (holder, page) = self.page((sent, after.clone())).await?;
@@ -108,9 +119,9 @@ impl Holders<'_> {
     async fn page(&self, (sent, after): (Sent, Option<Bytes>)) -> Attempt<(u64, IndexPage)> {
         let (mut holder, mut response) = (self.members[0], self.requests.receive(sent).await?);
         for &other in &self.members[1..] {
+            let ask = || self.requests.sources.ask(other, (self.list)(self.revision, after.clone()));
             if response.is_err()
-                && let Ok(piece) =
-                    self.requests.sources.ask(other, (self.list)(self.revision, after.clone())).await
+                && let Ok(piece) = ask().await
             {
                 (holder, response) = (other, Ok(piece));
             }
@@ -169,10 +180,8 @@ impl Fetcher<'_> {
                 || next.bytes + next.gap_bytes >= READ_BYTES_MAX
                 || next.rows.len() >= BATCH_ROWS_MAX;
             // A long value is requested alone, which keeps a response within its limit.
-            if is_full
-                || (next.holder, next.are_cold) != (holder, are_cold)
-                || row.value_bytes() > RESPONSE_BYTES
-            {
+            let is_other_kind = (next.holder, next.are_cold) != (holder, are_cold);
+            if is_full || is_other_kind || row.value_bytes() > RESPONSE_BYTES {
                 self.send();
                 (self.next.holder, self.next.are_cold) = (holder, are_cold);
             }
@@ -222,9 +231,8 @@ impl Fetcher<'_> {
             StoredRow { row, compression, corrupt }
         };
         self.holders.requests.sources.charge(batch.rows.iter().map(IndexRow::value_bytes).sum());
-        for (row, compression) in
-            self.holders.complete(Some(batch.holder), batch.rows.into_iter().map(verified).collect()).await?
-        {
+        let rows = batch.rows.into_iter().map(verified).collect();
+        for (row, compression) in self.holders.complete(Some(batch.holder), rows).await? {
             target.add(row, compression).await?;
         }
         Ok(())

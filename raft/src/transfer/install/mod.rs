@@ -7,9 +7,8 @@
 //!   which that log assigns revisions;
 //! * the home group's replicated state at p, and the compression dictionaries. Values stay compressed.
 //!
-//! Only members of the same replica set can supply the image. While a set has no raft group, its image is
-//! just the replicated state, which any member can supply. All members of the set keep the image readable
-//! across compactions until the copy ends, the copy pauses for a minute, or disk space runs low.
+//! Only members of the same replica set can supply the image, and all of them pin it for the copy. While a set has no
+//! raft group, its image is just the replicated state, which any member can supply.
 //!
 //! READING ORDER
 //! 1. `inventory` defines each member's report on its logs. From those reports, `promises` derives the votes
@@ -126,9 +125,8 @@ impl Failure {
     fn or_next(self, next: Failure) -> Attempt<Failure> {
         match (self, next) {
             (_, next @ (Failure::Here(_) | Failure::Uncertain(_) | Failure::NewPeers)) => Err(next),
-            (Failure::There(Error::NoLeader), next) | (Failure::There(_), next @ Failure::Missing(_)) => {
-                Ok(next)
-            }
+            (Failure::There(Error::NoLeader), next) => Ok(next),
+            (Failure::There(_), next @ Failure::Missing(_)) => Ok(next),
             (first, _) => Ok(first),
         }
     }

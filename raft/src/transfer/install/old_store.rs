@@ -125,11 +125,9 @@ impl OldStore {
         let (positions, has_all_groups) = files.positions();
         let is_voter = |id| voters.values().flat_map(|it| &it.configs).any(|config| config.contains(id));
         let (leaving, departed): (Vec<_>, Vec<_>) = home.removed.iter().partition(|(id, _)| is_voter(*id));
-        let leaving = leaving.into_iter().map(|(id, urls)| Member {
-            id: *id,
-            peer_urls: urls.clone(),
-            ..Member::default()
-        });
+        let member =
+            |id: &u64, urls: &[String]| Member { id: *id, peer_urls: urls.to_vec(), ..Member::default() };
+        let leaving = leaving.into_iter().map(|(id, urls)| member(id, urls));
         let group = |(id, position)| {
             let voters = voters.get(id).cloned().unwrap_or_default();
             (*id, GroupInventory { voters, ..GroupInventory::of(position) })

@@ -38,10 +38,8 @@ impl Directory {
         self.members.retain(|id, _| !self.departed.contains(id));
         let mut is_new = false;
         for member in members.into_iter().filter(|member| !self.departed.contains(&member.id)) {
-            let known = self
-                .members
-                .entry(member.id)
-                .or_insert_with(|| Member { peer_urls: Vec::new(), ..member.clone() });
+            let without_urls = || Member { peer_urls: Vec::new(), ..member.clone() };
+            let known = self.members.entry(member.id).or_insert_with(without_urls);
             let new: Vec<_> =
                 member.peer_urls.into_iter().filter(|url| !known.peer_urls.contains(url)).collect();
             is_new |= !new.is_empty();

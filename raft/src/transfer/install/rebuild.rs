@@ -319,8 +319,7 @@ impl Rebuild {
         sources.holding(Want::Hold { behind: ends(&new.home) }, new.complete(sources, old)).await?;
         let keeps_old = matches!(&self.stage, Stage::Beside(replacement) if replacement.has_diverged);
         if keeps_old {
-            files::remove_store(&*self.disk, DIVERGED_SUFFIX)
-                .map_err(|error| Failure::Here(failed(error)))?;
+            files::remove_store(&*self.disk, DIVERGED_SUFFIX).map_err(failed).map_err(Failure::Here)?;
             tracing::warn!(
                 "keeping the diverged store in the files *{DIVERGED_SUFFIX}; `keelson salvage --diverged` reads them"
             );
@@ -393,12 +392,8 @@ impl Rebuild {
     fn remove_image(&mut self) -> Result<()> {
         self.has_image = false;
         files::remove_store(&*self.disk, COPY_SUFFIX).map_err(failed)?;
-        if let Stage::Beside(replacement) = &mut self.stage
-            && std::mem::take(&mut replacement.has_image)
-        {
-            self.save()?;
-        }
-        Ok(())
+        let Stage::Beside(replacement) = &mut self.stage else { return Ok(()) };
+        if std::mem::take(&mut replacement.has_image) { self.save() } else { Ok(()) }
     }
 
     /// Updates the known members. Fails with `Failure::NewPeers` if a member or URL is new: any member may be
@@ -431,9 +426,8 @@ impl Rebuild {
         let Stage::Beside(Replacement { reason, .. }) = &self.stage else {
             return Error::Storage(failure.to_string());
         };
-        if let Err(error) =
-            files::remove(&*self.disk, REBUILD).and_then(|()| files::remove_store(&*self.disk, COPY_SUFFIX))
-        {
+        let unmarked = files::remove(&*self.disk, REBUILD);
+        if let Err(error) = unmarked.and_then(|()| files::remove_store(&*self.disk, COPY_SUFFIX)) {
             tracing::warn!(%error, "failed to remove the files of a rebuild");
         }
         Error::Storage(format!(

@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -39,10 +40,11 @@ pub(super) struct Sent {
     want: Want,
     /// `None` if it is yet to be sent, since it is for this member or for another than the source.
     response: Option<Answer>,
+    /// The response of a former source.
+    arrived: Option<Bytes>,
 }
 
 impl<'a> Requests<'a> {
-    /// `candidates` are the possible sources, the preferred one first.
     pub(super) fn new(sources: &'a Sources<'a>, candidates: &[u64]) -> Self {
         let period = Mutex::new((Duration::ZERO, sources.links.received_bytes(candidates[0])));
         Requests { sources, count: 0.into(), choice: Mutex::new(Choice::new(candidates)), period }
@@ -55,20 +57,30 @@ impl<'a> Requests<'a> {
     /// Sends a request. The source's response arrives without being polled.
     pub(super) fn send(&self, member: u64, want: Want) -> Sent {
         let is_sent = member == self.source() && member != self.sources.me();
-        Sent { member, response: is_sent.then(|| self.transmit(member, &want)), want }
+        Sent { member, response: is_sent.then(|| self.transmit(member, &want)), want, arrived: None }
+    }
+
+    /// Whether `sent` must be sent again, to the present source.
+    pub(super) fn is_lost(&self, sent: &mut Sent) -> bool {
+        let pending = sent.response.as_mut().filter(|_| sent.member != self.source());
+        sent.arrived = sent.arrived.take().or_else(|| pending?.try_recv().ok()?.ok());
+        sent.member != self.source() && sent.arrived.is_none()
     }
 
     /// Waits for the response, which may be the member's error.
-    ///
-    /// # Errors
-    /// [`Failure::Moved`] if the copy has another source now; [`Failure::Interrupted`] if it needs another base.
-    pub(super) async fn receive(&self, Sent { member, want, response }: Sent) -> Attempt<Result<Piece>> {
+    /// Fails with [`Failure::Moved`] if the copy has left that member, or [`Failure::Interrupted`] if it needs another base.
+    pub(super) async fn receive(&self, mut sent: Sent) -> Attempt<Result<Piece>> {
+        let decode = |bytes: Bytes| codec::decode(&bytes).unwrap_or(Err(Error::NoLeader));
+        if sent.response.is_some() && (self.is_lost(&mut sent) || sent.arrived.is_some()) {
+            return sent.arrived.map(decode).ok_or(Failure::Moved);
+        }
+        let Sent { member, want, response, .. } = sent;
         let Some(mut pending) = response else { return Ok(self.sources.ask(member, want).await) };
-        let mut is_retry = false;
         let mut response = std::pin::pin!(async {
+            let mut is_retry = false;
             loop {
                 if let Ok(Ok(bytes)) = pending.await {
-                    return codec::decode(&bytes).unwrap_or(Err(Error::NoLeader));
+                    return decode(bytes);
                 }
                 // Once the link is back, the other lost requests are repeated without a pause.
                 let is_down = self.sources.links.for_transfer(member).connected_since().is_none();
@@ -109,14 +121,14 @@ impl<'a> Requests<'a> {
     async fn end_period(&self, member: u64) -> Attempt<()> {
         let (sources, (waited, before)) = (self.sources, *self.period.lock());
         let rate = sources.rate_since(member, before, waited);
-        self.choice.lock().note_rate(rate);
+        let is_connected = |id| sources.links.for_transfer(id).connected_since().is_some();
+        self.choice.lock().note_rate(rate, is_connected);
         let silence = self.choice.lock().silence;
         let is_stuck =
             silence >= STALL && self.source() == member && sources.responding(&[member]).await == 0;
-        let is_other =
-            |id: &u64| *id != sources.me() && sources.rank(*id).0 && !self.choice.lock().includes(*id);
         let mut others = [&sources.members[..], &sources.silent].concat();
-        others.retain(|id| is_stuck && is_other(id));
+        others.retain(|id| is_stuck && *id != sources.me() && sources.rank(*id).0);
+        others.retain(|id| self.choice.lock().candidates.iter().all(|it| it.member != *id));
         if silence < HOLD && sources.responding(&others).await == 0 {
             return Ok(());
         }

@@ -1,10 +1,9 @@
 //! Serves a running member's raft snapshot (image) to a peer that rebuilds its store. Each part is read on
 //! request, outside the shard.
 //!
-//! When the peer requests the replicated state, or begins to copy from another member, this member pins the
-//! snapshot, so that it stays readable across compactions.
-//! If a restart loses the pin, the remaining parts are read from the current store, which
-//! returns the same data until the next compaction.
+//! When the peer requests the replicated state, or begins to copy from another member, this member pins the snapshot.
+//! It then stays readable across compactions until the copy ends or pauses for a minute, or disk space runs low. Without
+//! the pin, the remaining parts are read from the current store, which has the same data until the next compaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,7 +106,10 @@ impl ImageSource {
             Want::HoldCopy { behind } => {
                 let (held, sets) = (self.hold(member, behind, true)?, &self.applied.placement().sets);
                 let is_in_set = sets.of_member(member) == self.applied.own_set();
-                if is_in_set && member != self.groups.home.member() && !engine.is_short_of_space() {
+                // A pin would also keep the member's former backlog, if that is yet to be purged.
+                let has_room =
+                    !engine.is_short_of_space() && engine.log_held_bytes() <= self.costs.kept_log_bytes;
+                if is_in_set && member != self.groups.home.member() && has_room {
                     self.holds.pin(member, || engine.image());
                 }
                 Ok(held)

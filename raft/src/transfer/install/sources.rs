@@ -104,10 +104,9 @@ impl<'a> Sources<'a> {
         let strangers: BTreeSet<u64> = strangers.map(|it| *it.0).collect();
         sources.members.retain(|member| !strangers.contains(member));
         sources.inventories.retain(|member, _| !strangers.contains(member));
-        let mut members = std::mem::take(&mut sources.members);
+        let mut members = sources.members.clone();
         members.dyn_sort_by_key(|member| std::cmp::Reverse(sources.rank(*member)));
-        sources.members = members;
-        sources
+        Sources { members, ..sources }
     }
 
     pub(super) fn me(&self) -> u64 {
@@ -268,7 +267,7 @@ impl<'a> Sources<'a> {
     }
 
     /// The stored bytes of corrupt values, by key and revision; `None` for one that no member has intact.
-    /// The member `first` is asked first, and so learns of its corruption.
+    /// The member `first` gets the first request, and so detects its own corruption.
     pub(in crate::transfer) async fn values(
         &self,
         first: Option<u64>,
@@ -388,8 +387,6 @@ pub(super) fn missing_entry(group: GroupId, index: u64) -> Failure {
 }
 
 pub(in crate::transfer) fn missing_value(key: &[u8], revision: i64) -> Failure {
-    let key = String::from_utf8_lossy(key);
-    Failure::Missing(format!(
-        "no responding member has an intact value of key {key:?} at revision {revision}"
-    ))
+    let value = format!("key {:?} at revision {revision}", String::from_utf8_lossy(key));
+    Failure::Missing(format!("no responding member has an intact value of {value}"))
 }

@@ -83,9 +83,8 @@ impl NewStore {
                     Err(failure) => return Err(failure),
                 }
             }
-            promises
-                .check_last(self.last(group))
-                .map_err(|reason| failure.unwrap_or(Failure::Missing(reason)))?;
+            let checked = promises.check_last(self.last(group));
+            checked.map_err(|reason| failure.unwrap_or(Failure::Missing(reason)))?;
             if let Some(vote) = vote_of(&promises, old)? {
                 append_records(log, [vote_record(group, vote).map_err(Failure::Here)?])?;
             }

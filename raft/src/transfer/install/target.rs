@@ -245,9 +245,8 @@ impl Target {
             self.engine.set_history_floor(group, floor);
         }
         self.engine.apply(&[], home.revision);
-        home.dictionaries
-            .current_in(&self.engine)
-            .map_err(|_| malformed("a current dictionary is missing"))?;
+        let current = home.dictionaries.current_in(&self.engine);
+        current.map_err(|_| malformed("a current dictionary is missing"))?;
         home.dictionaries.retire_in(&self.engine);
         self.flush(image.iter().map(|(group, last)| (*group, last.1)).collect(), stored.encode()).await?;
         self.on_disk(|engine| engine.rewrite_manifest().and_then(|()| engine.log().note_end())).await

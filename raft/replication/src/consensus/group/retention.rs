@@ -123,11 +123,10 @@ impl Retention {
         if !self.may_abandon() {
             return abandoned;
         }
-        let lagging =
-            replicas.iter().filter(|(member, replica)| **member != group.member && replica.has < useful);
         let floor = self.applied.log_floor(group.id());
         let held = |member| self.holds.reached(member, group.id(), floor);
-        let lagging = lagging.map(|(member, it)| (*member, it.has.max(held(*member).unwrap_or(0)))).collect();
+        let needs = replicas.iter().map(|(member, it)| (*member, held(*member).unwrap_or(it.has)));
+        let lagging = needs.filter(|(member, after)| *member != group.member && *after < useful).collect();
         for (member, cost) in self.costs.highest(group.id(), &lagging) {
             let Replica { is_active, has } = replicas[&member];
             if cost.lacked_bytes <= limit {
