@@ -11,7 +11,14 @@ const OPERATIONS: u64 = 2_500;
 
 #[test]
 fn the_server_answers_as_the_model_in_every_profile() {
-    for &profile in Profile::value_variants() {
+    // The runs are too short for leases to expire.
+    let mut idle = Vec::from_iter(GUARANTEES.iter().filter(|guarantee| !guarantee.starts_with("lease_")));
+    // Threads decide whether a run has a rare event, such as a resumption after a progress notification.
+    let repeats = std::iter::repeat_n(Profile::Mixed, 4);
+    for (run, profile) in Profile::value_variants().iter().copied().chain(repeats).enumerate() {
+        if run >= Profile::value_variants().len() && idle.is_empty() {
+            break;
+        }
         let dir = tempfile::tempdir().expect("a directory");
         let data_dir = format!("--data-dir={}", dir.path().display());
         let mut settings = settings::of_flags(&[
@@ -58,10 +65,7 @@ fn the_server_answers_as_the_model_in_every_profile() {
             summary.tally.revisions
         );
         if profile == Profile::Mixed {
-            // The run is too short for leases to expire.
-            let timeless = GUARANTEES.iter().filter(|guarantee| !guarantee.starts_with("lease_"));
-            let idle: Vec<_> = timeless.filter(|name| !summary.judged.contains_key(**name)).collect();
-            assert!(idle.is_empty(), "nothing was judged by {idle:?}");
+            idle.retain(|name| !summary.judged.contains_key(**name));
         }
         assert!(
             summary.tally.watch_events > OPERATIONS / 5,
@@ -69,4 +73,5 @@ fn the_server_answers_as_the_model_in_every_profile() {
             summary.tally.watch_events
         );
     }
+    assert!(idle.is_empty(), "nothing was judged by {idle:?}");
 }

@@ -130,7 +130,10 @@ async fn a_copy_keeps_its_data_if_its_source_loses_power_after_a_compaction() {
         let (took, sources) = copy_beside(&cluster, faults).await;
         // The first response of the log comes alone, and outlasts the trials of both sources (7 s). The silence takes
         // two periods to detect. The move and the end leave connections idle for about a response each.
-        assert!(took < (20 + 7 + 4 + 2 * 2) * SECOND, "{took:?} from {sources}; {division:?}, {is_compacted}");
+        assert!(
+            took < (20 + 7 + 4 + 2 * 2) * SECOND,
+            "{took:?} from {sources}; {division:?}, {is_compacted}"
+        );
         hold(false);
         check_copy(&mut cluster).await;
     }
