@@ -108,7 +108,10 @@ impl Clock {
     pub(super) fn note_peer(&self, peer: u64, sent_at: Instant, counts: bool) {
         let took = sent_at.elapsed();
         if self.slowdown(took) > 1.0 {
-            let is_needed = self.peers.lock().note_slow(peer, sent_at);
+            // Two slow disks can take turns, each with a prompt response between two syncs. One that is older than
+            // the leader lease has not kept it.
+            let is_needed =
+                self.peers.lock().note_slow(peer, sent_at + took.saturating_sub(self.election / 2));
             self.note_response(took, is_needed);
         } else if counts {
             self.peers.lock().note_prompt(peer, sent_at + took);
@@ -346,6 +349,20 @@ mod tests {
                 assert_eq!((start.elapsed(), start.real.elapsed()), (ms(raft_ms), ms(real_ms)), "{why}");
             };
             CLOCK.scope(clock, check).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_prompt_peer_makes_a_slow_one_needless_only_within_the_lease() {
+        let ms = Duration::from_millis;
+        for (age_ms, want_ms) in [(400, 0), (750, 1_000)] {
+            let (clock, sent_at) = (Clock::new(ms(1_000)), Instant::now());
+            clock.peers.lock().set_voters([1, 2].into());
+            tokio::time::advance(ms(1_500 - age_ms)).await;
+            clock.note_peer(2, Instant::now(), true);
+            tokio::time::advance(ms(age_ms)).await;
+            clock.note_peer(1, sent_at, true);
+            assert_eq!(clock.response_time(), ms(want_ms), "the prompt response is {age_ms} ms old");
         }
     }
 

@@ -37,12 +37,12 @@ impl ResponseTimes {
         self.voters.entry(peer).and_modify(|voter| voter.prompt_at = Some(now));
     }
 
-    /// Records a slow response from `peer` to a request sent at `sent_at`. Returns whether a quorum had to
-    /// wait for that response.
-    pub(super) fn note_slow(&mut self, peer: u64, sent_at: Instant) -> bool {
+    /// Records a slow response from `peer`. Returns whether a quorum had to wait for it, because too few others
+    /// have responded promptly `since` then.
+    pub(super) fn note_slow(&mut self, peer: u64, since: Instant) -> bool {
         let Some(voter) = self.voters.get_mut(&peer) else { return false };
         voter.prompt_at = None;
-        let prompt = self.voters.values().filter(|voter| voter.prompt_at >= Some(sent_at)).count();
+        let prompt = self.voters.values().filter(|voter| voter.prompt_at >= Some(since)).count();
         2 * (prompt + 1) <= self.voters.len() + 1
     }
 
