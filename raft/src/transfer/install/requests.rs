@@ -116,7 +116,7 @@ impl<'a> Requests<'a> {
         Err(Failure::Moved)
     }
 
-    /// Measures the source `member`. Fails once its hold has expired, or if it is unreachable, no other
+    /// Measures the source `member`. Fails once its hold has expired, or if it stays silent, no other
     /// candidate is left, and a member responds that could be the base of another copy.
     async fn end_period(&self, member: u64) -> Attempt<()> {
         let (sources, (waited, before)) = (self.sources, *self.period.lock());
@@ -124,8 +124,7 @@ impl<'a> Requests<'a> {
         let is_connected = |id| sources.links.for_transfer(id).connected_since().is_some();
         self.choice.lock().note_rate(rate, is_connected);
         let silence = self.choice.lock().silence;
-        let is_stuck =
-            silence >= STALL && self.source() == member && sources.responding(&[member]).await == 0;
+        let is_stuck = silence >= STALL / 2 && self.source() == member;
         let mut others = [&sources.members[..], &sources.silent].concat();
         others.retain(|id| is_stuck && *id != sources.me() && sources.rank(*id).0);
         others.retain(|id| self.choice.lock().candidates.iter().all(|it| it.member != *id));
