@@ -41,6 +41,7 @@ mod runtime;
 mod snapshots;
 mod startup;
 mod types;
+mod watch;
 mod wire;
 
 pub use confirm::{Confirmation, Confirmer};

@@ -1,5 +1,5 @@
 //! Implements openraft's async runtime. It is tokio's, except that all tasks of a raft instance run on the
-//! shard (per-core executor) of its group, and read time from the instance's `clock`.
+//! shard (per-core executor) of its group, read time from the instance's `clock`, and use the channel in `watch`.
 //!
 //! openraft's spawn function takes no `self`, so the shard is a task-local value: set while the instance is
 //! created ([`on_shard`]), and inherited by every task that it starts. If no shard is set, a task is a plain
@@ -17,6 +17,7 @@ use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::oneshot;
 
 use super::clock::{CLOCK, RaftInstant};
+use super::watch::NarrowWatch;
 use crate::types::{Spawner, spawn_on};
 
 tokio::task_local! {
@@ -75,7 +76,7 @@ impl AsyncRuntime for ShardRuntime {
     type Timeout<R, T: Future<Output = R> + Send> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Watch = NarrowWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: Send + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
