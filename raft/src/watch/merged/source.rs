@@ -73,11 +73,11 @@ impl Sources {
     }
 
     /// Serves a peer's request. `None` if the peer should try another member: this one is behind, or cannot
-    /// read its log. A member that `lags` does not wait to catch up.
+    /// read its log. A member that `lags` neither waits to catch up, nor for changes, which it would deliver late.
     pub(crate) async fn serve(
         self: &Arc<Self>,
         requester: Requester<'_>,
-        request: WatchRequest,
+        mut request: WatchRequest,
         lags: bool,
     ) -> Option<WatchResponse> {
         if request.revision < 1 || !request.wants.keys.is_valid() || !request.wants.previous.is_valid() {
@@ -91,8 +91,15 @@ impl Sources {
         timeout_at(if lags { Instant::now() } else { deadline }, self.tail.until(request.revision))
             .await
             .ok()?;
+        let mut declines_to_wait = false;
+        if lags && let Subject::Changes { waits, .. } = &mut request.subject {
+            declines_to_wait = std::mem::take(waits);
+        }
         let response = self.respond(requester, request, deadline).await;
-        response.inspect_err(|error| tracing::warn!(%error, "failed to read events for a peer")).ok()
+        let response =
+            response.inspect_err(|error| tracing::warn!(%error, "failed to read events for a peer")).ok()?;
+        let would_wait = response.changes.is_empty() && matches!(response.end, End::At(_));
+        (!(declines_to_wait && would_wait)).then_some(response)
     }
 
     /// The revision to report with a watcher that is cancelled as compacted.
