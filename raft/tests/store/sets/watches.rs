@@ -460,3 +460,20 @@ async fn a_watch_from_before_the_first_election_gets_the_events_of_all_sets() {
         assert_eq!(receive(&mut stream, want.len()).await, want, "member {id}, keys from {start}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_leaves_a_member_of_another_set_whose_disk_is_slow() {
+    let cluster = six().await;
+    // Member 1 first polls member 4, which has the same position in the other set.
+    let mut stream = watch(cluster.server(1), keys("x", "y")).await;
+    cluster.server(4).sync_time.send_replace(Duration::from_millis(120));
+    for n in 0..150 {
+        cluster.server(2).put("x", "v").await;
+        let acknowledged = Instant::now();
+        assert_eq!(events_of(next(&mut stream).await).await.len(), 1);
+        // The member takes some seconds to find its disk slow.
+        let late = acknowledged.elapsed();
+        assert!(n < 100 || late < Duration::from_millis(30), "event {n} is {late:?} late");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
