@@ -37,6 +37,7 @@ mod tombstones;
 mod transfer;
 mod value_batch;
 mod value_cache;
+mod value_read;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -198,6 +199,8 @@ pub struct Engine {
     /// Reads values, from the log and from runs.
     values: Values,
     cache: Arc<BlockCache>,
+    /// Stays empty unless [`Engine::enable_value_cache`] was called.
+    value_cache: value_cache::ValueCache,
     /// The current memtables and tables, which new reads use.
     view: RwLock<Arc<View>>,
     /// Revision after the last applied batch.
@@ -271,7 +274,6 @@ struct Counters {
     segments_released: AtomicU64,
     sorts: AtomicU64,
     staging_readers: Arc<AtomicUsize>,
-    page_misses: AtomicU64,
     warmed_bytes: AtomicU64,
 }
 

@@ -3,12 +3,15 @@
 //! Each end seeks once and keeps its position in the index. It takes keys from the index in growing batches.
 //! A short scan reads only the values that it returns from their files. A longer one reads ahead, so that
 //! neighbours in a file share a read. Memory is bounded by one batch at each end.
+//!
+//! A step makes a row of the batch the current one. The lending methods return that row, and those of
+//! [`Iterator`] copy it.
 
 use std::cmp::Ordering;
 use std::collections::btree_map;
 use std::iter::FusedIterator;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::buffer::{WriteBuffer, unchunked};
@@ -29,6 +32,8 @@ use crate::types::{Space, Value};
 const SHORT_SCAN_KEYS: usize = 16;
 /// Keys per batch in a scan that does not read ahead yet, after its first key.
 const SHORT_BATCH_KEYS: usize = 5;
+/// Maximum keys of a batch that follows one without a cache miss. Only reads from files gain from more.
+const CACHED_BATCH_KEYS_MAX: usize = 32;
 const BATCH_KEYS_MAX: usize = 8192;
 /// Size limit of a batch's keys and values, bytes. The batch ends once it reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
@@ -38,6 +43,8 @@ const GAP_DELETIONS_MIN: usize = 8;
 
 /// An iterator over the keys and values of a range, in key order, at one revision. It is double-ended, and
 /// ends after an error.
+///
+/// [`Iter::next_ref`] and [`Iter::next_back_ref`] lend each row instead of copying it, which is faster.
 ///
 /// `last` seeks to the end. `nth`, `skip` and `count` do not read the values that they pass. `count` cannot
 /// return an error, and counts it as the last item: prefer [`Snapshot::count`].
@@ -105,13 +112,14 @@ struct End<'t> {
     own: btree_map::Range<'t, WriteKey, Option<Bytes>>,
     /// The transaction's next buffered write, peeked from `own`; `None` after the last.
     next_own: Option<(&'t Bytes, &'t Option<Bytes>)>,
+    /// Its current row is the last that this cursor has passed. The opposite cursor stops there.
     batch: ValueBatch,
     /// The index error that ended `batch`. It is returned after the batch's keys.
     error: Option<Error>,
     /// Number of keys that this cursor has returned since it last skipped a value.
     count: usize,
-    /// The last key that this cursor has passed. The opposite cursor stops here.
-    last_key: Vec<u8>,
+    /// Whether the cache had all values of the last batch.
+    was_cached: bool,
 }
 
 /// The state of a key after the transaction's own changes.
@@ -122,6 +130,32 @@ enum Merged<'t> {
 }
 
 impl<'t> Iter<'t> {
+    /// As [`Iterator::next`], but lends the key and the value until the next call, instead of allocating
+    /// them. It can be mixed with all other methods.
+    ///
+    /// ```
+    /// # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
+    /// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+    /// db.put("a", "one")?;
+    /// db.put("b", "three")?;
+    /// let (mut rows, mut bytes) = (db.range(..), 0);
+    /// while let Some((key, value)) = rows.next_ref().transpose()? {
+    ///     bytes += key.len() + value.len();
+    /// }
+    /// assert_eq!(bytes, 10);
+    /// # Ok::<_, Error>(())
+    /// ```
+    #[inline]
+    pub fn next_ref(&mut self) -> Option<Result<(&[u8], &[u8])>> {
+        self.lend(Direction::Forward)
+    }
+
+    /// As [`Iter::next_ref`], from the back.
+    #[inline]
+    pub fn next_back_ref(&mut self) -> Option<Result<(&[u8], &[u8])>> {
+        self.lend(Direction::Backward)
+    }
+
     pub(super) fn new(
         snapshot: Snapshot,
         scope: Scope<'_>,
@@ -154,19 +188,23 @@ impl<'t> Iter<'t> {
         Iter { prefix_len: 0, ..self }.keys()
     }
 
-    /// Skips `skipped` keys at one end, and returns the next item. An error is never skipped.
+    /// Skips `skipped` keys at one end, and returns a copy of the next row. An error is never skipped.
     #[inline]
     pub(super) fn nth_from(
         &mut self,
         direction: Direction,
         skipped: usize,
     ) -> Option<Result<(Bytes, Bytes)>> {
-        for _ in 0..skipped {
-            if let Err(error) = self.step(direction, true)? {
-                return Some(Err(error));
-            }
-        }
-        self.step(direction, self.is_keys_only)
+        let prefix_len = self.prefix_len;
+        let row = self.step_over(direction, skipped)?;
+        Some(row.map(|row| (owned(&row.key()[prefix_len..]), row.take_value())))
+    }
+
+    #[inline]
+    fn lend(&mut self, direction: Direction) -> Option<Result<(&[u8], &[u8])>> {
+        let prefix_len = self.prefix_len;
+        let row = self.step(direction, false)?;
+        Some(row.map(|row| (&row.key()[prefix_len..], row.value())))
     }
 
     /// Counts the remaining keys from the index's weights, without scanning them. `None` if the transaction
@@ -176,7 +214,7 @@ impl<'t> Iter<'t> {
             return Some(0);
         }
         let ends = self.front.iter().chain(&self.back);
-        let rest = ends.fold(self.range.clone(), |rest, end| rest.after(&end.last_key, end.direction));
+        let rest = ends.fold(self.range.clone(), |rest, end| rest.after(end.batch.key(), end.direction));
         if own_writes(self.buffer, self.space, &rest).next().is_some() {
             return None;
         }
@@ -192,27 +230,46 @@ impl<'t> Iter<'t> {
             .ok()
     }
 
-    fn step(&mut self, direction: Direction, skips_value: bool) -> Option<Result<(Bytes, Bytes)>> {
+    /// Skips `skipped` keys without reading their values, and takes one more step.
+    #[inline]
+    fn step_over(&mut self, direction: Direction, skipped: usize) -> Option<Result<&mut ValueBatch>> {
+        for _ in 0..skipped {
+            if let Err(error) = self.step(direction, true)? {
+                return Some(Err(error));
+            }
+        }
+        self.step(direction, self.is_keys_only)
+    }
+
+    /// Moves one end to its next key, and returns the batch whose current row that is.
+    #[inline]
+    fn step(&mut self, direction: Direction, skips_value: bool) -> Option<Result<&mut ValueBatch>> {
         if self.is_finished {
             return None;
         }
-        let mut next = self.advance(direction, skips_value).transpose();
-        self.is_finished = !matches!(next, Some(Ok(_)));
-        if let Some(reads) = self.reads {
-            reads.lock()[self.space].add(match &next {
-                Some(Ok((key, _))) => self.range.up_to(key, direction),
-                _ => self.range.clone(),
-            });
+        match self.advance(direction, skips_value) {
+            Ok(true) => {}
+            end => {
+                self.finish();
+                return end.err().map(Err);
+            }
         }
-        if self.prefix_len > 0
-            && let Some(Ok((key, _))) = &mut next
-        {
-            key.advance(self.prefix_len);
-        }
-        next
+        let end = match direction {
+            Direction::Forward => &mut self.front,
+            Direction::Backward => &mut self.back,
+        };
+        end.as_mut().map(|end| Ok(&mut end.batch))
     }
 
-    fn advance(&mut self, direction: Direction, skips_value: bool) -> Result<Option<(Bytes, Bytes)>> {
+    fn finish(&mut self) {
+        self.is_finished = true;
+        if let Some(reads) = self.reads {
+            reads.lock()[self.space].add(self.range.clone());
+        }
+    }
+
+    /// Moves one end to its next key; `false` if there is none.
+    fn advance(&mut self, direction: Direction, skips_value: bool) -> Result<bool> {
         let (engine, view) = (&self.snapshot.db.sequencer().engine, self.snapshot.view());
         let (near, far) = match direction {
             Direction::Forward => (&mut self.front, &self.back),
@@ -222,18 +279,40 @@ impl<'t> Iter<'t> {
             Some(near) => near,
             None => near.insert(End::seek(&self.snapshot, self.space, &self.range, self.buffer, direction)?),
         };
-        let next = if skips_value {
-            near.next_key(engine, view)?.map(|key| (key, Bytes::new()))
-        } else {
-            near.next_pair(engine, view)?
-        };
-        let Some((key, _)) = &next else { return Ok(None) };
-        if far.as_ref().is_some_and(|far| near.order(key, &far.last_key).is_ge()) {
-            return Ok(None);
+        if !near.batch.advance() && !near.refill(engine, view, skips_value)? {
+            return Ok(false);
+        }
+        if far.as_ref().is_some_and(|far| near.order(near.batch.key(), far.batch.key()).is_ge()) {
+            return Ok(false);
+        }
+        if !skips_value {
+            near.batch.load_value(engine)?;
         }
         near.count += 1;
-        key[..].clone_into(&mut near.last_key);
-        Ok(next)
+        if let Some(reads) = self.reads {
+            reads.lock()[self.space].add(self.range.up_to(near.batch.key(), direction));
+        }
+        Ok(true)
+    }
+}
+
+impl Keys<'_> {
+    /// As [`Iterator::next`], but lends the key until the next call, instead of allocating it.
+    #[inline]
+    pub fn next_ref(&mut self) -> Option<Result<&[u8]>> {
+        self.lend(Direction::Forward, 0)
+    }
+
+    /// As [`Keys::next_ref`], from the back.
+    #[inline]
+    pub fn next_back_ref(&mut self) -> Option<Result<&[u8]>> {
+        self.lend(Direction::Backward, 0)
+    }
+
+    #[inline]
+    fn lend(&mut self, direction: Direction, skipped: usize) -> Option<Result<&[u8]>> {
+        let prefix_len = self.0.prefix_len;
+        Some(self.0.step_over(direction, skipped)?.map(|row| &row.key()[prefix_len..]))
     }
 }
 
@@ -257,48 +336,39 @@ impl<'t> End<'t> {
             batch: ValueBatch::default(),
             error: None,
             count: 0,
-            last_key: Vec::new(),
+            was_cached: false,
         });
         end.advance_own();
         Ok(end)
     }
 
-    #[inline]
-    fn next_key(&mut self, engine: &Engine, view: &View) -> Result<Option<Bytes>> {
-        if let Some(key) = self.batch.pop_key() {
-            return Ok(Some(key));
+    /// Replaces the used-up batch, and moves to the first row of the new one; `false` if there is none.
+    fn refill(&mut self, engine: &Engine, view: &View, skips_value: bool) -> Result<bool> {
+        if self.error.is_none() {
+            if skips_value {
+                self.count = 0;
+            }
+            self.push_keys(engine, view);
+            if !skips_value {
+                self.read_values(engine);
+            }
+            if self.batch.advance() {
+                return Ok(true);
+            }
         }
-        self.count = 0;
-        if self.error.is_some() {
-            // Taking an absent error would still copy its bytes.
-            return self.error.take().map_or(Ok(None), Err);
-        }
-        Ok(self.next_entry(engine, view)?.map(|_| owned(self.key())))
+        self.error.take().map_or(Ok(false), Err)
     }
 
     #[inline]
-    fn next_pair(&mut self, engine: &Engine, view: &View) -> Result<Option<(Bytes, Bytes)>> {
-        if self.count == 0 {
-            let Some(value) = self.next_entry(engine, view)? else { return Ok(None) };
-            return Ok(Some((owned(self.key()), engine.cached_value(value)?)));
-        }
-        if self.batch.is_empty() {
-            if self.error.is_none() {
-                self.read_batch(engine, view);
-            }
-            if self.batch.is_empty() {
-                return self.error.take().map_or(Ok(None), Err);
-            }
-        }
-        self.batch.pop(engine)
-    }
-
-    fn read_batch(&mut self, engine: &Engine, view: &View) {
-        let is_short = self.count < SHORT_SCAN_KEYS;
-        let mut keys_left = if is_short { SHORT_BATCH_KEYS } else { (self.count / 2).min(BATCH_KEYS_MAX) };
+    fn push_keys(&mut self, engine: &Engine, view: &View) {
+        let keys = match self.count {
+            0 => 1,
+            1..SHORT_SCAN_KEYS => SHORT_BATCH_KEYS,
+            count => (count / 2).min(if self.was_cached { CACHED_BATCH_KEYS_MAX } else { BATCH_KEYS_MAX }),
+        };
+        self.batch.restart(keys.max(SHORT_BATCH_KEYS));
         let mut bytes = 0;
-        self.batch.restart(keys_left);
-        while keys_left > 0 && bytes < BATCH_BYTES {
+        for _ in 0..keys {
             let value = match self.next_entry(engine, view) {
                 Ok(Some(value)) => value,
                 end => {
@@ -307,16 +377,20 @@ impl<'t> End<'t> {
                 }
             };
             let key = self.own_key.unwrap_or_else(|| self.stored.key());
-            keys_left -= 1;
             bytes += key.len() + value.len();
             self.batch.push(key, value);
+            if bytes >= BATCH_BYTES {
+                break;
+            }
         }
-        if is_short { self.batch.prefetch(engine) } else { self.batch.read(engine) }
     }
 
-    /// The key of the entry that [`End::next_merged`] has just returned.
-    fn key(&self) -> &[u8] {
-        self.own_key.unwrap_or_else(|| self.stored.key())
+    fn read_values(&mut self, engine: &Engine) {
+        let misses = self.batch.read_cached(engine);
+        self.was_cached = misses == 0;
+        if misses > 1 && self.count >= SHORT_SCAN_KEYS {
+            self.batch.read_neighbours(engine);
+        }
     }
 
     /// Moves to the next key that exists, and returns its value. A value that the transaction has buffered is
@@ -425,7 +499,7 @@ impl Iterator for Iter<'_> {
 
     fn count(mut self) -> usize {
         self.indexed_count()
-            .unwrap_or_else(|| std::iter::from_fn(|| self.step(Direction::Forward, true)).count())
+            .unwrap_or_else(|| std::iter::from_fn(|| self.step(Direction::Forward, true).map(drop)).count())
     }
 }
 
@@ -445,11 +519,11 @@ impl Iterator for Keys<'_> {
     type Item = Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(self.0.nth_from(Direction::Forward, 0)?.map(|(key, _)| key))
+        Some(self.lend(Direction::Forward, 0)?.map(owned))
     }
 
     fn nth(&mut self, n: usize) -> Option<Self::Item> {
-        Some(self.0.nth_from(Direction::Forward, n)?.map(|(key, _)| key))
+        Some(self.lend(Direction::Forward, n)?.map(owned))
     }
 
     fn last(mut self) -> Option<Self::Item> {
@@ -463,11 +537,11 @@ impl Iterator for Keys<'_> {
 
 impl DoubleEndedIterator for Keys<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        Some(self.0.nth_from(Direction::Backward, 0)?.map(|(key, _)| key))
+        Some(self.lend(Direction::Backward, 0)?.map(owned))
     }
 
     fn nth_back(&mut self, n: usize) -> Option<Self::Item> {
-        Some(self.0.nth_from(Direction::Backward, n)?.map(|(key, _)| key))
+        Some(self.lend(Direction::Backward, n)?.map(owned))
     }
 }
 

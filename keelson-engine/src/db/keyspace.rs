@@ -63,6 +63,14 @@ impl Keyspace {
         self.db.scoped_get(self.scope(), key.as_ref())
     }
 
+    /// As [`Db::get_with`], in this keyspace.
+    ///
+    /// # Errors
+    /// As [`Db::get`].
+    pub fn get_with<T>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
+        self.db.scoped_get_with(self.scope(), key.as_ref(), read)
+    }
+
     /// As [`Db::range`], in this keyspace.
     #[must_use]
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'static> {

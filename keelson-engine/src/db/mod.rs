@@ -362,6 +362,24 @@ impl Db {
         self.scoped_get(scope::Scope::DEFAULT, key.as_ref())
     }
 
+    /// As [`Db::get`], but lends the value to `read` instead of allocating it, and returns what `read` returns.
+    /// No lock is held meanwhile, so `read` may use the store.
+    ///
+    /// ```
+    /// # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
+    /// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+    /// db.put("color", "red")?;
+    /// assert_eq!(db.get_with("color", |value| value.len())?, Some(3));
+    /// assert_eq!(db.get_with("shape", |value| value.len())?, None);
+    /// # Ok::<_, keelson_engine::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Db::get`].
+    pub fn get_with<T>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
+        self.scoped_get_with(Scope::DEFAULT, key.as_ref(), read)
+    }
+
     /// Iterates over the keys and values in `range`, in a new snapshot.
     #[must_use]
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'static> {

@@ -116,6 +116,7 @@ impl Sequencer {
         let Opened { mut engine, state, applied } = Engine::open(disk, options.engine)?;
         engine.keeps_last_tombstones = false;
         engine.block_entries = BLOCK_ENTRIES;
+        engine.enable_value_cache();
         let format = Format::of(&engine, state.as_deref())?;
         if state.is_none() && !is_read_only {
             claim(&engine, &format)?;

@@ -11,6 +11,7 @@ use crate::engine::{Engine, Reader};
 use crate::error::{Error, Result};
 use crate::mvcc::view::View;
 use crate::table::{KeyMeta, KeyRange};
+use crate::types::Value;
 
 /// A consistent view of all keyspaces at one revision. It is cheap to take and to clone.
 ///
@@ -66,6 +67,14 @@ impl Snapshot {
         self.scoped_get(Scope::DEFAULT, key.as_ref())
     }
 
+    /// As [`Snapshot::get`], but lends the value to `read`, as [`Db::get_with`] does.
+    ///
+    /// # Errors
+    /// As [`Snapshot::get`].
+    pub fn get_with<T>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
+        self.scoped_get_with(Scope::DEFAULT, key.as_ref(), read)
+    }
+
     /// Returns a key's revisions and version without reading its value, or `None` if it does not exist.
     ///
     /// # Errors
@@ -100,6 +109,19 @@ impl Snapshot {
     /// As [`Snapshot::get`].
     pub fn get_in(&self, keyspace: &Keyspace, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.scoped_get(keyspace.scope(), key.as_ref())
+    }
+
+    /// As [`Snapshot::get_with`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Snapshot::get`].
+    pub fn get_with_in<T>(
+        &self,
+        keyspace: &Keyspace,
+        key: impl AsRef<[u8]>,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>> {
+        self.scoped_get_with(keyspace.scope(), key.as_ref(), read)
     }
 
     /// As [`Snapshot::meta`], in a named keyspace.
@@ -142,7 +164,20 @@ impl Snapshot {
     }
 
     pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
-        get(&self.db.sequencer().engine, self.view(), self.revision, scope, key)
+        let engine = &self.db.sequencer().engine;
+        let value = find(engine, self.view(), self.revision, scope, key)?;
+        value.map(|value| engine.cached_value(value)).transpose()
+    }
+
+    pub(super) fn scoped_get_with<T>(
+        &self,
+        scope: Scope<'_>,
+        key: &[u8],
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>> {
+        let engine = &self.db.sequencer().engine;
+        let value = find(engine, self.view(), self.revision, scope, key)?;
+        value.map(|value| engine.lend_value(&value, read)).transpose()
     }
 
     fn scoped_meta(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<KeyMeta>> {
@@ -160,23 +195,42 @@ impl Snapshot {
     }
 }
 
+/// Reads of the latest value take only a pin on the value files, which is cheaper than a snapshot.
 impl Db {
-    /// Reads the latest value of `key` in `scope`. Takes only a pin on the value files, which is cheaper than
-    /// a snapshot.
     pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
         let engine = &self.sequencer().engine;
         let _pin = engine.pin();
-        loop {
-            let revision = engine.revision();
-            // It is compacted only if there is a newer one.
-            if let Ok(view) = engine.view_at(revision) {
-                return get(engine, &view, revision, scope, key);
-            }
+        find_latest(engine, scope, key)?.map(|value| engine.cached_value(value)).transpose()
+    }
+
+    pub(super) fn scoped_get_with<T>(
+        &self,
+        scope: Scope<'_>,
+        key: &[u8],
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>> {
+        let engine = &self.sequencer().engine;
+        let pin = engine.pin();
+        let read_unpinned = |value: &[u8]| {
+            drop(pin);
+            read(value)
+        };
+        find_latest(engine, scope, key)?.map(|value| engine.lend_value(&value, read_unpinned)).transpose()
+    }
+}
+
+fn find_latest(engine: &Engine, scope: Scope<'_>, key: &[u8]) -> Result<Option<Value>> {
+    loop {
+        let revision = engine.revision();
+        // It is compacted only if there is a newer one.
+        if let Ok(view) = engine.view_at(revision) {
+            return find(engine, &view, revision, scope, key);
         }
     }
 }
 
-fn get(engine: &Engine, view: &View, revision: i64, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
+/// Looks up the index entry of a key's value; `None` if the key does not exist at `revision`.
+fn find(engine: &Engine, view: &View, revision: i64, scope: Scope<'_>, key: &[u8]) -> Result<Option<Value>> {
     let version = engine.noted(view.newest_version(scope.space(), &scope.key(key), revision))?;
-    version.and_then(|version| version.value).map(|value| engine.cached_value(value)).transpose()
+    Ok(version.and_then(|version| version.value))
 }

@@ -104,6 +104,14 @@ impl Transaction {
         self.scoped_get(Scope::DEFAULT, key.as_ref())
     }
 
+    /// As [`Transaction::get`], but lends the value to `read`, as [`Db::get_with`] does.
+    ///
+    /// # Errors
+    /// As [`Transaction::get`].
+    pub fn get_with<T>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
+        self.scoped_get_with(Scope::DEFAULT, key.as_ref(), read)
+    }
+
     /// Iterates over the keys and values in `range`, including the transaction's own writes.
     #[must_use]
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
@@ -184,6 +192,19 @@ impl Transaction {
     /// As [`Transaction::get`].
     pub fn get_in(&self, keyspace: &Keyspace, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.scoped_get(keyspace.scope(), key.as_ref())
+    }
+
+    /// As [`Transaction::get_with`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Transaction::get`].
+    pub fn get_with_in<T>(
+        &self,
+        keyspace: &Keyspace,
+        key: impl AsRef<[u8]>,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>> {
+        self.scoped_get_with(keyspace.scope(), key.as_ref(), read)
     }
 
     /// As [`Transaction::range`], in a named keyspace.
@@ -313,14 +334,32 @@ impl Transaction {
     }
 
     pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
-        let index_key = scope.key(key);
-        if let Some(value) = self.buffer.writes()[scope.space()].get(&*index_key) {
-            return Ok(value.as_ref().map(unchunked));
+        match self.own_write(scope, key) {
+            Some(value) => Ok(value.as_ref().map(unchunked)),
+            None => self.snapshot.scoped_get(scope, key),
         }
-        if let Some(reads) = &self.reads {
+    }
+
+    fn scoped_get_with<T>(
+        &self,
+        scope: Scope<'_>,
+        key: &[u8],
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>> {
+        match self.own_write(scope, key) {
+            Some(value) => Ok(value.as_deref().map(read)),
+            None => self.snapshot.scoped_get_with(scope, key, read),
+        }
+    }
+
+    /// The transaction's buffered write of a key. If there is none, the key is added to the read set.
+    fn own_write(&self, scope: Scope<'_>, key: &[u8]) -> Option<&Option<Bytes>> {
+        let index_key = scope.key(key);
+        let write = self.buffer.writes()[scope.space()].get(&*index_key);
+        if let (None, Some(reads)) = (write, &self.reads) {
             reads.lock()[scope.space()].add(KeyRange::single(&index_key));
         }
-        self.snapshot.scoped_get(scope, key)
+        write
     }
 
     fn scoped_range(&self, scope: Scope<'_>, range: KeyRange) -> Iter<'_> {

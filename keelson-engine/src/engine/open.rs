@@ -88,6 +88,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
         values: Values { log: Arc::clone(&log), runs: Arc::new(runs), dictionaries: Arc::new(dictionaries) },
         log,
         cache,
+        value_cache: super::value_cache::ValueCache::default(),
         view: RwLock::new(Arc::new(view)),
         revision: AtomicI64::new(state.applied.revision),
         compacted: AtomicI64::new(state.compacted),

@@ -1,122 +1,135 @@
-//! The keys and values that a scan has read ahead. Only the embedded API reads this way.
+//! The rows that a scan has read ahead. Only the embedded API reads this way.
 //!
-//! Keys and short values wait in one buffer, and get their own allocation when they are returned. The
-//! allocator can then reuse the memory of the previous ones, which is much cheaper than a thousand
-//! allocations at once.
+//! Keys and short values wait in one buffer, from which they are lent. The buffer is reused for the next
+//! batch, so a scan of cached values allocates nothing per row.
 //!
 //! Reading ahead never fails. A value that it cannot get stays unread, and the read for its own key reports
 //! the error.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use super::Engine;
-use super::value_cache::{Source, Window};
 use crate::disk::near::together;
 use crate::error::Result;
+use crate::log::Location;
 use crate::table::key::{owned, prefetch};
 use crate::types::{Pointer, Value};
 
 /// Maximum stored size of a value that is read ahead, bytes. A longer value gains nothing from a shared read,
 /// and is not copied through the buffer.
 const VALUE_BYTES_MAX: u32 = 256 << 10;
+/// Values that are looked up per acquisition of the cache's lock.
+const LOOKUPS: usize = 16;
+/// Bytes of the buffer that are reserved for a row before its size is known.
+const ROW_BYTES: usize = 256;
 
-/// A scan's read-ahead queue: keys are pushed, their values are read together, and then the pairs are popped.
+/// A scan's read-ahead queue: rows are pushed, their values are read together, and then each row becomes the
+/// current one in turn.
 #[derive(Debug, Default)]
 pub(crate) struct ValueBatch {
-    /// The queued pairs: each key's byte range in `buffer`, and the state of its value.
-    pairs: VecDeque<(Range<usize>, Slot)>,
+    rows: Vec<Row>,
+    /// Number of rows that [`ValueBatch::advance`] has reached. The last of them is the current row.
+    reached: usize,
     buffer: Vec<u8>,
     /// The bytes of the last read from a file.
     scratch: Vec<u8>,
 }
 
 #[derive(Debug)]
+struct Row {
+    /// The key's bytes in the buffer.
+    key: Range<usize>,
+    value: Slot,
+}
+
+#[derive(Debug)]
 enum Slot {
-    /// A value that has not been read yet, with its location if that was looked up.
-    Unread(Pointer, Option<Source>),
+    Unread(Pointer),
     /// The verified stored bytes are in the buffer from this offset on.
     Buffered(Pointer, usize),
-    Inline(Bytes),
+    /// The value itself, in its own allocation.
+    Owned(Bytes),
 }
 
 impl ValueBatch {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.pairs.is_empty()
-    }
-
-    /// Prepares the empty queue for about `keys` pushes.
-    pub(crate) fn restart(&mut self, keys: usize) {
-        self.buffer.clear();
-        self.buffer.reserve(keys * 64);
-        self.pairs.reserve(keys);
-    }
-
+    /// Drops all rows, and makes room for about `rows` new ones.
     #[inline]
+    pub(crate) fn restart(&mut self, rows: usize) {
+        self.rows.clear();
+        self.reached = 0;
+        self.buffer.clear();
+        self.rows.reserve(rows);
+        self.buffer.reserve(rows * ROW_BYTES);
+    }
+
+    #[inline(always)] // Spares a scan one copy of each pointer.
     pub(crate) fn push(&mut self, key: &[u8], value: Value) {
-        let slot = match value {
-            Value::Inline(bytes) => Slot::Inline(bytes),
-            Value::Pointer(pointer) => Slot::Unread(pointer, None),
+        let value = match value {
+            Value::Inline(bytes) => Slot::Owned(bytes),
+            Value::Pointer(pointer) => Slot::Unread(pointer),
         };
         self.buffer.extend_from_slice(key);
-        self.pairs.push_back((self.buffer.len() - key.len()..self.buffer.len(), slot));
+        self.rows.push(Row { key: self.buffer.len() - key.len()..self.buffer.len(), value });
     }
 
-    /// Prefetches the in-memory values into the CPU cache, so that their cache misses overlap. Does no I/O.
-    pub(crate) fn prefetch(&mut self, engine: &Engine) {
-        for (_, slot) in &mut self.pairs {
-            if let Slot::Unread(pointer, source) = slot {
-                *source = engine.source(pointer);
+    /// Copies the values that the cache has, and returns the number of those that stay unread. Does no I/O.
+    pub(crate) fn read_cached(&mut self, engine: &Engine) -> usize {
+        let mut misses = 0;
+        for rows in self.rows.chunks_mut(LOOKUPS) {
+            // In three tight loops, so that the misses of the CPU's cache overlap.
+            let (cache, mut found) = (engine.value_cache.read(), [None; LOOKUPS]);
+            for (row, found) in rows.iter().zip(&mut found) {
+                if let Slot::Unread(pointer) = &row.value {
+                    *found = cache.get(pointer);
+                }
+            }
+            found.iter().flatten().for_each(|stored| prefetch(stored));
+            for (row, found) in rows.iter_mut().zip(&found) {
+                match (&row.value, found) {
+                    (Slot::Unread(pointer), Some(stored)) => {
+                        row.value = Slot::Buffered(*pointer, self.buffer.len());
+                        self.buffer.extend_from_slice(stored);
+                    }
+                    (Slot::Unread(_), None) => misses += 1,
+                    _ => {}
+                }
             }
         }
-        for (_, slot) in &self.pairs {
-            if let Slot::Unread(pointer, Some(Source::Memory(window))) = slot {
-                prefetch(window.get(pointer).unwrap_or_default());
-            }
-        }
+        misses
     }
 
-    /// Reads the values in file order. Neighbours share a lookup in the cache, or a read.
-    pub(crate) fn read(&mut self, engine: &Engine) {
-        let ValueBatch { pairs, buffer, scratch } = self;
-        let unread = pairs.iter().enumerate().filter_map(|(at, (_, slot))| match slot {
-            Slot::Unread(pointer, _) if pointer.len <= VALUE_BYTES_MAX => Some(Wanted::new(pointer, at)),
+    /// Reads the unread values that can share a read with a neighbour in their file.
+    pub(crate) fn read_neighbours(&mut self, engine: &Engine) {
+        let ValueBatch { rows, buffer, scratch, .. } = self;
+        let mut wanted = Vec::with_capacity(rows.len());
+        wanted.extend(rows.iter().enumerate().filter_map(|(at, row)| match &row.value {
+            Slot::Unread(pointer) if pointer.len <= VALUE_BYTES_MAX => Some(Wanted::new(pointer, at)),
             _ => None,
-        });
-        let mut wanted = Vec::with_capacity(pairs.len());
-        unread.for_each(|unread| wanted.push(unread));
+        }));
         wanted.sort_unstable_by_key(|wanted| wanted.place);
         for mut rest in wanted.chunk_by(|a, b| a.file() == b.file()) {
             while let Some(first) = rest.first() {
-                let Slot::Unread(pointer, _) = pairs[first.at as usize].1 else {
-                    unreachable!("it is wanted once")
-                };
-                let source = engine.source(&pointer).map(|source| engine.admit(&pointer, source));
-                let (start, bytes, count) = match &source {
-                    Some(Source::Memory(Window { start, bytes })) => {
-                        let end = start + bytes.len() as u64;
-                        (*start, &bytes[..], rest.iter().take_while(|next| next.end() <= end).count().max(1))
-                    }
-                    Some(Source::File { file, synced_len }) => {
-                        let read = together(rest.iter().map(|next| (next.offset(), next.len.into())));
-                        // A lone value is read straight into its own allocation later.
-                        let is_shared = read.count > 1 && read.end <= *synced_len;
-                        let len = if is_shared { (read.end - first.offset()) as usize } else { 0 };
-                        scratch.resize(scratch.len().max(len), 0);
-                        let is_read = is_shared && file.read_at(first.offset(), &mut scratch[..len]).is_ok();
-                        (first.offset(), &scratch[..if is_read { len } else { 0 }], read.count)
-                    }
-                    None => (0, &[][..], 1),
-                };
-                for next in rest.split_off(..count).expect("counted among them") {
-                    let slot = &mut pairs[next.at as usize].1;
-                    if let Slot::Unread(pointer, _) = *slot
-                        && let Some(stored) =
-                            bytes.get((next.offset() - start) as usize..(next.end() - start) as usize)
+                let read = together(rest.iter().map(|next| (next.offset(), next.len.into())));
+                let neighbours = rest.split_off(..read.count).expect("counted among them");
+                if read.count == 1 {
+                    continue;
+                }
+                let location = engine.values.locate(&Pointer::at(first.place, first.len, 0));
+                let Some(Location::File { file, synced_len }) = location else { continue };
+                let len = (read.end - first.offset()) as usize;
+                scratch.resize(scratch.len().max(len), 0);
+                if read.end > synced_len || file.read_at(first.offset(), &mut scratch[..len]).is_err() {
+                    continue;
+                }
+                for next in neighbours {
+                    let slot = &mut rows[next.at as usize].value;
+                    let stored = &scratch[(next.offset() - first.offset()) as usize..][..next.len as usize];
+                    if let Slot::Unread(pointer) = *slot
                         && pointer.leads_to(stored)
                     {
+                        engine.value_cache.offer(&pointer, stored);
                         *slot = Slot::Buffered(pointer, buffer.len());
                         buffer.extend_from_slice(stored);
                     }
@@ -125,28 +138,70 @@ impl ValueBatch {
         }
     }
 
-    /// Removes the first pair, and reads its value if that is unread.
+    /// Makes the next row the current one; `false` if there is none.
+    #[inline]
+    pub(crate) fn advance(&mut self) -> bool {
+        let has_next = self.reached < self.rows.len();
+        self.reached += usize::from(has_next);
+        has_next
+    }
+
+    /// The current row's key.
+    #[inline]
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.buffer[self.rows[self.reached - 1].key.clone()]
+    }
+
+    /// Reads and decompresses the current row's value, as far as that is still to do. The cache is not
+    /// searched again: call [`ValueBatch::read_cached`] first.
     ///
     /// # Errors
     /// As [`Engine::value`].
     #[inline]
-    pub(crate) fn pop(&mut self, engine: &Engine) -> Result<Option<(Bytes, Bytes)>> {
-        let Some((key, slot)) = self.pairs.pop_front() else { return Ok(None) };
-        let value = match slot {
-            Slot::Unread(pointer, source) => {
-                engine.value_from(&pointer, source.or_else(|| engine.source(&pointer)))?
-            }
-            Slot::Buffered(pointer, at) => {
-                engine.copy_or_decompress(&pointer, &self.buffer[at..][..pointer.len as usize])?
-            }
-            Slot::Inline(value) => value,
-        };
-        Ok(Some((owned(&self.buffer[key]), value)))
+    pub(crate) fn load_value(&mut self, engine: &Engine) -> Result<()> {
+        match &self.rows[self.reached - 1].value {
+            Slot::Buffered(pointer, _) if pointer.compression().is_none() => Ok(()),
+            Slot::Owned(_) => Ok(()),
+            _ => self.load_into_allocation(engine),
+        }
     }
 
+    /// The current row's value, which must be loaded.
     #[inline]
-    pub(crate) fn pop_key(&mut self) -> Option<Bytes> {
-        self.pairs.pop_front().map(|(key, _)| owned(&self.buffer[key]))
+    pub(crate) fn value(&self) -> &[u8] {
+        match &self.rows[self.reached - 1].value {
+            Slot::Buffered(pointer, at) => &self.buffer[*at..][..pointer.len as usize],
+            Slot::Owned(bytes) => bytes,
+            Slot::Unread(pointer) => unreachable!("the value at {pointer:?} was not loaded"),
+        }
+    }
+
+    /// Takes the current row's value, which must be loaded, in an allocation of its own.
+    #[inline]
+    pub(crate) fn take_value(&mut self) -> Bytes {
+        match &mut self.rows[self.reached - 1].value {
+            Slot::Owned(bytes) => std::mem::take(bytes),
+            _ => owned(self.value()),
+        }
+    }
+
+    fn load_into_allocation(&mut self, engine: &Engine) -> Result<()> {
+        let (current, earlier) = self.rows[..self.reached].split_last_mut().expect("there is a current row");
+        // Frees the previous value first, so that the allocator can reuse its memory.
+        if let Some(Row { value: Slot::Owned(bytes), .. }) = earlier.last_mut() {
+            *bytes = Bytes::new();
+        }
+        let value = match &current.value {
+            Slot::Unread(pointer) => Some(engine.missed_value(pointer)?),
+            Slot::Buffered(pointer, at) => {
+                engine.decompressed(pointer, &self.buffer[*at..][..pointer.len as usize])?
+            }
+            Slot::Owned(_) => None,
+        };
+        if let Some(value) = value {
+            current.value = Slot::Owned(value);
+        }
+        Ok(())
     }
 }
 
@@ -170,9 +225,5 @@ impl Wanted {
 
     fn offset(&self) -> u64 {
         self.place & u64::from(u32::MAX)
-    }
-
-    fn end(&self) -> u64 {
-        self.offset() + u64::from(self.len)
     }
 }

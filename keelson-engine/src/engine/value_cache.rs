@@ -1,243 +1,251 @@
-//! Caches short values by keeping 16 KiB pages of their files in the block cache, within that cache's memory
-//! budget. Only the embedded API reads this way.
+//! Caches single values for the embedded API. It knows no files: `value_read` fills it.
 //!
-//! Loading a page costs as much as several reads of a single value. So once the cache has been filled, only
-//! one miss in 64 loads its page. A popular page is still cached soon, while uniformly random reads of a
-//! large store rarely pay for a page or evict index blocks.
+//! Values are appended to CHUNKS, and the oldest chunk is evicted as a whole. So a value costs no allocation,
+//! and a hit writes nothing but the lock. A scan looks many values up under one acquisition of the lock,
+//! which lets their misses of the CPU's cache overlap.
+//!
+//! Until the cache is full, it admits every value. Then it admits a value only if that has missed shortly
+//! before. A hot set thus gets in within a few passes, while a long scan evicts next to nothing.
 //!
 //! INVARIANTS
-//! * A returned value has its own allocation. A slice would keep a whole commit, page or read in memory for
-//!   as long as the caller likes.
-//! * A page is keyed by [`FileId`](crate::FileId), which changes when a segment file is reused. A page holds
-//!   only synced bytes.
-//! * A page has no checksum. Each value is verified whenever it is copied out; on a mismatch the page is
-//!   evicted, and the uncached read reports the corruption or finds it repaired.
+//! * A cached value has passed its checksum. It is kept as it is stored, so it may be compressed.
+//! * A value is keyed by its [location](Pointer::location). File IDs are never reused, so the values of a
+//!   released file cannot be mistaken for others; they stay until their chunk is evicted.
+//! * `places` has exactly the `locations` of all chunks.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
-use bytes::Bytes;
+use parking_lot::{RwLock, RwLockReadGuard};
 
-use super::Engine;
-use crate::disk::File;
-use crate::error::Result;
-use crate::log::Location;
-use crate::table::key::owned;
-use crate::table::reader::Cached;
-use crate::types::{Pointer, Value};
+use crate::types::Pointer;
 
-const PAGE_BYTES: u64 = 16 << 10;
-/// Maximum stored size of a cached value, bytes. For longer values, the system call that the cache saves is a
-/// minor part of the read cost.
-const VALUE_BYTES_MAX: u32 = 2 << 10;
-/// Once the cache has been filled, only one in this many misses loads its page.
-const MISSES_PER_LOAD: u64 = 64;
-/// Size of the extent that is read ahead around a short value that misses the system's page cache, bytes.
-const EXTENT_BYTES: u64 = 128 << 10;
-/// Limit on the total bytes of extents read since the store was opened, in multiples of the block cache's
-/// size. Those reads are wasted if the store exceeds memory.
-const WARMED_CACHES: u64 = 16;
-/// A bit that is set in the cache keys of value pages, to distinguish them from those of table blocks.
-const PAGE_KEY: u64 = 1 << 63;
+/// Maximum size of a chunk, bytes. Offsets in a chunk have 16 bits.
+const CHUNK_BYTES_MAX: u64 = 64 << 10;
+/// Minimum number of chunks in the budget that the cache shares with the index.
+const CHUNKS_MIN: u64 = 16;
+/// Approximate memory of a value's entries in `places` and `locations`, bytes.
+const ENTRY_BYTES: u64 = 40;
+/// One miss is remembered for each this many bytes of the budget.
+const BYTES_PER_MISS: u64 = 1 << 10;
+/// Misses in one set of `misses`.
+const SET_MISSES: usize = 4;
 
-/// Unverified bytes of a file: a page, or one value in the log's tail.
+/// A cache of verified values. The default one admits nothing.
+#[derive(Debug, Default)]
+pub(super) struct ValueCache {
+    content: RwLock<Content>,
+    /// The budget that the cache shares with the index, bytes.
+    budget_bytes: u64,
+    /// Whether a chunk was evicted since the capacity last grew.
+    is_full: AtomicBool,
+    /// Fingerprints of recent misses, each in the set that its hash selects.
+    misses: OnceLock<Box<[[AtomicU16; SET_MISSES]]>>,
+    /// Number of misses that were recorded, as the source of randomness.
+    recorded: AtomicU64,
+}
+
+/// The cached values.
+#[derive(Debug, Default)]
+pub(super) struct Content {
+    places: HashMap<u64, Place, BuildHasherDefault<LocationHasher>>,
+    /// Oldest first.
+    chunks: VecDeque<Chunk>,
+    /// The number of the oldest chunk. Numbers wrap around.
+    first_chunk: u32,
+    /// Memory of the chunks and entries. Invariant: bytes <= bytes_max.
+    bytes: u64,
+    bytes_max: u64,
+}
+
 #[derive(Debug)]
-pub(super) struct Window {
-    /// Offset in the file.
-    pub(super) start: u64,
-    pub(super) bytes: Bytes,
+struct Chunk {
+    values: Vec<u8>,
+    locations: Vec<u64>,
 }
 
-/// The place to read a value from.
-#[derive(Debug)]
-pub(super) enum Source {
-    Memory(Window),
-    File { file: Arc<dyn File>, synced_len: u64 },
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    chunk: u32,
+    offset: u16,
+    len: u16,
 }
 
-impl Window {
-    /// The bytes of a value in the same file; `None` if they are outside the window.
-    pub(super) fn get(&self, pointer: &Pointer) -> Option<&[u8]> {
-        let from = u64::from(pointer.offset).checked_sub(self.start)?;
-        self.bytes.get(from as usize..)?.get(..pointer.len as usize)
+impl ValueCache {
+    /// Creates a cache without capacity. [`ValueCache::resize`] gives it a part of `budget_bytes`.
+    pub(super) fn new(budget_bytes: u64) -> Self {
+        ValueCache { budget_bytes, ..ValueCache::default() }
     }
-}
 
-impl Engine {
-    /// Reads and decompresses a value, using the value cache.
-    pub(crate) fn cached_value(&self, value: Value) -> Result<Bytes> {
-        match value {
-            Value::Inline(bytes) => Ok(bytes),
-            Value::Pointer(pointer) => self.value_from(&pointer, self.source(&pointer)),
+    pub(super) fn budget_bytes(&self) -> u64 {
+        self.budget_bytes
+    }
+
+    /// Sets the capacity, and evicts what exceeds it.
+    pub(super) fn resize(&self, bytes_max: u64) {
+        let mut content = self.content.write();
+        if bytes_max > content.bytes_max {
+            self.is_full.store(false, Ordering::Relaxed);
         }
+        content.bytes_max = bytes_max;
+        self.evict(&mut content);
     }
 
-    /// Reads and verifies a value from `source`. On failure, falls back to [`Engine::value`], which retries
-    /// and reports the cause.
-    pub(super) fn value_from(&self, pointer: &Pointer, source: Option<Source>) -> Result<Bytes> {
-        match source.map(|source| self.admit(pointer, source)) {
-            Some(Source::Memory(window)) => match window.get(pointer) {
-                Some(stored) if pointer.leads_to(stored) => return self.copy_or_decompress(pointer, stored),
-                _ => drop(self.cache.remove(&page_key(pointer))),
-            },
-            Some(Source::File { file, synced_len }) if end(pointer) <= synced_len => {
-                let mut stored = vec![0; pointer.len as usize];
-                if self.read_warming(&*file, synced_len, pointer.offset.into(), &mut stored).is_ok()
-                    && pointer.leads_to(&stored)
-                {
-                    return match pointer.compression() {
-                        None => Ok(stored.into()),
-                        Some(_) => self.copy_or_decompress(pointer, &stored),
-                    };
-                }
-            }
-            _ => {}
-        }
-        self.value(&Value::Pointer(*pointer)).map(|bytes| Bytes::copy_from_slice(&bytes))
-    }
-
-    /// # Errors
-    /// [`Error::Corrupt`](crate::Error::Corrupt) if the value does not decompress.
+    /// Locks the cache for lookups. Insertions wait meanwhile, so copy the values out and drop the guard.
     #[inline]
-    pub(super) fn copy_or_decompress(&self, pointer: &Pointer, stored: &[u8]) -> Result<Bytes> {
-        match pointer.compression() {
-            Some(compression) => {
-                self.noted(self.values.dictionaries.decompress(stored, compression, &mut None))
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, Content> {
+        self.content.read()
+    }
+
+    /// Reports a miss with the value's verified bytes, and caches them if the admission policy allows.
+    #[inline]
+    pub(super) fn offer(&self, pointer: &Pointer, stored: &[u8]) {
+        let is_short = (1..=self.chunk_bytes() / 4).contains(&stored.len());
+        if is_short && (!self.is_full.load(Ordering::Relaxed) || self.has_missed_before(pointer)) {
+            let mut content = self.content.write();
+            content.insert(pointer.location(), stored, self.chunk_bytes());
+            self.evict(&mut content);
+        }
+    }
+
+    fn chunk_bytes(&self) -> usize {
+        (self.budget_bytes / CHUNKS_MIN).min(CHUNK_BYTES_MAX) as usize
+    }
+
+    /// Whether an earlier miss of this value is still remembered. If not, records this one.
+    fn has_missed_before(&self, pointer: &Pointer) -> bool {
+        let sets = self.misses.get_or_init(|| {
+            (0..=self.budget_bytes / BYTES_PER_MISS / SET_MISSES as u64).map(|_| Default::default()).collect()
+        });
+        let hash = mix(pointer.location());
+        let set = &sets[((u128::from(hash) * sets.len() as u128) >> 64) as usize];
+        if set.iter().any(|slot| slot.load(Ordering::Relaxed) == hash as u16) {
+            return true;
+        }
+        // A random slot: values that are read in a cycle could otherwise displace each other for ever.
+        let random = mix(hash ^ self.recorded.fetch_add(1, Ordering::Relaxed));
+        set[random as usize % SET_MISSES].store(hash as u16, Ordering::Relaxed);
+        false
+    }
+
+    fn evict(&self, content: &mut Content) {
+        while content.bytes > content.bytes_max {
+            let chunk = content.chunks.pop_front().expect("only chunks take memory");
+            content.first_chunk = content.first_chunk.wrapping_add(1);
+            content.bytes -= self.chunk_bytes() as u64 + ENTRY_BYTES * chunk.locations.len() as u64;
+            for location in &chunk.locations {
+                content.places.remove(location);
             }
-            None => Ok(owned(stored)),
+            self.is_full.store(true, Ordering::Relaxed);
         }
-    }
-
-    /// Finds a value in a cached page, the log's tail or a file, without I/O. `None` if its file is missing.
-    pub(super) fn source(&self, pointer: &Pointer) -> Option<Source> {
-        let key @ (_, start) = page_key(pointer);
-        if fits_in_page(pointer)
-            && let Some(Cached::Page(bytes)) = self.cache.get(&key)
-        {
-            return Some(Source::Memory(Window { start, bytes }));
-        }
-        Some(match self.values.locate(pointer)? {
-            Location::Memory(bytes) => Source::Memory(Window { start: pointer.offset.into(), bytes }),
-            Location::File { file, synced_len } => Source::File { file, synced_len },
-        })
-    }
-
-    /// Loads the value's page into the cache if the admission policy allows. Returns the cached page, or else
-    /// `source`.
-    pub(super) fn admit(&self, pointer: &Pointer, source: Source) -> Source {
-        let key @ (_, start) = page_key(pointer);
-        if let Source::File { file, synced_len } = &source
-            && fits_in_page(pointer)
-            && start + PAGE_BYTES <= *synced_len
-        {
-            // A neighbour may have loaded the page since the lookup.
-            if self.admits_page() && !self.cache.contains_key(&key) {
-                let mut page = vec![0; PAGE_BYTES as usize];
-                // A bad sector elsewhere in the page must not fail this value.
-                if file.read_at(start, &mut page).is_ok() {
-                    let bytes = Bytes::from(page);
-                    self.cache.insert(key, Cached::Page(bytes.clone()));
-                    return Source::Memory(Window { start, bytes });
-                }
-            }
-        }
-        source
-    }
-
-    /// Reads a value from a file that is synced up to `synced_len`. If a short value misses the system's page
-    /// cache, this reads its whole extent, so that a cold store needs one disk read for hundreds of values.
-    fn read_warming(
-        &self,
-        file: &dyn File,
-        synced_len: u64,
-        offset: u64,
-        value: &mut [u8],
-    ) -> std::io::Result<()> {
-        let (warmed, budget) =
-            (&self.counters.warmed_bytes, self.options.block_cache_bytes.saturating_mul(WARMED_CACHES));
-        if value.len() <= VALUE_BYTES_MAX as usize && warmed.load(Ordering::Relaxed) < budget {
-            if file.read_cached_at(offset, value)? {
-                return Ok(());
-            }
-            warmed.fetch_add(EXTENT_BYTES, Ordering::Relaxed);
-            let start = offset / EXTENT_BYTES * EXTENT_BYTES;
-            // A bad sector elsewhere in the extent must not fail this value.
-            let _ = file.read_at(start, &mut vec![0; EXTENT_BYTES.min(synced_len - start) as usize]);
-        }
-        file.read_at(offset, value)
-    }
-
-    fn admits_page(&self) -> bool {
-        let misses = self.counters.page_misses.fetch_add(1, Ordering::Relaxed);
-        let spare_bytes = || self.options.block_cache_bytes.saturating_sub(self.view().table_bytes());
-        misses.is_multiple_of(MISSES_PER_LOAD)
-            || misses < self.options.block_cache_bytes / PAGE_BYTES && misses < spare_bytes() / PAGE_BYTES
     }
 }
 
-/// The file and offset of the page in which a value starts.
-fn page_key(pointer: &Pointer) -> (u64, u64) {
-    (PAGE_KEY | u64::from(pointer.file.encode()), u64::from(pointer.offset) / PAGE_BYTES * PAGE_BYTES)
+impl Content {
+    /// The stored bytes of a value, if they are cached.
+    #[inline]
+    pub(super) fn get(&self, pointer: &Pointer) -> Option<&[u8]> {
+        let place = self.places.get(&pointer.location()).filter(|place| pointer.len == place.len.into())?;
+        let chunk = &self.chunks[place.chunk.wrapping_sub(self.first_chunk) as usize];
+        Some(&chunk.values[place.offset.into()..][..place.len.into()])
+    }
+
+    fn insert(&mut self, location: u64, stored: &[u8], chunk_bytes: usize) {
+        let Entry::Vacant(entry) = self.places.entry(location) else { return };
+        if self.chunks.back().is_none_or(|chunk| chunk.values.len() + stored.len() > chunk_bytes) {
+            self.chunks.push_back(Chunk { values: Vec::with_capacity(chunk_bytes), locations: Vec::new() });
+            self.bytes += chunk_bytes as u64;
+        }
+        let number = self.first_chunk.wrapping_add(self.chunks.len() as u32 - 1);
+        let chunk = self.chunks.back_mut().expect("there is a chunk with room");
+        entry.insert(Place { chunk: number, offset: chunk.values.len() as u16, len: stored.len() as u16 });
+        chunk.values.extend_from_slice(stored);
+        chunk.locations.push(location);
+        self.bytes += ENTRY_BYTES;
+    }
 }
 
-/// Whether a value is short enough for the cache, and lies within one page.
-fn fits_in_page(pointer: &Pointer) -> bool {
-    pointer.len <= VALUE_BYTES_MAX && end(pointer) <= page_key(pointer).1 + PAGE_BYTES
+/// Hashes a location with one multiplication.
+#[derive(Debug, Default)]
+struct LocationHasher(u64);
+
+impl Hasher for LocationHasher {
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("a location is a u64")
+    }
+
+    #[inline]
+    fn write_u64(&mut self, location: u64) {
+        self.0 = mix(location);
+    }
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
-fn end(pointer: &Pointer) -> u64 {
-    u64::from(pointer.offset) + u64::from(pointer.len)
+#[inline]
+fn mix(location: u64) -> u64 {
+    let product = u128::from(location) * 0x9e37_79b9_7f4a_7c15;
+    (product >> 64) as u64 ^ product as u64
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, IoSlice};
-    use std::sync::atomic::AtomicU64;
+    use std::ops::Range;
 
     use super::*;
-    use crate::disk::MemoryDisk;
-    use crate::engine::Options;
+    use crate::types::FileId;
 
-    /// A file that is never in the page cache, and counts the bytes that are read.
-    #[derive(Debug, Default)]
-    struct Cold(AtomicU64);
+    const BYTES: u64 = 1 << 20;
 
-    impl File for Cold {
-        fn read_at(&self, _: u64, buf: &mut [u8]) -> io::Result<()> {
-            self.0.fetch_add(buf.len() as u64, Ordering::Relaxed);
-            buf.fill(7);
-            Ok(())
-        }
-        fn read_cached_at(&self, _: u64, _: &mut [u8]) -> io::Result<bool> {
-            Ok(false)
-        }
-        fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
-            unreachable!()
-        }
-        fn sync(&self) -> io::Result<()> {
-            unreachable!()
-        }
-        fn len(&self) -> io::Result<u64> {
-            unreachable!()
-        }
-        fn set_len(&self, _: u64) -> io::Result<()> {
-            unreachable!()
-        }
+    fn cache() -> ValueCache {
+        let cache = ValueCache::new(BYTES);
+        cache.resize(BYTES);
+        cache
+    }
+
+    /// Reads these values through the cache, and returns the number of misses.
+    fn misses(cache: &ValueCache, numbers: Range<u32>) -> usize {
+        let misses = numbers.filter(|number| {
+            let value = number.to_le_bytes().repeat(20 + *number as usize % 40);
+            let (file, offset) = (FileId::segment(number % 7), number * 300);
+            let pointer = Pointer { file, offset, len: value.len() as u32, crc: 0 };
+            let is_hit = cache.read().get(&pointer).inspect(|cached| assert_eq!(*cached, value)).is_some();
+            if !is_hit {
+                cache.offer(&pointer, &value);
+            }
+            !is_hit
+        });
+        misses.count()
     }
 
     #[test]
-    fn cold_short_values_load_their_extents_within_a_budget() {
-        let options = Options { block_cache_bytes: 2 * EXTENT_BYTES / WARMED_CACHES, ..Options::default() };
-        let engine = Engine::open(Arc::new(MemoryDisk::new()), options).unwrap().engine;
-        for (offset, len, extra, why) in [
-            (10, 5000, 0, "a long value"),
-            (10, 100, EXTENT_BYTES, "a short value"),
-            (EXTENT_BYTES + 10, 100, 500, "the synced part ends early"),
-            (10, 100, 0, "the budget is used up"),
-        ] {
-            let (file, mut value) = (Cold::default(), vec![0; len]);
-            engine.read_warming(&file, EXTENT_BYTES + 500, offset, &mut value).unwrap();
-            assert_eq!((file.0.into_inner(), value), (len as u64 + extra, vec![7; len]), "{why}");
+    fn a_hot_set_enters_a_full_cache_and_outlasts_a_scan() {
+        let cache = cache();
+        misses(&cache, 1000..20_000);
+        let passes = [(); 10].map(|()| misses(&cache, 0..1000));
+        assert!(passes[0] == 1000 && passes[9] == 0, "{passes:?}");
+        misses(&cache, 20_000..60_000);
+        assert_eq!(misses(&cache, 0..1000), 0);
+    }
+
+    #[test]
+    fn the_cache_follows_its_capacity() {
+        let cache = cache();
+        cache.content.write().first_chunk = u32::MAX - 3;
+        for bytes_max in [BYTES, BYTES / 4, 0, BYTES / 2] {
+            cache.resize(bytes_max);
+            assert!(cache.read().bytes <= bytes_max);
+            misses(&cache, 0..10_000);
+            let content = cache.read();
+            assert!((bytes_max / 2..=bytes_max).contains(&content.bytes), "{} of {bytes_max}", content.bytes);
+            let locations: usize = content.chunks.iter().map(|chunk| chunk.locations.len()).sum();
+            assert_eq!(content.places.len(), locations);
         }
     }
 }

@@ -28,14 +28,12 @@ const MISSES_PER_INSERT: u32 = 7;
 /// Parts of all tables, by table and offset, weighed by their bytes.
 pub(crate) type BlockCache = quick_cache::sync::Cache<(u64, u64), Cached, ByBytes>;
 
-/// A part of a table whose checksum was verified, or a page of values.
+/// A part of a table whose checksum was verified.
 #[derive(Debug, Clone)]
 pub(crate) enum Cached {
     Block(Block),
     /// Of the timeline.
     Slice(Bytes),
-    /// Of a segment or run; unverified.
-    Page(Bytes),
 }
 
 /// Weighs a part by its bytes.
@@ -46,7 +44,7 @@ impl Weighter<(u64, u64), Cached> for ByBytes {
     fn weight(&self, _: &(u64, u64), part: &Cached) -> u64 {
         match part {
             Cached::Block(block) => block.len() as u64,
-            Cached::Slice(bytes) | Cached::Page(bytes) => bytes.len() as u64,
+            Cached::Slice(bytes) => bytes.len() as u64,
         }
     }
 }

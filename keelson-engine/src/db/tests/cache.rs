@@ -24,19 +24,23 @@ fn store() -> (Db, impl Fn()) {
 }
 
 #[test]
-fn a_value_is_served_from_the_page_that_its_neighbour_loaded() {
+fn a_verified_value_is_served_from_the_cache() {
     let (db, flip) = store();
-    db.get([4]).unwrap();
+    db.get([5]).unwrap();
     flip();
     assert_eq!(db.get([5]).unwrap().unwrap(), [5; 500][..]);
+    assert_eq!(db.get_with([5], |value| value == [5; 500]).unwrap(), Some(true));
+    assert_eq!(db.range(..).map(Result::unwrap).nth(4).unwrap().1, [5; 500][..]);
 }
 
 #[test]
-fn a_corrupt_value_in_a_cached_page_is_an_error_until_the_file_is_repaired() {
+fn a_corrupt_value_is_an_error_until_the_file_is_repaired() {
     let (db, flip) = store();
     flip();
     for _ in 0..2 {
         assert!(matches!(db.get([5]), Err(Error::Corrupt { .. })));
+        assert!(matches!(db.get_with([5], |_| panic!("it was lent")), Err(Error::Corrupt { .. })));
+        assert!(matches!(db.range([5]..).next_ref(), Some(Err(Error::Corrupt { .. }))));
         assert!(!db.take_troubles().is_empty());
         assert_eq!(db.get([4]).unwrap().unwrap(), [4; 500][..]);
     }

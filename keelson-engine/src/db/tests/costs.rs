@@ -142,3 +142,23 @@ fn last_and_count_do_not_walk_the_range() {
     });
     assert!(work < 400, "{work}");
 }
+
+#[test]
+fn lending_cached_rows_allocates_nothing_per_row() {
+    let db = open(0);
+    fill(&db, 4000, &[7; 150]);
+    let scan = || {
+        let (mut rows, mut count) = (db.range(..), 0);
+        while let Some(row) = rows.next_ref() {
+            count += usize::from(row.unwrap().1 == [7; 150]);
+        }
+        assert_eq!(count, 4000);
+    };
+    scan();
+    let gets = || (0..4000u32).for_each(|key| _ = db.get_with(key.to_be_bytes(), |_| ()).unwrap().unwrap());
+    assert_eq!(allocations(gets), 0, "in the memtable");
+    flush(&db);
+    scan();
+    let work = allocations(scan);
+    assert!(work < 100, "{work}");
+}

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::{open, open_on};
 use crate::db::{Commit, Db, Transaction};
 use crate::disk::MemoryDisk;
@@ -57,6 +59,10 @@ fn keys() -> impl Iterator<Item = String> {
     (0..30).map(|number| format!("{number:02}"))
 }
 
+fn copied(row: crate::error::Result<(&[u8], &[u8])>) -> crate::error::Result<(Bytes, Bytes)> {
+    row.map(|(key, value)| (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))
+}
+
 impl Open {
     fn begin(db: &Db, dice: &mut Dice) -> Self {
         let is_serializable = dice.below(2) == 0;
@@ -81,7 +87,11 @@ impl Open {
             0..3 => {
                 let key = key(dice);
                 let want = self.content(model).remove(&key);
-                assert_eq!(self.transaction.get(&key).unwrap(), want.map(Into::into));
+                let got = match dice.below(2) {
+                    0 => self.transaction.get(&key),
+                    _ => self.transaction.get_with(&key, Bytes::copy_from_slice),
+                };
+                assert_eq!(got.unwrap(), want.map(Into::into));
                 if !self.writes.contains_key(&key) {
                     self.relies_on.insert(key);
                 }
@@ -111,9 +121,12 @@ impl Open {
         let mut walk = self.transaction.range(range);
         for _ in 0..dice.below(40) {
             let is_forward = dice.below(3) > 0;
-            let (got, want) = match is_forward {
-                true => (walk.next(), want.pop_first()),
-                false => (walk.next_back(), want.pop_last()),
+            let want = if is_forward { want.pop_first() } else { want.pop_last() };
+            let got = match (is_forward, dice.below(2) == 0) {
+                (true, false) => walk.next(),
+                (false, false) => walk.next_back(),
+                (true, true) => walk.next_ref().map(copied),
+                (false, true) => walk.next_back_ref().map(copied),
             };
             let got = got.transpose().unwrap();
             assert_eq!(got, want.clone().map(|(key, value)| (key.into(), value.into())));
@@ -169,13 +182,14 @@ fn check(db: &Db, model: &Model, dice: &mut Dice) {
     let revision = latest - back.cast_signed();
     let snapshot = db.snapshot_at(revision).unwrap();
     let want = &model.contents[revision as usize];
-    let text = |bytes: bytes::Bytes| String::from_utf8(bytes.into()).unwrap();
+    let text = |bytes: Bytes| String::from_utf8(bytes.into()).unwrap();
     let pair = |pair: crate::error::Result<(_, _)>| pair.map(|(key, value)| (text(key), text(value)));
-    assert_eq!(
-        &snapshot.range(..).map(pair).collect::<crate::error::Result<Content>>().unwrap(),
-        want,
-        "at {revision}"
-    );
+    let (mut rows, is_lending) = (snapshot.range(..), dice.below(2) == 0);
+    let rows = std::iter::from_fn(|| if is_lending { rows.next_ref().map(copied) } else { rows.next() });
+    assert_eq!(&rows.map(pair).collect::<crate::error::Result<Content>>().unwrap(), want, "at {revision}");
+    let key = key(dice);
+    let value = snapshot.get_with(&key, |value| String::from_utf8(value.into()).unwrap()).unwrap();
+    assert_eq!(value.as_ref(), want.get(&key), "{key} at {revision}");
     assert_eq!(snapshot.count(..).unwrap(), want.len() as u64);
 }
 

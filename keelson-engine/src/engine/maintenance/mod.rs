@@ -281,6 +281,8 @@ fn commit(
     let is_flushed = |memtable: &&Arc<Memtable>| flushed.iter().any(|one| Arc::ptr_eq(one, memtable));
     let waiting = view.waiting.iter().filter(|memtable| !is_flushed(memtable)).cloned().collect();
     *view = Arc::new(View { active: Arc::clone(&view.active), waiting, tables: levels });
+    drop(view);
+    engine.divide_cache();
     Ok(())
 }
 
