@@ -91,6 +91,16 @@ impl<'a> Fields<'a> {
 
     #[inline(never)]
     fn long_varint(&mut self) -> Result<u64, Reason> {
+        if let Some(word) = self.bytes[self.at..].first_chunk().copied().map(u64::from_le_bytes)
+            && let ends @ 1.. = !word & 0x8080_8080_8080_8080
+        {
+            // Up to eight bytes without a branch: cuts the word after the last, and closes the gaps pairwise.
+            self.at += ends.trailing_zeros() as usize / 8 + 1;
+            let bits = word & (ends ^ (ends - 1));
+            let bits = bits & 0x007f_007f_007f_007f | (bits & 0x7f00_7f00_7f00_7f00) >> 1;
+            let bits = bits & 0x0000_3fff_0000_3fff | (bits & 0x3fff_0000_3fff_0000) >> 2;
+            return Ok(bits & 0x0fff_ffff | (bits >> 32) << 28);
+        }
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -152,6 +162,21 @@ mod tests {
             prop_assert_eq!(fields.varint(), Ok(value));
             prop_assert_eq!(fields.zigzag(), Ok(signed));
             prop_assert_eq!(fields.end(), Ok(()));
+        }
+    }
+
+    #[test]
+    fn numbers_of_each_length_come_back_whatever_follows() {
+        let values =
+            (0..64).flat_map(|shift| [u64::MAX >> shift, 1 << shift, 0xd3a5_96c7_1e4b_782d >> shift]);
+        for (value, after) in
+            values.flat_map(|value| [&[][..], &[0; 9], &[0xff; 9]].map(|after| (value, after)))
+        {
+            let mut bytes = Vec::new();
+            put_varint(&mut bytes, value);
+            bytes.extend(after);
+            let mut fields = Fields::new(&bytes, 0);
+            assert_eq!((fields.varint(), fields.left()), (Ok(value), after.len()));
         }
     }
 

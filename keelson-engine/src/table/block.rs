@@ -337,11 +337,36 @@ impl Cursor {
         self.enter(self.block.seek((key, revision))?);
         // Loads the interval's cache lines at once. Decoding would miss them one after the other.
         self.block.bytes[self.at..self.end].chunks(256).take(4).for_each(prefetch);
-        let key = (head(key), key);
-        while self.next_key()? && (head(self.key()), self.key()) < key {
-            self.next_version(|fields| fields.string().map(|_| Bytes::new()))?;
+        // The skipped keys are not put together. The last one has `last_len` bytes, of which the first `matched` are those of `key`.
+        let (mut last_len, mut matched) = (0, 0);
+        loop {
+            if self.at == self.end {
+                if self.interval + 1 == self.block.n_intervals {
+                    return Ok(());
+                }
+                self.enter(self.interval + 1);
+                (last_len, matched) = (0, 0);
+            }
+            let mut fields = Fields::new(&self.block.bytes[..self.end], self.at);
+            let shared = shared_len(&mut fields, last_len)?;
+            let rest = fields.string()?;
+            // A key that shares more than that with the skipped one is smaller for the same reason.
+            if shared <= matched {
+                let same = common(rest, &key[shared..]);
+                matched = shared + same;
+                if rest.get(same) >= key.get(matched) {
+                    self.key.reserve(shared + rest.len());
+                    self.key.extend_from_slice(&key[..shared]);
+                    self.key.extend_from_slice(rest);
+                    (self.at, self.is_after_key) = (self.end - fields.left(), true);
+                    return Ok(());
+                }
+            }
+            last_len = shared + rest.len();
+            self.last_main =
+                version(&mut fields, self.last_main, |fields| fields.string().map(|_| Bytes::new()))?.main;
+            self.at = self.end - fields.left();
         }
-        Ok(())
     }
 
     /// Skips the restart intervals that hold only versions of the current key above `revision`. Call it after [`Cursor::next`].
@@ -360,10 +385,14 @@ impl Cursor {
         if !self.is_after_key && !self.next_key()? {
             return Ok(None);
         }
-        self.next_version(|fields| fields.string().map(Bytes::copy_from_slice)).map(Some)
+        let mut fields = Fields::new(&self.block.bytes[..self.end], self.at);
+        let version =
+            version(&mut fields, self.last_main, |fields| fields.string().map(Bytes::copy_from_slice))?;
+        (self.at, self.is_after_key, self.last_main) = (self.end - fields.left(), false, version.main);
+        Ok(Some(version))
     }
 
-    /// The key that was decoded last.
+    /// The key that was decoded last; empty if a seek has skipped all keys.
     pub(crate) fn key(&self) -> &[u8] {
         &self.key
     }
@@ -388,17 +417,6 @@ impl Cursor {
         self.key.extend_from_slice(fields.string()?);
         (self.at, self.is_after_key) = (self.end - fields.left(), true);
         Ok(true)
-    }
-
-    #[inline(always)]
-    fn next_version(
-        &mut self,
-        inline: impl FnOnce(&mut Fields<'_>) -> Result<Bytes, Reason>,
-    ) -> Result<Version, Reason> {
-        let mut fields = Fields::new(&self.block.bytes[..self.end], self.at);
-        let version = version(&mut fields, self.last_main, inline)?;
-        (self.at, self.is_after_key, self.last_main) = (self.end - fields.left(), false, version.main);
-        Ok(version)
     }
 }
 
@@ -544,6 +562,12 @@ pub(crate) mod tests {
             prop_assert_eq!(&walk(&block, b"").unwrap(), &entries);
             let key = &entries[entries.len() / 2].0;
             prop_assert_eq!(&walk(&block, key).unwrap(), &entries[entries.partition_point(|entry| entry.0 < *key)..]);
+        }
+
+        #[test]
+        fn a_seek_skips_exactly_the_smaller_keys(entries in any_entries(), key in proptest::collection::vec(0u8..4, 0..7)) {
+            let block = Block::new(build(&entries).into()).unwrap();
+            prop_assert_eq!(&walk(&block, &key).unwrap(), &entries[entries.partition_point(|entry| entry.0 < key)..]);
         }
 
         #[test]

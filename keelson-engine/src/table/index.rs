@@ -16,7 +16,7 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes};
 
 use super::block::order;
-use super::key::{Key, candidates, common, head};
+use super::heads::Heads;
 use super::{KeyRange, Version};
 use crate::batch::{put_varint, zigzag};
 use crate::encoding::fields::{Fields, Reason};
@@ -72,21 +72,6 @@ pub(crate) struct BlockIndex {
     /// The first keys of the blocks of each space, in compact form.
     kv_heads: Heads,
     lease_heads: Heads,
-}
-
-/// The common prefix of sorted keys, and the [`head`] of each key after it.
-#[derive(Debug, Default)]
-struct Heads {
-    prefix: Key,
-    heads: Vec<u64>,
-}
-
-impl Heads {
-    fn of(blocks: &[BlockEntry]) -> Self {
-        let Some((first, last)) = blocks.first().zip(blocks.last()) else { return Heads::default() };
-        let prefix = Key::from_slice(&first.first_key[..common(&first.first_key, &last.first_key)]);
-        Heads { heads: blocks.iter().map(|block| head(&block.first_key[prefix.len()..])).collect(), prefix }
-    }
 }
 
 impl Sums {
@@ -205,7 +190,8 @@ impl BlockIndex {
             return Err("blocks do not end where the filter begins");
         }
         let (kv, lease) = blocks.split_at(blocks.partition_point(|block| block.space == Space::Kv));
-        Ok(BlockIndex { kv_blocks: kv.len(), kv_heads: Heads::of(kv), lease_heads: Heads::of(lease), blocks })
+        let [kv_heads, lease_heads] = [kv, lease].map(|blocks| Heads::of(blocks, |block| &block.first_key));
+        Ok(BlockIndex { kv_blocks: kv.len(), kv_heads, lease_heads, blocks })
     }
 
     /// The blocks of a space.
@@ -219,11 +205,10 @@ impl BlockIndex {
     /// The last block of the space that begins at or before `(key, revision)`; the space's first if none does.
     pub(crate) fn seek(&self, space: Space, key: &[u8], revision: Revision) -> usize {
         let of = self.of(space);
-        let Heads { prefix, heads } = match space {
-            Space::Kv => &self.kv_heads,
-            Space::Lease => &self.lease_heads,
+        let same = match space {
+            Space::Kv => self.kv_heads.candidates(key),
+            Space::Lease => self.lease_heads.candidates(key),
         };
-        let same = candidates(prefix, heads, key);
         let after = same.start
             + self.blocks[of.clone()][same].partition_point(|block| block.cmp(space, key, revision).is_le());
         of.start + after.saturating_sub(1)

@@ -1,7 +1,7 @@
 //! The sorted index: from `(space, key, revision)` to metadata and a pointer into the log.
 //!
 //! READING ORDER
-//! 1. `entry`, `range`: what is stored, and how a part of it is named. `key`: fast comparisons.
+//! 1. `entry`, `range`: what is stored, and how a part of it is named. `key`, `heads`: fast comparisons and searches.
 //! 2. `memtable`: the newest versions, in memory, sorted and counted.
 //! 3. `block`, `filter`, `index`, `timeline`, `footer`: the parts of a table, as bytes.
 //! 4. `writer`, `reader`: a table as a file, written once, read by block. `weight`: what it adds to a count.
@@ -26,6 +26,7 @@ pub(crate) mod choice;
 mod entry;
 pub(crate) mod filter;
 pub(crate) mod footer;
+mod heads;
 pub(crate) mod index;
 pub(crate) mod key;
 pub(crate) mod levels;
