@@ -223,6 +223,8 @@ pub struct Engine {
     pub(crate) keeps_last_tombstones: bool,
     /// Maximum entries of a new table block. Short blocks make a cache miss cheaper, and the block index larger.
     pub(crate) block_entries: usize,
+    /// Whether new memtables get a filter. It costs each write a hash.
+    filters_memtables: bool,
     maintenance: Mutex<Maintenance>,
     idle: Mutex<idle::Idle>,
     readers: readers::Readers,
@@ -275,6 +277,8 @@ struct Counters {
     sorts: AtomicU64,
     staging_readers: Arc<AtomicUsize>,
     warmed_bytes: AtomicU64,
+    /// Reads of short values since one last missed the system's page cache.
+    warm_reads: AtomicU64,
 }
 
 impl Engine {
@@ -356,7 +360,7 @@ impl Engine {
         let mut view = self.view.write();
         let is_new = view.active.keys() == 0;
         let (active, older) =
-            if is_new { (Arc::clone(&view.active), None) } else { (Arc::default(), Some(&view.active)) };
+            if is_new { (Arc::clone(&view.active), None) } else { (self.new_memtable(), Some(&view.active)) };
         let waiting = std::iter::once(&staged).chain(older).chain(&view.waiting).cloned().collect();
         *view = Arc::new(View { active, waiting, tables: view.tables.clone() });
         drop(view);
@@ -447,7 +451,7 @@ impl Engine {
         let mut view = self.view.write();
         let memtables: Vec<_> = view.memtables().cloned().collect();
         *view = Arc::new(View {
-            active: Arc::default(),
+            active: self.new_memtable(),
             waiting: memtables.clone(),
             tables: view.tables.clone(),
         });
@@ -461,6 +465,20 @@ impl Engine {
         *frozen =
             Some(Frozen { memtables, applied, state, ticket, retired: self.values.dictionaries.retired() });
         true
+    }
+
+    /// Gives all memtables a filter. Call it before anything is applied.
+    pub(crate) fn enable_memtable_filters(&mut self) {
+        self.filters_memtables = true;
+        let active = self.new_memtable();
+        let view = Arc::make_mut(self.view.get_mut());
+        assert!(view.active.keys() == 0, "{} keys were applied without a filter", view.active.keys());
+        view.active = active;
+    }
+
+    fn new_memtable(&self) -> Arc<Memtable> {
+        let bytes = self.filters_memtables.then_some(self.options.memtable_bytes_max);
+        Arc::new(bytes.map(Memtable::with_filter).unwrap_or_default())
     }
 
     /// Durably replaces the caller's state in the last flush and in any pending flush. Waits for a running maintenance step to end.

@@ -116,10 +116,10 @@ struct End<'t> {
     batch: ValueBatch,
     /// The index error that ended `batch`. It is returned after the batch's keys.
     error: Option<Error>,
-    /// Number of keys that this cursor has returned since it last skipped a value.
+    /// Number of keys that this cursor has returned since it last skipped a row of a scan with values.
     count: usize,
-    /// Whether the cache had all values of the last batch.
-    was_cached: bool,
+    /// Whether a value of the last batch missed the cache.
+    has_missed: bool,
 }
 
 /// The state of a key after the transaction's own changes.
@@ -279,7 +279,7 @@ impl<'t> Iter<'t> {
             Some(near) => near,
             None => near.insert(End::seek(&self.snapshot, self.space, &self.range, self.buffer, direction)?),
         };
-        if !near.batch.advance() && !near.refill(engine, view, skips_value)? {
+        if !near.batch.advance() && !near.refill(engine, view, skips_value, self.is_keys_only)? {
             return Ok(false);
         }
         if far.as_ref().is_some_and(|far| near.order(near.batch.key(), far.batch.key()).is_ge()) {
@@ -336,22 +336,27 @@ impl<'t> End<'t> {
             batch: ValueBatch::default(),
             error: None,
             count: 0,
-            was_cached: false,
+            has_missed: false,
         });
         end.advance_own();
         Ok(end)
     }
 
     /// Replaces the used-up batch, and moves to the first row of the new one; `false` if there is none.
-    fn refill(&mut self, engine: &Engine, view: &View, skips_value: bool) -> Result<bool> {
+    fn refill(
+        &mut self,
+        engine: &Engine,
+        view: &View,
+        skips_value: bool,
+        is_keys_only: bool,
+    ) -> Result<bool> {
         if self.error.is_none() {
-            if skips_value {
+            if skips_value && !is_keys_only {
+                // A batch of one row: later rows would lack the values that later calls may want.
                 self.count = 0;
             }
             self.push_keys(engine, view);
-            if !skips_value {
-                self.read_values(engine);
-            }
+            self.has_missed = !skips_value && self.read_values(engine);
             if self.batch.advance() {
                 return Ok(true);
             }
@@ -364,7 +369,7 @@ impl<'t> End<'t> {
         let keys = match self.count {
             0 => 1,
             1..SHORT_SCAN_KEYS => SHORT_BATCH_KEYS,
-            count => (count / 2).min(if self.was_cached { CACHED_BATCH_KEYS_MAX } else { BATCH_KEYS_MAX }),
+            count => (count / 2).min(if self.has_missed { BATCH_KEYS_MAX } else { CACHED_BATCH_KEYS_MAX }),
         };
         self.batch.restart(keys.max(SHORT_BATCH_KEYS));
         let mut bytes = 0;
@@ -385,12 +390,13 @@ impl<'t> End<'t> {
         }
     }
 
-    fn read_values(&mut self, engine: &Engine) {
+    /// Reads values of the batch ahead, and returns whether any missed the cache.
+    fn read_values(&mut self, engine: &Engine) -> bool {
         let misses = self.batch.read_cached(engine);
-        self.was_cached = misses == 0;
         if misses > 1 && self.count >= SHORT_SCAN_KEYS {
             self.batch.read_neighbours(engine);
         }
+        misses > 0
     }
 
     /// Moves to the next key that exists, and returns its value. A value that the transaction has buffered is

@@ -117,6 +117,7 @@ impl Sequencer {
         engine.keeps_last_tombstones = false;
         engine.block_entries = BLOCK_ENTRIES;
         engine.enable_value_cache();
+        engine.enable_memtable_filters();
         let format = Format::of(&engine, state.as_deref())?;
         if state.is_none() && !is_read_only {
             claim(&engine, &format)?;

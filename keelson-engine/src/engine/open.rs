@@ -100,6 +100,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
         history: Mutex::default(),
         keeps_last_tombstones: true,
         block_entries: usize::MAX,
+        filters_memtables: false,
         tombstone_holds: Arc::default(),
         maintenance: Mutex::new(Maintenance::new(manifest)),
         idle: Mutex::default(),

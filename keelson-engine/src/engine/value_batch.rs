@@ -11,17 +11,17 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::Engine;
+use super::value_cache::PREFETCHED_MAX;
+use super::value_read::SHORT_BYTES_MAX;
 use crate::disk::near::together;
 use crate::error::Result;
 use crate::log::Location;
-use crate::table::key::{owned, prefetch};
+use crate::table::key::owned;
 use crate::types::{Pointer, Value};
 
 /// Maximum stored size of a value that is read ahead, bytes. A longer value gains nothing from a shared read,
 /// and is not copied through the buffer.
 const VALUE_BYTES_MAX: u32 = 256 << 10;
-/// Values that are looked up per acquisition of the cache's lock.
-const LOOKUPS: usize = 16;
 /// Bytes of the buffer that are reserved for a row before its size is known.
 const ROW_BYTES: usize = 256;
 
@@ -77,23 +77,18 @@ impl ValueBatch {
     /// Copies the values that the cache has, and returns the number of those that stay unread. Does no I/O.
     pub(crate) fn read_cached(&mut self, engine: &Engine) -> usize {
         let mut misses = 0;
-        for rows in self.rows.chunks_mut(LOOKUPS) {
-            // In three tight loops, so that the misses of the CPU's cache overlap.
-            let (cache, mut found) = (engine.value_cache.read(), [None; LOOKUPS]);
-            for (row, found) in rows.iter().zip(&mut found) {
-                if let Slot::Unread(pointer) = &row.value {
-                    *found = cache.get(pointer);
-                }
+        for rows in self.rows.chunks_mut(PREFETCHED_MAX) {
+            let cache = engine.value_cache.read();
+            if rows.len() > 1 {
+                cache.prefetch(rows.iter().filter_map(Row::unread));
             }
-            found.iter().flatten().for_each(|stored| prefetch(stored));
-            for (row, found) in rows.iter_mut().zip(&found) {
-                match (&row.value, found) {
-                    (Slot::Unread(pointer), Some(stored)) => {
-                        row.value = Slot::Buffered(*pointer, self.buffer.len());
-                        self.buffer.extend_from_slice(stored);
-                    }
-                    (Slot::Unread(_), None) => misses += 1,
-                    _ => {}
+            for row in rows {
+                let Some(pointer) = row.unread() else { continue };
+                if let Some(stored) = cache.get(pointer) {
+                    row.value = Slot::Buffered(*pointer, self.buffer.len());
+                    self.buffer.extend_from_slice(stored);
+                } else {
+                    misses += 1;
                 }
             }
         }
@@ -162,7 +157,7 @@ impl ValueBatch {
         match &self.rows[self.reached - 1].value {
             Slot::Buffered(pointer, _) if pointer.compression().is_none() => Ok(()),
             Slot::Owned(_) => Ok(()),
-            _ => self.load_into_allocation(engine),
+            _ => self.load_missing(engine),
         }
     }
 
@@ -185,11 +180,21 @@ impl ValueBatch {
         }
     }
 
-    fn load_into_allocation(&mut self, engine: &Engine) -> Result<()> {
+    fn load_missing(&mut self, engine: &Engine) -> Result<()> {
         let (current, earlier) = self.rows[..self.reached].split_last_mut().expect("there is a current row");
         // Frees the previous value first, so that the allocator can reuse its memory.
         if let Some(Row { value: Slot::Owned(bytes), .. }) = earlier.last_mut() {
             *bytes = Bytes::new();
+        }
+        if let Slot::Unread(pointer) = current.value
+            && pointer.len as usize <= SHORT_BYTES_MAX
+        {
+            let at = self.buffer.len();
+            self.buffer.resize(at + pointer.len as usize, 0);
+            current.value = match engine.read_stored(&pointer, &mut self.buffer[at..]) {
+                true => Slot::Buffered(pointer, at),
+                false => Slot::Owned(engine.reread(&pointer)?),
+            };
         }
         let value = match &current.value {
             Slot::Unread(pointer) => Some(engine.missed_value(pointer)?),
@@ -202,6 +207,13 @@ impl ValueBatch {
             current.value = Slot::Owned(value);
         }
         Ok(())
+    }
+}
+
+impl Row {
+    #[inline]
+    fn unread(&self) -> Option<&Pointer> {
+        if let Slot::Unread(pointer) = &self.value { Some(pointer) } else { None }
     }
 }
 

@@ -11,24 +11,34 @@
 //! * A cached value has passed its checksum. It is kept as it is stored, so it may be compressed.
 //! * A value is keyed by its [location](Pointer::location). File IDs are never reused, so the values of a
 //!   released file cannot be mistaken for others; they stay until their chunk is evicted.
-//! * `places` has exactly the `locations` of all chunks.
+//! * `places` has exactly the records of all chunks.
+//!
+//! LAYOUT of a record in a chunk (little-endian): `| location u64 | len u16 | stored bytes |`
 
-use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasherDefault, Hasher};
+mod places;
+
+use std::collections::VecDeque;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 
+use self::places::{PLACE_BITS, Places};
+use crate::table::key::prefetch;
 use crate::types::Pointer;
 
-/// Maximum size of a chunk, bytes. Offsets in a chunk have 16 bits.
-const CHUNK_BYTES_MAX: u64 = 64 << 10;
+/// Maximum number of values to prefetch at once.
+pub(super) const PREFETCHED_MAX: usize = 32;
+/// The low bits of a record's place, which are its offset in its chunk. The others number the chunk.
+const OFFSET_BITS: u32 = 16;
+const CHUNK_BYTES_MAX: u64 = 1 << OFFSET_BITS;
+/// Chunk numbers wrap around at this one.
+const CHUNKS_MAX: u64 = 1 << (PLACE_BITS - OFFSET_BITS);
+const HEADER_BYTES: usize = 10;
 /// Minimum number of chunks in the budget that the cache shares with the index.
 const CHUNKS_MIN: u64 = 16;
-/// Approximate memory of a value's entries in `places` and `locations`, bytes.
-const ENTRY_BYTES: u64 = 40;
+/// Average memory of a record's entry in `places`, bytes.
+const ENTRY_BYTES: u64 = 16;
 /// One miss is remembered for each this many bytes of the budget.
 const BYTES_PER_MISS: u64 = 1 << 10;
 /// Misses in one set of `misses`.
@@ -42,36 +52,23 @@ pub(super) struct ValueCache {
     budget_bytes: u64,
     /// Whether a chunk was evicted since the capacity last grew.
     is_full: AtomicBool,
-    /// Fingerprints of recent misses, each in the set that its hash selects.
+    /// Fingerprints of recent misses, each in the set that its hash selects; 0 in an empty slot.
     misses: OnceLock<Box<[[AtomicU16; SET_MISSES]]>>,
-    /// Number of misses that were recorded, as the source of randomness.
-    recorded: AtomicU64,
+    /// Number of fingerprints that were replaced, as the source of randomness.
+    replaced: AtomicU64,
 }
 
 /// The cached values.
 #[derive(Debug, Default)]
 pub(super) struct Content {
-    places: HashMap<u64, Place, BuildHasherDefault<LocationHasher>>,
-    /// Oldest first.
-    chunks: VecDeque<Chunk>,
-    /// The number of the oldest chunk. Numbers wrap around.
-    first_chunk: u32,
+    places: Places,
+    /// The records, oldest first.
+    chunks: VecDeque<Vec<u8>>,
+    /// Number of chunks that were evicted.
+    evicted: u64,
     /// Memory of the chunks and entries. Invariant: bytes <= bytes_max.
     bytes: u64,
     bytes_max: u64,
-}
-
-#[derive(Debug)]
-struct Chunk {
-    values: Vec<u8>,
-    locations: Vec<u64>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Place {
-    chunk: u32,
-    offset: u16,
-    len: u16,
 }
 
 impl ValueCache {
@@ -86,7 +83,8 @@ impl ValueCache {
 
     /// Sets the capacity, and evicts what exceeds it.
     pub(super) fn resize(&self, bytes_max: u64) {
-        let mut content = self.content.write();
+        let (mut content, bytes_max) =
+            (self.content.write(), bytes_max.min(CHUNKS_MAX / 2 * CHUNK_BYTES_MAX));
         if bytes_max > content.bytes_max {
             self.is_full.store(false, Ordering::Relaxed);
         }
@@ -103,10 +101,10 @@ impl ValueCache {
     /// Reports a miss with the value's verified bytes, and caches them if the admission policy allows.
     #[inline]
     pub(super) fn offer(&self, pointer: &Pointer, stored: &[u8]) {
-        let is_short = (1..=self.chunk_bytes() / 4).contains(&stored.len());
+        let is_short = HEADER_BYTES + stored.len() <= self.chunk_bytes() / 4;
         if is_short && (!self.is_full.load(Ordering::Relaxed) || self.has_missed_before(pointer)) {
             let mut content = self.content.write();
-            content.insert(pointer.location(), stored, self.chunk_bytes());
+            content.insert(pointer, stored, self.chunk_bytes());
             self.evict(&mut content);
         }
     }
@@ -122,23 +120,22 @@ impl ValueCache {
         });
         let hash = mix(pointer.location());
         let set = &sets[((u128::from(hash) * sets.len() as u128) >> 64) as usize];
-        if set.iter().any(|slot| slot.load(Ordering::Relaxed) == hash as u16) {
+        let slot_with = |fingerprint| set.iter().find(|slot| slot.load(Ordering::Relaxed) == fingerprint);
+        let fingerprint = ((hash >> 16) as u16).max(1);
+        if let Some(slot) = slot_with(fingerprint) {
+            slot.store(0, Ordering::Relaxed);
             return true;
         }
-        // A random slot: values that are read in a cycle could otherwise displace each other for ever.
-        let random = mix(hash ^ self.recorded.fetch_add(1, Ordering::Relaxed));
-        set[random as usize % SET_MISSES].store(hash as u16, Ordering::Relaxed);
+        // In any fixed order of replacement, values that are read in a cycle could displace each other for ever.
+        let random =
+            || &set[(mix(self.replaced.fetch_add(1, Ordering::Relaxed)) >> 32) as usize % SET_MISSES];
+        slot_with(0).unwrap_or_else(random).store(fingerprint, Ordering::Relaxed);
         false
     }
 
     fn evict(&self, content: &mut Content) {
         while content.bytes > content.bytes_max {
-            let chunk = content.chunks.pop_front().expect("only chunks take memory");
-            content.first_chunk = content.first_chunk.wrapping_add(1);
-            content.bytes -= self.chunk_bytes() as u64 + ENTRY_BYTES * chunk.locations.len() as u64;
-            for location in &chunk.locations {
-                content.places.remove(location);
-            }
+            content.evict_chunk(self.chunk_bytes());
             self.is_full.store(true, Ordering::Relaxed);
         }
     }
@@ -148,50 +145,78 @@ impl Content {
     /// The stored bytes of a value, if they are cached.
     #[inline]
     pub(super) fn get(&self, pointer: &Pointer) -> Option<&[u8]> {
-        let place = self.places.get(&pointer.location()).filter(|place| pointer.len == place.len.into())?;
-        let chunk = &self.chunks[place.chunk.wrapping_sub(self.first_chunk) as usize];
-        Some(&chunk.values[place.offset.into()..][..place.len.into()])
+        let wanted = (pointer.location(), pointer.len as usize);
+        self.candidates(pointer)
+            .find(|record| header(record) == Some(wanted))
+            .map(|record| &record[HEADER_BYTES..])
     }
 
-    fn insert(&mut self, location: u64, stored: &[u8], chunk_bytes: usize) {
-        let Entry::Vacant(entry) = self.places.entry(location) else { return };
-        if self.chunks.back().is_none_or(|chunk| chunk.values.len() + stored.len() > chunk_bytes) {
-            self.chunks.push_back(Chunk { values: Vec::with_capacity(chunk_bytes), locations: Vec::new() });
+    /// Loads up to [`PREFETCHED_MAX`] values into the CPU's cache. No load depends on a record's bytes, so the misses overlap.
+    #[inline]
+    pub(super) fn prefetch<'p>(&self, pointers: impl Iterator<Item = &'p Pointer> + Clone) {
+        pointers.clone().for_each(|pointer| self.places.prefetch(mix(pointer.location())));
+        let mut records = [&[][..]; PREFETCHED_MAX];
+        for (record, pointer) in records.iter_mut().zip(pointers) {
+            *record = self.candidates(pointer).next().unwrap_or_default();
+        }
+        records.into_iter().filter(|record| !record.is_empty()).for_each(prefetch);
+    }
+
+    /// The bytes that may be the record of a value.
+    #[inline]
+    fn candidates(&self, pointer: &Pointer) -> impl Iterator<Item = &[u8]> {
+        let len = HEADER_BYTES + pointer.len as usize;
+        self.places.find(mix(pointer.location())).filter_map(move |place| {
+            let chunk = (place >> OFFSET_BITS).wrapping_sub(self.evicted) % CHUNKS_MAX;
+            self.chunks[chunk as usize][(place % CHUNK_BYTES_MAX) as usize..].get(..len)
+        })
+    }
+
+    fn insert(&mut self, pointer: &Pointer, stored: &[u8], chunk_bytes: usize) {
+        if self.get(pointer).is_some() {
+            return;
+        }
+        if self.chunks.back().is_none_or(|chunk| chunk.len() + HEADER_BYTES + stored.len() > chunk_bytes) {
+            self.chunks.push_back(Vec::with_capacity(chunk_bytes));
             self.bytes += chunk_bytes as u64;
         }
-        let number = self.first_chunk.wrapping_add(self.chunks.len() as u32 - 1);
+        let number = self.evicted + self.chunks.len() as u64 - 1;
         let chunk = self.chunks.back_mut().expect("there is a chunk with room");
-        entry.insert(Place { chunk: number, offset: chunk.values.len() as u16, len: stored.len() as u16 });
-        chunk.values.extend_from_slice(stored);
-        chunk.locations.push(location);
+        self.places.insert(mix(pointer.location()), place(number, chunk.len()));
+        chunk.extend_from_slice(&pointer.location().to_le_bytes());
+        chunk.extend_from_slice(&u16::try_from(stored.len()).expect("it fits in a chunk").to_le_bytes());
+        chunk.extend_from_slice(stored);
         self.bytes += ENTRY_BYTES;
     }
-}
 
-/// Hashes a location with one multiplication.
-#[derive(Debug, Default)]
-struct LocationHasher(u64);
-
-impl Hasher for LocationHasher {
-    fn write(&mut self, _: &[u8]) {
-        unreachable!("a location is a u64")
-    }
-
-    #[inline]
-    fn write_u64(&mut self, location: u64) {
-        self.0 = mix(location);
-    }
-
-    #[inline]
-    fn finish(&self) -> u64 {
-        self.0
+    fn evict_chunk(&mut self, chunk_bytes: usize) {
+        let (chunk, mut offset) = (self.chunks.pop_front().expect("only chunks take memory"), 0);
+        while let Some((location, len)) = header(&chunk[offset..]) {
+            self.places.remove(mix(location), place(self.evicted, offset));
+            self.bytes -= ENTRY_BYTES;
+            offset += HEADER_BYTES + len;
+        }
+        self.evicted += 1;
+        self.bytes -= chunk_bytes as u64;
     }
 }
 
+/// The location and the value's length of the record at the start of `bytes`; `None` if they are empty.
 #[inline]
-fn mix(location: u64) -> u64 {
-    let product = u128::from(location) * 0x9e37_79b9_7f4a_7c15;
-    (product >> 64) as u64 ^ product as u64
+fn header(bytes: &[u8]) -> Option<(u64, usize)> {
+    let (location, rest) = bytes.split_first_chunk()?;
+    Some((u64::from_le_bytes(*location), u16::from_le_bytes(*rest.first_chunk()?).into()))
+}
+
+fn place(chunk: u64, offset: usize) -> u64 {
+    (chunk % CHUNKS_MAX) << OFFSET_BITS | offset as u64
+}
+
+/// Hashes a number.
+#[inline]
+fn mix(number: u64) -> u64 {
+    let product = u128::from(number) * 0x9e37_79b9_7f4a_7c15;
+    ((product >> 64) as u64 ^ product as u64).wrapping_mul(0xbf58_476d_1ce4_e5b9)
 }
 
 #[cfg(test)]
@@ -237,15 +262,13 @@ mod tests {
     #[test]
     fn the_cache_follows_its_capacity() {
         let cache = cache();
-        cache.content.write().first_chunk = u32::MAX - 3;
+        cache.content.write().evicted = CHUNKS_MAX - 3;
         for bytes_max in [BYTES, BYTES / 4, 0, BYTES / 2] {
             cache.resize(bytes_max);
             assert!(cache.read().bytes <= bytes_max);
             misses(&cache, 0..10_000);
             let content = cache.read();
             assert!((bytes_max / 2..=bytes_max).contains(&content.bytes), "{} of {bytes_max}", content.bytes);
-            let locations: usize = content.chunks.iter().map(|chunk| chunk.locations.len()).sum();
-            assert_eq!(content.places.len(), locations);
         }
     }
 }

@@ -21,10 +21,12 @@ use crate::log::Location;
 use crate::table::key::owned;
 use crate::types::{Pointer, Value};
 
-/// Maximum size of a cached value that is lent from the stack, bytes.
-const STACK_BYTES: usize = 2 << 10;
-/// Maximum stored size of a value whose read warms the system's page cache, bytes.
-const WARMING_VALUE_BYTES_MAX: u32 = 2 << 10;
+/// Maximum stored size of a short value, bytes. It is read without an allocation of its own, and its read warms
+/// the system's page cache.
+pub(super) const SHORT_BYTES_MAX: usize = 2 << 10;
+/// After this many short values in a row were in the system's page cache, only one read in this many tests for
+/// that. A plain read is a cheaper system call.
+const READS_PER_TEST: u64 = 16;
 /// Size of the extent that is read ahead around a short value that misses the system's page cache, bytes.
 const EXTENT_BYTES: u64 = 128 << 10;
 /// Limit on the total bytes of extents read since the store was opened, in multiples of the block cache's
@@ -43,10 +45,11 @@ impl Engine {
     pub(super) fn divide_cache(&self) {
         let budget = self.value_cache.budget_bytes();
         if budget > 0 {
-            // The margin is for the block cache's shards, which fill unevenly.
-            let index_bytes = (self.view().table_bytes() + budget / 16).min(budget / 4 * 3);
-            self.cache.set_capacity(index_bytes);
-            self.value_cache.resize(budget - index_bytes);
+            let (table_bytes, index_bytes_max) = (self.view().table_bytes(), budget / 4 * 3);
+            // The block cache's shards fill unevenly, so they need a margin. Only the blocks of replaced tables
+            // can take memory for it, until their last reader ends.
+            self.cache.set_capacity((table_bytes + table_bytes / 2 + budget / 16).min(index_bytes_max));
+            self.value_cache.resize(budget - table_bytes.min(index_bytes_max));
         }
     }
 
@@ -66,27 +69,59 @@ impl Engine {
         }
     }
 
-    /// As [`Engine::cached_value`], but lends the value to `read`. A short cached value needs no allocation.
+    /// As [`Engine::cached_value`], but lends the value to `read`. A short value needs no allocation.
     pub(crate) fn lend_value<T>(&self, value: &Value, read: impl FnOnce(&[u8]) -> T) -> Result<T> {
         let pointer = match value {
             Value::Inline(bytes) => return Ok(read(bytes)),
             Value::Pointer(pointer) => pointer,
         };
-        let mut stored = SmallVec::<[u8; STACK_BYTES]>::new();
-        let is_cached =
+        let mut stored = SmallVec::<[u8; SHORT_BYTES_MAX]>::new();
+        let mut is_stored =
             self.value_cache.read().get(pointer).map(|cached| stored.extend_from_slice(cached)).is_some();
+        if !is_stored {
+            stored.resize(pointer.len as usize, 0);
+            is_stored = self.read_stored(pointer, &mut stored);
+        }
         let value =
-            if is_cached { self.decompressed(pointer, &stored)? } else { Some(self.missed_value(pointer)?) };
+            if is_stored { self.decompressed(pointer, &stored)? } else { Some(self.reread(pointer)?) };
         Ok(read(value.as_deref().unwrap_or(&stored)))
     }
 
-    /// Reads and decompresses a value that has missed the cache, and offers it to the cache.
+    /// Reads and decompresses a value that has missed the cache.
     pub(super) fn missed_value(&self, pointer: &Pointer) -> Result<Bytes> {
-        let Some(stored) = self.read_stored(pointer).filter(|stored| pointer.leads_to(stored)) else {
-            return self.value(&Value::Pointer(*pointer)).map(|bytes| owned(&bytes));
+        let mut stored = vec![0; pointer.len as usize];
+        if !self.read_stored(pointer, &mut stored) {
+            return self.reread(pointer);
+        }
+        Ok(self.decompressed(pointer, &stored)?.unwrap_or_else(|| stored.into()))
+    }
+
+    /// Reads a value's stored bytes from the log's tail or a file, verifies them, and offers them to the cache.
+    /// Returns `false` if that fails.
+    pub(super) fn read_stored(&self, pointer: &Pointer, stored: &mut [u8]) -> bool {
+        let offset = u64::from(pointer.offset);
+        let is_read = match self.values.locate(pointer) {
+            Some(Location::Memory(bytes)) => {
+                stored.copy_from_slice(&bytes);
+                true
+            }
+            Some(Location::File { file, synced_len }) => {
+                offset + u64::from(pointer.len) <= synced_len
+                    && self.read_warming(&*file, synced_len, offset, stored).is_ok()
+            }
+            None => false,
         };
-        self.value_cache.offer(pointer, &stored);
-        Ok(self.decompressed(pointer, &stored)?.unwrap_or(stored))
+        let is_verified = is_read && pointer.leads_to(stored);
+        if is_verified {
+            self.value_cache.offer(pointer, stored);
+        }
+        is_verified
+    }
+
+    /// Repeats a read that has failed, in the way that reports the cause.
+    #[cold]
+    pub(super) fn reread(&self, pointer: &Pointer) -> Result<Bytes> {
+        self.value(&Value::Pointer(*pointer)).map(|bytes| owned(&bytes))
     }
 
     /// Decompresses a value's verified bytes; `None` if they are not compressed.
@@ -97,22 +132,6 @@ impl Engine {
     pub(super) fn decompressed(&self, pointer: &Pointer, stored: &[u8]) -> Result<Option<Bytes>> {
         let Some(compression) = pointer.compression() else { return Ok(None) };
         self.noted(self.values.dictionaries.decompress(stored, compression, &mut None)).map(Some)
-    }
-
-    /// The unverified bytes of a value, from the log's tail or a file; `None` if they cannot be read.
-    fn read_stored(&self, pointer: &Pointer) -> Option<Bytes> {
-        match self.values.locate(pointer)? {
-            Location::Memory(bytes) => Some(owned(&bytes)),
-            Location::File { file, synced_len } => {
-                let offset = u64::from(pointer.offset);
-                if offset + u64::from(pointer.len) > synced_len {
-                    return None;
-                }
-                let mut stored = vec![0; pointer.len as usize];
-                self.read_warming(&*file, synced_len, offset, &mut stored).ok()?;
-                Some(stored.into())
-            }
-        }
     }
 
     /// Reads a value from a file that is synced up to `synced_len`. If a short value misses the system's page
@@ -126,10 +145,15 @@ impl Engine {
     ) -> std::io::Result<()> {
         let (warmed, budget) =
             (&self.counters.warmed_bytes, self.options.block_cache_bytes.saturating_mul(WARMED_CACHES));
-        if value.len() <= WARMING_VALUE_BYTES_MAX as usize && warmed.load(Ordering::Relaxed) < budget {
+        if value.len() <= SHORT_BYTES_MAX && warmed.load(Ordering::Relaxed) < budget {
+            let warm_reads = self.counters.warm_reads.fetch_add(1, Ordering::Relaxed);
+            if warm_reads > READS_PER_TEST && !warm_reads.is_multiple_of(READS_PER_TEST) {
+                return file.read_at(offset, value);
+            }
             if file.read_cached_at(offset, value)? {
                 return Ok(());
             }
+            self.counters.warm_reads.store(0, Ordering::Relaxed);
             warmed.fetch_add(EXTENT_BYTES, Ordering::Relaxed);
             let start = offset / EXTENT_BYTES * EXTENT_BYTES;
             // A bad sector elsewhere in the extent must not fail this value.

@@ -1,4 +1,4 @@
-//! A split-block bloom filter: does a table hold any version of this key?
+//! A split-block bloom filter: does a table or memtable hold any version of this key?
 //!
 //! A key sets one bit in each of the eight words of one 32-byte block, so a question costs one cache line.
 //! About ten bits a key give one false yes in a hundred. There is no false no.
@@ -31,16 +31,46 @@ pub(crate) struct Filter {
     bytes: Bytes,
 }
 
+/// A bloom filter to which keys can be added, for a memtable. The default one has no size, and admits every key.
+#[derive(Debug, Default)]
+pub(crate) struct MutableFilter {
+    blocks: Vec<[u32; 8]>,
+}
+
 /// Builds the encoded bloom filter for the keys with these hashes. Inserting them all in one loop lets the cache misses overlap.
 pub(crate) fn build(hashes: &[u64]) -> Vec<u8> {
-    let mut blocks = vec![[0u32; 8]; usize::try_from(blocks_for(hashes.len() as u64)).expect("bounded")];
-    for hash in hashes {
-        let index = block_of(*hash, blocks.len());
-        for (word, mask) in blocks[index].iter_mut().zip(masks(*hash)) {
+    let mut filter = MutableFilter::new(hashes.len() as u64);
+    hashes.iter().for_each(|hash| filter.insert_hash(*hash));
+    filter.blocks.iter().flatten().flat_map(|word| word.to_le_bytes()).collect()
+}
+
+impl MutableFilter {
+    /// Creates an empty filter for about this many keys. More keys raise the false positive rate.
+    pub(crate) fn new(keys: u64) -> Self {
+        MutableFilter { blocks: vec![[0; 8]; usize::try_from(blocks_for(keys)).expect("bounded")] }
+    }
+
+    #[inline]
+    pub(crate) fn insert(&mut self, space: Space, key: &[u8]) {
+        if !self.blocks.is_empty() {
+            self.insert_hash(hash(space, key));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn may_contain(&self, space: Space, key: &[u8]) -> bool {
+        self.blocks.is_empty() || {
+            let hash = hash(space, key);
+            has_bits(self.blocks[block_of(hash, self.blocks.len())], hash)
+        }
+    }
+
+    fn insert_hash(&mut self, hash: u64) {
+        let index = block_of(hash, self.blocks.len());
+        for (word, mask) in self.blocks[index].iter_mut().zip(masks(hash)) {
             *word |= mask;
         }
     }
-    blocks.iter().flatten().flat_map(|word| word.to_le_bytes()).collect()
 }
 
 impl Filter {
@@ -57,13 +87,14 @@ impl Filter {
     pub(crate) fn may_contain(&self, hash: u64) -> bool {
         let (blocks, _) = self.bytes.as_chunks::<BLOCK_BYTES>();
         let (words, _) = blocks[block_of(hash, blocks.len())].as_chunks();
-        // Without branches, so that the CPU can overlap the cache misses of several keys.
-        words
-            .iter()
-            .zip(masks(hash))
-            .fold(0, |missing, (word, mask)| missing | mask & !u32::from_le_bytes(*word))
-            == 0
+        has_bits(words.iter().copied().map(u32::from_le_bytes), hash)
     }
+}
+
+#[inline]
+fn has_bits(words: impl IntoIterator<Item = u32>, hash: u64) -> bool {
+    // Without branches, so that the CPU can overlap the cache misses of several keys.
+    words.into_iter().zip(masks(hash)).fold(0, |missing, (word, mask)| missing | mask & !word) == 0
 }
 
 fn block_of(hash: u64, blocks: usize) -> usize {
@@ -99,6 +130,19 @@ mod tests {
                 .filter(|key| filter.may_contain(hash(Space::Kv, &key.to_le_bytes())))
                 .count();
             assert!(wrong < 400, "{why}: {wrong} of 10000");
+        }
+    }
+
+    #[test]
+    fn a_mutable_filter_admits_the_keys_that_were_added() {
+        for (mut filter, want, why) in [
+            (MutableFilter::new(1000), 1000..1100, "few others"),
+            (MutableFilter::default(), 10_000..10_001, "all, without a size"),
+        ] {
+            (0..1000u32).for_each(|key| filter.insert(Space::Kv, &key.to_le_bytes()));
+            let is_admitted = |key: &u32| filter.may_contain(Space::Kv, &key.to_le_bytes());
+            assert!((0..1000).all(|key| is_admitted(&key)), "{why}");
+            assert!(want.contains(&(0..10_000).filter(is_admitted).count()), "{why}");
         }
     }
 

@@ -25,12 +25,15 @@ use parking_lot::RwLock;
 pub(crate) use self::chunk::Chunk;
 use self::leaves::{Leaves, Slot};
 use self::totals::Totals;
+use super::filter::MutableFilter;
 use super::key::Key;
 use super::{Direction, KeyRange, Version, Write};
 use crate::types::{FileId, Revision, Space, Value};
 
 /// Maximum keys that a reader visits per acquisition of the memtable's lock.
 const CHUNK: usize = 256;
+/// The largest memtable size for which a filter is dimensioned, bytes.
+const FILTERED_BYTES_MAX: u64 = 1 << 30;
 
 /// A sorted set of versions.
 #[derive(Default)]
@@ -52,6 +55,8 @@ impl std::fmt::Debug for Memtable {
 struct Content {
     kv: Leaves,
     lease: Leaves,
+    /// Admits the keys of both spaces.
+    filter: MutableFilter,
     /// The log segments that hold this memtable's values.
     files: BTreeSet<FileId>,
     last_file: Option<FileId>,
@@ -70,6 +75,12 @@ pub(crate) struct Resume {
 }
 
 impl Memtable {
+    /// Creates a memtable of about `bytes` with a filter, which spares most lookups of missing keys their search.
+    pub(crate) fn with_filter(bytes: u64) -> Self {
+        let filter = MutableFilter::new(bytes.min(FILTERED_BYTES_MAX) / size_of::<Slot>() as u64);
+        Memtable { content: RwLock::new(Content { filter, ..Content::default() }), ..Memtable::default() }
+    }
+
     /// Inserts `writes` under one acquisition of the lock.
     ///
     /// # Panics
@@ -137,7 +148,11 @@ impl Memtable {
 
     /// The newest version of `key` at or below revision `main`.
     pub(crate) fn version(&self, space: Space, key: &[u8], main: i64) -> Option<Version> {
-        Some(self.copied(self.content.read().leaves(space).slot(key)?.at(self.inside(main)?)?))
+        let content = self.content.read();
+        if !content.filter.may_contain(space, key) {
+            return None;
+        }
+        Some(self.copied(content.leaves(space).slot(key)?.at(self.inside(main)?)?))
     }
 
     /// The net change in the key count of `range` (the sum of weights) from this memtable's versions at or below revision `main`.
@@ -300,6 +315,7 @@ impl Content {
         let totals = if version.weight == 0 { 0 } else { 2 * Totals::STEP_BYTES };
         if leaves.insert(&write.key, version) {
             self.keys += 1;
+            self.filter.insert(write.space, &write.key);
             size_of::<Slot>() + write.key.len() + inline + totals
         } else {
             size_of::<Version>() + inline + totals
