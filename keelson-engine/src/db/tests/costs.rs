@@ -155,7 +155,7 @@ fn lending_cached_rows_allocates_nothing_per_row() {
         assert_eq!(count, 4000);
     };
     scan();
-    let gets = || (0..4000u32).for_each(|key| _ = db.get_with(key.to_be_bytes(), |_| ()).unwrap().unwrap());
+    let gets = || (0..4000u32).for_each(|key| db.get_with(key.to_be_bytes(), |_| ()).unwrap().unwrap());
     assert_eq!(allocations(gets), 0, "in the memtable");
     flush(&db);
     scan();
