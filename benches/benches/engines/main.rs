@@ -1,10 +1,11 @@
 //! The embedded engine beside fjall, redb and sled. Writes `engine.md`, `engine.svg` and `engine.json`.
 //!
-//! `stores` gives the engines one interface, `workload` measures one of them, and `page` reports. Each run is
-//! a process of its own, so that its peak memory is one engine's. The feature `engines` keeps fjall and redb
-//! out of every other build.
+//! `stores` gives the engines one interface, `workload` measures one of them, `reads` compares their reads
+//! after reopening, and `page` reports. Each run of a workload is a process of its own, so that its peak memory
+//! is one engine's. The feature `engines` keeps fjall and redb out of every other build.
 
 mod page;
+mod reads;
 mod stores;
 #[path = "../../src/compare/svg.rs"]
 mod svg;
@@ -33,20 +34,23 @@ struct Flags {
     /// Keys of the basic workload
     #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(1000..=100_000_000))]
     keys: u64,
-    /// Rounds with default options; 0 skips a workload
+    /// Rounds of reads from reopened stores; 0 skips a workload
+    #[arg(long, default_value_t = 5)]
+    read_rounds: u8,
+    /// Rounds with default options
     #[arg(long, default_value_t = 5)]
     default_rounds: u8,
     /// Rounds with caches of 64 MiB
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 0)]
     small_cache_rounds: u8,
     /// Rounds with caches of 1 GiB
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 0)]
     large_cache_rounds: u8,
     /// Rounds with values of 4 KiB and a tenth of the keys
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 0)]
     large_value_rounds: u8,
     /// Rounds with keys of 80 bytes that share long prefixes
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 0)]
     long_key_rounds: u8,
     /// Rounds with ten times the keys
     #[arg(long, default_value_t = 5)]
@@ -79,7 +83,7 @@ fn main() -> Result<()> {
         return Ok(());
     }
     std::fs::create_dir_all(&flags.out)?;
-    let Flags { keys, load_seconds_max, .. } = flags;
+    let Flags { keys, load_seconds_max, read_rounds, .. } = flags;
     let basic = Workload {
         keys,
         key_form: KeyForm::Random,
@@ -90,7 +94,9 @@ fn main() -> Result<()> {
     };
     let cached = |bytes| Workload { cache_bytes: Some(bytes), ..basic };
     let large_values = Workload { keys: keys / 10, commit_keys: keys / 100, value_bytes: 4096, ..basic };
-    let mut arguments = format!("--keys {keys} --load-seconds-max {load_seconds_max} \\\n ");
+    let mut arguments =
+        format!("--keys {keys} --load-seconds-max {load_seconds_max} --read-rounds {read_rounds} \\\n ");
+    let reads = if read_rounds > 0 { reads::run(keys, read_rounds, &flags.data_dir)? } else { Vec::new() };
     let mut cases = Vec::new();
     for (title, flag, rounds, workload) in [
         ("Default options", "default", flags.default_rounds, basic),
@@ -122,9 +128,10 @@ fn main() -> Result<()> {
         }
         cases.extend((rounds > 0).then_some(Case { title, rounds, workload, outcomes }));
     }
-    std::fs::write(flags.out.join("engine.json"), serde_json::to_string(&cases)? + "\n")?;
+    let samples = serde_json::json!({ "reads": reads, "cases": cases });
+    std::fs::write(flags.out.join("engine.json"), samples.to_string() + "\n")?;
     std::fs::write(flags.out.join("engine.svg"), page::plot(&cases))?;
-    Ok(std::fs::write(flags.out.join("engine.md"), page::markdown(&cases, &arguments)?)?)
+    Ok(std::fs::write(flags.out.join("engine.md"), page::markdown(&reads, keys, &cases, &arguments)?)?)
 }
 
 fn run_in_child(engine: Engine, workload: Workload, data_dir: &Path) -> Result<Outcome> {

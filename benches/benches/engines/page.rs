@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use crate::reads::{self, Row};
 use crate::stores::Engine;
 use crate::workload::{FIGURES, Outcome, Workload, proc_field, proc_kib};
 use crate::{Case, Result, svg};
@@ -9,22 +10,26 @@ use crate::{Case, Result, svg};
 /// The engines' colours, in the order of [`Engine::ALL`].
 const COLOURS: [&str; 4] = ["#2f7d5b", "#5b6b8c", "#b5483a", "#c9a227"];
 
-pub(crate) fn markdown(cases: &[Case], arguments: &str) -> Result<String> {
+pub(crate) fn markdown(reads: &[Row], keys: u64, cases: &[Case], arguments: &str) -> Result<String> {
     let mut out = format!(
         "# The embedded engine beside fjall, redb and sled\n\n\
          This command measures the [embedded engine](../develop/engine.md) and its peers, and writes this page and the \
          [samples](engine.json):\n\n\
          ```sh\ncargo bench -p benches --features engines --bench engines -- {arguments}\n```\n\n\
          Keelson {}, on {} cores of {}, {:.0} GiB of memory, Linux {}.\n\n\
-         Less is better in every row, and the best figure is bold.\n\n![The tables below as bars](engine.svg)\n",
+         Less is better in every row, and the best figure is bold.\n",
         env!("CARGO_PKG_VERSION"),
         std::thread::available_parallelism()?,
         proc_field("/proc/cpuinfo", "model name").unwrap_or_else(|_| std::env::consts::ARCH.to_owned()),
         proc_kib("/proc/meminfo", "MemTotal")? / f64::from(1 << 20),
         std::fs::read_to_string("/proc/sys/kernel/osrelease")?.trim(),
     );
+    read_table(&mut out, reads, keys)?;
     for case in cases {
         table(&mut out, case)?;
+    }
+    if !cases.is_empty() {
+        out += "\n![The workloads' tables as bars](engine.svg)\n";
     }
     Ok(out + "\n" + include_str!("method.md"))
 }
@@ -63,6 +68,29 @@ pub(crate) fn plot(cases: &[Case]) -> String {
     out + "</svg>\n"
 }
 
+fn read_table(out: &mut String, rows: &[Row], keys: u64) -> std::fmt::Result {
+    let Some(last) = rows.last() else { return Ok(()) };
+    writeln!(
+        out,
+        "\n## Reads after reopening\n\n\
+         {} keys of 80 bytes with values of 150, loaded in ten commits, or in commits of 100 with a fifth then updated.\n\
+         Nanoseconds of CPU time with warm caches; medians of {} rounds, and one load.\n\n\
+         | | | {} |\n| --- | --- |{}",
+        grouped(keys),
+        last.samples[0].len(),
+        reads::ENGINES.map(Engine::name).join(" | "),
+        " ---: |".repeat(reads::ENGINES.len())
+    )?;
+    for rows in rows.chunk_by(|a, b| a.case == b.case) {
+        for (at, row) in rows.iter().enumerate() {
+            let case = if at == 0 { &row.case } else { "" };
+            let medians = row.samples.clone().map(|samples| Some(median(samples)));
+            writeln!(out, "| {case} | {} | {} |", row.figure, cells(medians))?;
+        }
+    }
+    Ok(())
+}
+
 fn table(out: &mut String, case: &Case) -> std::fmt::Result {
     let Workload { keys, commit_keys, value_bytes, load_seconds_max, .. } = case.workload;
     let [keys, commit_keys, value_bytes] = [keys, commit_keys, value_bytes as u64].map(grouped);
@@ -81,10 +109,7 @@ fn table(out: &mut String, case: &Case) -> std::fmt::Result {
         " ---: |".repeat(Engine::ALL.len())
     )?;
     for (figure, name) in FIGURES.into_iter().enumerate() {
-        let medians = medians(case, figure);
-        let best = medians.into_iter().flatten().fold(f64::INFINITY, f64::min);
-        let cells = medians.map(|it| if it == Some(best) { format!("**{}**", cell(it)) } else { cell(it) });
-        writeln!(out, "| {name} | {} |", cells.join(" | "))?;
+        writeln!(out, "| {name} | {} |", cells(medians(case, figure)))?;
     }
     for (engine, outcome) in &case.outcomes {
         if let Outcome::TimedOut { loaded_keys } = outcome {
@@ -103,10 +128,19 @@ fn medians(case: &Case, figure: usize) -> [Option<f64>; 4] {
                 Outcome::Figures(figures) => Some(figures[figure]),
                 Outcome::TimedOut { .. } => None,
             });
-        let mut samples: Vec<f64> = samples.collect::<Option<_>>()?;
-        samples.sort_by(f64::total_cmp);
-        Some(samples[(samples.len() - 1) / 2].midpoint(samples[samples.len() / 2]))
+        samples.collect::<Option<_>>().map(median)
     })
+}
+
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[(samples.len() - 1) / 2].midpoint(samples[samples.len() / 2])
+}
+
+/// The cells of a row, with the best figure in bold.
+fn cells<const N: usize>(figures: [Option<f64>; N]) -> String {
+    let best = figures.into_iter().flatten().fold(f64::INFINITY, f64::min);
+    figures.map(|it| if it == Some(best) { format!("**{}**", cell(it)) } else { cell(it) }).join(" | ")
 }
 
 fn cell(figure: Option<f64>) -> String {

@@ -223,7 +223,7 @@ impl Reader<'_> {
     pub(crate) fn get(&self, key: &[u8], visit: impl Fn(&[u8], &[u8])) -> Result<()> {
         const MISSING: &str = "a committed key is missing";
         match self {
-            Reader::Keelson(snapshot) => visit(key, &snapshot.get(key)?.ok_or(MISSING)?),
+            Reader::Keelson(snapshot) => snapshot.get_with(key, |value| visit(key, value))?.ok_or(MISSING)?,
             Reader::Fjall(keyspace) => visit(key, &keyspace.get(key)?.ok_or(MISSING)?),
             Reader::Redb(table) => visit(key, table.get(key)?.ok_or(MISSING)?.value()),
             Reader::Sled(db) => visit(key, &db.get(key)?.ok_or(MISSING)?),
@@ -235,7 +235,7 @@ impl Reader<'_> {
     pub(crate) fn scan(&self, start: &[u8], limit: usize, visit: impl Fn(&[u8], &[u8])) -> Result<u64> {
         match self {
             Reader::Keelson(snapshot) => {
-                visit_all(snapshot.range(start..).take(limit), |key, value| visit(key, value))
+                visit_lent(snapshot.range(start..), engine::db::Iter::next_ref, limit, visit)
             }
             Reader::Fjall(keyspace) => {
                 visit_all(keyspace.range(start..).take(limit).map(fjall::Guard::into_inner), |key, value| {
@@ -252,7 +252,9 @@ impl Reader<'_> {
     /// Visits all pairs from the last one down, and returns their number.
     pub(crate) fn scan_backwards(&self, visit: impl Fn(&[u8], &[u8])) -> Result<u64> {
         match self {
-            Reader::Keelson(snapshot) => visit_all(snapshot.range(..).rev(), |key, value| visit(key, value)),
+            Reader::Keelson(snapshot) => {
+                visit_lent(snapshot.range(..), engine::db::Iter::next_back_ref, usize::MAX, visit)
+            }
             Reader::Fjall(keyspace) => {
                 visit_all(keyspace.iter().rev().map(fjall::Guard::into_inner), |key, value| visit(key, value))
             }
@@ -262,6 +264,22 @@ impl Reader<'_> {
             Reader::Sled(db) => visit_all(db.iter().rev(), |key, value| visit(key, value)),
         }
     }
+}
+
+fn visit_lent(
+    mut rows: engine::db::Iter<'static>,
+    next: impl for<'r> Fn(&'r mut engine::db::Iter<'static>) -> Option<engine::Result<(&'r [u8], &'r [u8])>>,
+    limit: usize,
+    visit: impl Fn(&[u8], &[u8]),
+) -> Result<u64> {
+    let mut count = 0;
+    while count < limit
+        && let Some((key, value)) = next(&mut rows).transpose()?
+    {
+        visit(key, value);
+        count += 1;
+    }
+    Ok(count as u64)
 }
 
 fn visit_all<T, E: std::error::Error + Send + Sync + 'static>(

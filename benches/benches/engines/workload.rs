@@ -16,7 +16,7 @@ use crate::stores::{Engine, Store};
 const RANDOM_KEY_BYTES: usize = 24;
 /// A path consists of this prefix, a namespace, a deployment and a suffix of its own, as a pod's key does.
 const PATH_PREFIX: &[u8] = b"/registry/pods/";
-const PATH_KEY_BYTES: usize = 80;
+pub(crate) const PATH_KEY_BYTES: usize = 80;
 const SINGLE_COMMITS: u64 = 400;
 const THREADS: u64 = 16;
 const COMMITS_PER_THREAD: u64 = 100;
@@ -63,7 +63,7 @@ impl KeyForm {
     }
 
     /// Writes key `number` to the start of `buffer`, and returns it.
-    fn write(self, number: u64, buffer: &mut [u8]) -> &[u8] {
+    pub(crate) fn write(self, number: u64, buffer: &mut [u8]) -> &[u8] {
         let (key, mut random) = (&mut buffer[..self.bytes()], Rng::with_seed(number));
         match self {
             KeyForm::Random => random.fill(key),
@@ -130,9 +130,7 @@ impl Workload {
             })
         })?;
 
-        let check = |key: &[u8], value: &[u8]| {
-            assert!(value.len() == self.value_bytes && value.starts_with(key), "wrong value of {key:?}");
-        };
+        let check = |key: &[u8], value: &[u8]| self.check(key, value);
         let (reader, mut random) = (store.reader()?, Rng::with_seed(1));
         let mut with_any_key = |read: &dyn Fn(&[u8]) -> Result<()>| {
             read(self.key_form.write(random.u64(..self.keys), &mut [0; PATH_KEY_BYTES]))
@@ -209,8 +207,8 @@ impl Workload {
     }
 
     /// The values of these keys, concatenated. Each starts with its key, and the rest does not compress.
-    fn values(&self, numbers: Range<u64>) -> Vec<u8> {
-        let mut values = vec![0; (numbers.end - numbers.start) as usize * self.value_bytes];
+    pub(crate) fn values(&self, numbers: impl Iterator<Item = u64> + Clone) -> Vec<u8> {
+        let mut values = vec![0; numbers.clone().count() * self.value_bytes];
         for (number, value) in numbers.zip(values.chunks_mut(self.value_bytes)) {
             Rng::with_seed(number).fill(value);
             self.key_form.write(number, value);
@@ -218,7 +216,11 @@ impl Workload {
         values
     }
 
-    fn commit(&self, store: &Store, values: &[u8]) -> Result<()> {
+    pub(crate) fn check(&self, key: &[u8], value: &[u8]) {
+        assert!(value.len() == self.value_bytes && value.starts_with(key), "wrong value of {key:?}");
+    }
+
+    pub(crate) fn commit(&self, store: &Store, values: &[u8]) -> Result<()> {
         store.commit(values.chunks(self.value_bytes).map(|value| (&value[..self.key_form.bytes()], value)))
     }
 }
