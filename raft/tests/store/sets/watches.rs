@@ -474,6 +474,7 @@ async fn a_watch_leaves_a_member_of_another_set_whose_disk_is_slow() {
         // The member takes some seconds to find its disk slow.
         let late = acknowledged.elapsed();
         assert!(n < 100 || late < Duration::from_millis(30), "event {n} is {late:?} late");
-        sleep(Duration::from_millis(100)).await;
+        // The member syncs all the time, so an event that it delivers is 100 ms late.
+        sleep(Duration::from_millis(20)).await;
     }
 }
