@@ -170,6 +170,28 @@ async fn a_copy_returns_to_the_follower_after_a_short_fault() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_missed_the_survey_retains_the_log_once_it_leads() {
+    let mut cluster = behind(&Division::default(), 150, true).await;
+    cluster.network.hold(FOLLOWER, COPIER, true);
+    cluster.network.throttle(COPIER, Some(300_000));
+    let faults = async {
+        wait_while(SECOND / 10, || sent_bytes(&cluster, LEADER) < 500_000).await;
+        cluster.network.hold(FOLLOWER, COPIER, false);
+        sleep(5 * SECOND).await;
+        cluster.store(LEADER).move_leader(FOLLOWER).await.expect("a transfer");
+        for _ in 0..40 {
+            cluster.server(FOLLOWER).put("a", &"v".repeat(200_000)).await;
+            compact(&cluster).await;
+            sleep(SECOND / 4).await;
+        }
+    };
+    assert_eq!(copy_beside(&cluster, faults).await.1, "1");
+    cluster.network.throttle(COPIER, None);
+    cluster.open(COPIER).await;
+    assert!(timeout(10 * SECOND, cluster.store(COPIER).failed()).await.is_err(), "it needs another copy");
+}
+
+#[tokio::test(start_paused = true)]
 async fn silence_during_the_catch_up_costs_no_second_copy() {
     for division in [Division::default(), three()] {
         let mut cluster = behind(&division, 150, true).await;

@@ -22,7 +22,7 @@ use super::source::ImageSource;
 use super::{Attempt, Failure, POLL_INTERVAL, Piece, Want, beside};
 use crate::replica::{HOLD, PAUSE_MAX};
 use crate::transport::{Links, kinds};
-use crate::types::{Error, FormatVersion, HOME, Result, codec};
+use crate::types::{Error, FormatVersion, HOME, Result, codec, spawn};
 
 /// How often peers are reminded to keep their logs. They do so for several times as long.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
@@ -221,6 +221,12 @@ impl<'a> Sources<'a> {
                 self.faults.lock().is_hold_revoked = true;
             }
         };
+        // A peer that has missed the survey may return and lead. The copy does not wait for it.
+        for member in &self.silent {
+            let response = self.links.for_transfer(*member).send(kinds::IMAGE, vec![codec::encode(hold)]);
+            // A link skips a request whose response nobody awaits.
+            spawn(async move { _ = tokio::time::timeout(HOLD_INTERVAL, response).await });
+        }
         // A member that does not respond in time may be down, and then purges nothing.
         let _ =
             tokio::time::timeout(HOLD_INTERVAL, join_all(self.members.iter().copied().map(request))).await;
