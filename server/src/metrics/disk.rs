@@ -1,7 +1,8 @@
 //! Disk metrics, chiefly the latency of log syncs and flushes.
 //!
-//! etcd's two alerts for a slow disk use these histograms. Its "backend commit" persists data that is already
-//! in the log. The equivalent here is a memtable flush.
+//! etcd's two alerts for a slow disk use these histograms. Its "backend commit" makes keys and values durable
+//! in the database. Here the values are durable with their log frame, and the index with a memtable flush, so
+//! that histogram has both.
 
 use std::time::{Duration, Instant};
 
@@ -73,7 +74,9 @@ impl DiskMetrics {
 
     /// Records how long a log frame took to write and sync.
     pub fn synced(&self, time: Duration) {
-        self.wal_fsync.observe(time.as_secs_f64());
+        let seconds = time.as_secs_f64();
+        self.wal_fsync.observe(seconds);
+        self.backend_commit.observe(seconds);
     }
 
     /// The histogram of log write and sync times.

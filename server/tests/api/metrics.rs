@@ -84,6 +84,22 @@ fn what_happened_is_counted() {
     });
 }
 
+/// Monitors divide by a histogram's count, so it must grow whenever etcd's does.
+#[test]
+fn histograms_have_samples_after_a_few_requests() {
+    let on_request = ["backend_snapshot", "mvcc_hash"];
+    scraped(|scrape| {
+        let families =
+            include_str!("etcd-metrics.txt").lines().filter_map(|line| line.split_once(" histogram"));
+        let counts = families.map(|(name, _)| format!("{name}_count"));
+        let counts = Vec::from_iter(counts.filter(|count| !scrape.select(count).is_empty()));
+        assert!(counts.iter().any(|count| count.contains("backend_commit")), "{counts:?}");
+        for count in counts.iter().filter(|count| !on_request.iter().any(|part| count.contains(part))) {
+            assert!(scrape.value(count) > 0.0, "{count}");
+        }
+    });
+}
+
 /// etcd's metric families that Keelson lacks, with the reason. They are omitted rather than reported as 0.
 const ABSENT: &[(&str, &str)] = &[
     ("etcd_debugging_auth_revision", "there are no users yet"),

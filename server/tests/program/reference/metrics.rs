@@ -53,7 +53,7 @@ Keelson has no bbolt backend, so some metrics measure the nearest equivalent:
 | Metric | Meaning in Keelson |
 | --- | --- |
 | `etcd_disk_wal_fsync_duration_seconds` | time to write and sync one frame of the log |
-| `etcd_disk_backend_commit_duration_seconds` | time of a background step that flushes a memtable |
+| `etcd_disk_backend_commit_duration_seconds` | time to write and sync one frame of the log, which stores the values, or of a step that flushes a memtable |
 | `etcd_mvcc_db_total_size_in_bytes` | retained log, runs and tables, without files awaiting reuse and `keelson_raft_log_held_bytes` |
 | `etcd_mvcc_db_total_size_in_use_in_bytes` | the index and the values that it references |
 | `etcd_server_slow_apply_total` | requests slower than `--warning-apply-duration` |
