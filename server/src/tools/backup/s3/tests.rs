@@ -39,6 +39,8 @@ enum Server {
     WithoutChecksums,
     /// Fails this many requests with a status and an error code.
     Fails(usize, u16, &'static str),
+    /// Its bucket is in eu-west-1, which it reports with this status.
+    Elsewhere(u16),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -74,6 +76,16 @@ impl HttpService for Mock {
                 return Err(HttpError::new(HttpErrorKind::Connect, io::Error::other(error)));
             }
             Server::Unimplemented => status = 501,
+            Server::Elsewhere(301) => {
+                let response =
+                    http::Response::builder().status(301).header("x-amz-bucket-region", "eu-west-1");
+                return Ok(response.body(body).unwrap());
+            }
+            Server::Elsewhere(failure) => {
+                let text =
+                    "<Error><Code>AuthorizationHeaderMalformed</Code><Region>eu-west-1</Region></Error>";
+                (status, body) = (failure, text.to_owned().into());
+            }
             Server::Fails(count, failure, code) if self.requests.lock().len() <= count => {
                 (status, body) = (failure, format!("<Error><Code>{code}</Code></Error>").into());
             }
@@ -309,6 +321,19 @@ async fn error_codes_are_retried_as_in_the_aws_sdks() {
         error.kind() == io::ErrorKind::NetworkDown && error.to_string().contains("RequestTimeout"),
         "{error}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_region_of_a_bucket_elsewhere_is_named() {
+    for (status, region, is_named) in
+        [(301, "us-east-1", true), (400, "us-east-1", true), (400, "eu-west-1", false)]
+    {
+        let mock = Mock::new(Server::Elsewhere(status));
+        let store = mock.store(&format!("{KEYS} REGION={region}"));
+        let error = client::classify(&store.get(&"file".into()).await.unwrap_err()).to_string();
+        assert_eq!(error.contains("set AWS_REGION=eu-west-1"), is_named, "{error}");
+        assert_eq!(mock.requests.lock().len(), 1, "{error}");
+    }
 }
 
 #[tokio::test]

@@ -86,6 +86,12 @@ impl HttpService for Transport<HttpClient> {
                 let status = response.status().as_u16();
                 format!("status {status}: {}", String::from_utf8_lossy(&response.into_body().bytes().await?))
             }
+            // The library reports this redirect without its region.
+            Ok(Ok(response)) if is_s3 && response.extensions().get::<BucketRegion>().is_some() => {
+                let BucketRegion(region) = response.extensions().get().expect("the guard has found it");
+                let reason = format!("the bucket is in the region {region}; set AWS_REGION={region}");
+                return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other(reason)));
+            }
             // The library would retry this like any server error.
             Ok(Ok(response)) if response.status() == StatusCode::NOT_IMPLEMENTED => {
                 let (head, body) = response.into_parts();
@@ -129,6 +135,7 @@ impl Transport<HttpClient> {
     async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_download = request.method() == Method::GET && request.uri().query().is_none();
         let secrets = self.secrets.with_request(&request);
+        let signature = request.headers().get(AUTHORIZATION).cloned();
         let response = self.inner.execute(request).await?;
         // The library resumes a download whose body stalls, but no other response.
         if is_download && response.status().is_success() {
@@ -140,6 +147,11 @@ impl Transport<HttpClient> {
         // The completion of an upload reports its failure with status 200.
         if !head.status.is_success() || text.contains("<Error>") {
             head.extensions.insert(Retry::of(head.status, &text));
+            if let Some(region) =
+                BucketRegion::of(&head, &text).filter(|it| !it.has_signed(signature.as_ref()))
+            {
+                head.extensions.insert(region);
+            }
             return Ok(HttpResponse::from_parts(head, secrets.summary(&text).into()));
         }
         head.extensions.insert(Classes::parse(&text));
@@ -154,6 +166,37 @@ impl Transport<HttpClient> {
             Method::GET | Method::POST => self.timeout / 5,
             _ => self.timeout.mul_f64((0.05 + len as f64 / PART_BYTES as f64).min(1.0)),
         }
+    }
+}
+
+/// The region of a bucket, from the rejection of a request for another region.
+#[derive(Clone)]
+struct BucketRegion(String);
+
+impl BucketRegion {
+    fn of(head: &http::response::Parts, body: &str) -> Option<BucketRegion> {
+        let in_header = head.headers.get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
+        let in_body = || body.split_once("<Region>")?.1.split('<').next();
+        // Some compatible servers name their region in every error.
+        let is_misdirected = head.status.is_redirection()
+            || head.status == StatusCode::BAD_REQUEST
+                && ["AuthorizationHeaderMalformed", "IllegalLocationConstraint"]
+                    .iter()
+                    .any(|it| body.contains(it));
+        let is_name = |text: &&str| {
+            (1..=64).contains(&text.len())
+                && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+        };
+        in_header
+            .or_else(in_body)
+            .filter(|it| is_misdirected && is_name(it))
+            .map(|it| BucketRegion(it.to_owned()))
+    }
+
+    /// Whether the request with this `Authorization` header was for this region already.
+    fn has_signed(&self, signature: Option<&HeaderValue>) -> bool {
+        let scope = format!("/{}/s3", self.0);
+        signature.and_then(|value| value.to_str().ok()).is_some_and(|text| text.contains(&scope))
     }
 }
 
