@@ -3,7 +3,8 @@
 //!
 //! The rules and messages follow etcd's, but two rules are stricter. A flag that restricts who may connect
 //! requires a CA file, whereas etcd would ignore the flag or accept any public CA. And a member with
-//! `--peer-cert-file` but no peer CA accepts no peer over TLS, unless `--peer-insecure-accept-any` is set.
+//! `--peer-cert-file` but no peer CA accepts only the hosts of other members (see `tls::members`), unless
+//! `--peer-insecure-accept-any` is set.
 
 use std::path::{Path, PathBuf};
 
@@ -222,8 +223,9 @@ fn peer_settings(
         }
         (Certificate::Files(_), None, false) => {
             settings.allowed = AllowedNames::CommonNames(Vec::new());
-            "--peer-cert-file is set without --peer-trusted-ca-file: no peer is accepted over TLS; set \
-             --peer-trusted-ca-file, or --peer-insecure-accept-any to accept unauthenticated peers as etcd does"
+            "--peer-cert-file is set without --peer-trusted-ca-file: no peer is accepted over TLS unless it \
+             connects from another member's host, with a certificate for that host from a CA that the system trusts; set \
+             --peer-trusted-ca-file to trust only the cluster's CA"
         }
         (Certificate::Files(_), None, true) => {
             "--peer-insecure-accept-any is set: anyone who can reach the peer port can act as a member"

@@ -7,6 +7,7 @@
 
 pub(crate) mod egress;
 pub(crate) mod probe;
+pub(crate) mod roster;
 
 use std::io;
 use std::sync::Arc;
@@ -152,14 +153,21 @@ async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connec
 
 /// Connects without TLS. Also returns the name that the peer's certificate must have.
 async fn connect_plain(url: &Url) -> io::Result<(Box<dyn Connection>, &str)> {
-    let (stream, host): (Box<dyn Connection>, _) = if url.scheme().is_unix() {
-        (Box::new(Stream::unix(UnixStream::connect(url.path()).await?)), "localhost")
+    let stream: Box<dyn Connection> = if url.scheme().is_unix() {
+        Box::new(Stream::unix(UnixStream::connect(url.path()).await?))
     } else {
-        // A certificate has no IPv6 zone.
-        let host = url.host().split_once('%').map_or(url.host(), |(address, _)| address);
-        (Box::new(Stream::tcp(egress::connect(url).await?)), host)
+        Box::new(Stream::tcp(egress::connect(url).await?))
     };
-    Ok((stream, host))
+    Ok((stream, certified_host(url)))
+}
+
+/// The name that the certificate of the peer at `url` must have.
+fn certified_host(url: &Url) -> &str {
+    if url.scheme().is_unix() {
+        return "localhost";
+    }
+    // A certificate has no IPv6 zone.
+    url.host().split_once('%').map_or(url.host(), |(address, _)| address)
 }
 
 /// Connects to the peer at `url` and sends one request. `timeout` runs from when the connection is up until

@@ -23,6 +23,7 @@ use super::startup::{first_start, switch};
 use crate::config::ListenUrl;
 use crate::data_dir;
 use crate::errors::ServeError;
+use crate::peers::roster::Roster;
 use crate::runtime::shard_threads::{self, ShardThreads};
 use crate::settings::Settings;
 use crate::util::clock;
@@ -94,6 +95,7 @@ async fn serve(
     if settings.signals {
         stop_on_signals(stop.clone())?;
     }
+    let roster = Roster::attach(settings.listen.peer_tls.as_ref(), settings.bootstrap.as_ref().ok());
     let launch = Launch::new(&mut settings, status_urls, auto_join, stop.flag());
     let Claimed { disk, listeners, probes } = match launch.run(switch, recover.is_some()).await {
         Ok(claimed) => claimed,
@@ -115,6 +117,7 @@ async fn serve(
         })
     };
     life::live_once(start, force, accept, |mut member| {
+        roster.iter().for_each(|roster| roster.follow(member.store()));
         spawn(super::directory_size::keep_measuring(
             Arc::clone(&disk),
             Arc::clone(&member.metrics.disk),

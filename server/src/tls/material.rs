@@ -62,13 +62,15 @@ impl Material {
         };
         let roots = match (&settings.trusted_ca, &files.trusted_ca) {
             (Some(path), Some(bytes)) => Some(pem::roots(path, bytes)?),
+            _ if settings.trusts_members() => Some(pem::system_roots()),
             // No name can be verified without a CA, so none is allowed.
             _ if settings.allowed != AllowedNames::All => Some(Roots::default()),
             _ => None,
         };
         let mut clients = roots.map(Trust::of);
         if let Some(trust) = &mut clients {
-            trust.allowed = settings.allowed.clone();
+            trust.allowed =
+                if settings.trusts_members() { AllowedNames::All } else { settings.allowed.clone() };
             if let (Some(path), Some(bytes)) = (&settings.revoked, &files.revoked) {
                 trust.revoked = Revoked::parse(path, bytes)?;
             }
@@ -99,13 +101,14 @@ impl Material {
     }
 
     /// A new certificate verifier for an incoming connection; `None` if clients need no certificate.
-    pub(super) fn client_check(&self) -> Option<Arc<Check>> {
-        self.clients.as_ref().map(|trust| Arc::new(Check::new(Arc::clone(trust))))
+    /// With `member_hosts`, the certificate must be for one of those.
+    pub(super) fn client_check(&self, member_hosts: Option<Vec<String>>) -> Option<Arc<Check>> {
+        self.clients.as_ref().map(|trust| Arc::new(Check::new(Arc::clone(trust), member_hosts)))
     }
 
     /// A new certificate verifier for an outgoing connection; `None` if any server certificate is accepted.
     pub(super) fn server_check(&self) -> Option<Arc<Check>> {
-        self.servers.as_ref().map(|trust| Arc::new(Check::new(Arc::clone(trust))))
+        self.servers.as_ref().map(|trust| Arc::new(Check::new(Arc::clone(trust), None)))
     }
 
     /// Builds the TLS configuration for one incoming connection. It cannot be shared, since `check` records

@@ -5,7 +5,8 @@
 //! 1. `settings`: the configuration; `protocol`: versions and cipher suites.
 //! 2. `files`: reads the files; `own`: self-signed certificates; `pem`, `revocation`: parsers.
 //! 3. `names`: a certificate's CN and SANs; `verify`: accepts or rejects the
-//!    remote certificate; `origin`: checks a peer's address against its SANs.
+//!    remote certificate; `origin`: checks a peer's address against its SANs; `members`: the peers that
+//!    need no CA file.
 //! 4. `material`: the parsed certificates and keys that handshakes share; `words`: etcd's error messages for
 //!    failed handshakes; `client`: TLS for the subcommands.
 //! 5. This file: [`Tls`], one for each kind of port.
@@ -23,6 +24,7 @@
 mod client;
 mod files;
 mod material;
+mod members;
 mod names;
 mod origin;
 mod own;
@@ -38,7 +40,7 @@ mod words;
 use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use keelson_tls::x509::Rejection;
@@ -53,10 +55,12 @@ pub use crate::errors::FileError;
 pub(crate) use client::{ServerTrust, client_config};
 use files::{Files, Part};
 use material::Material;
+use members::Members;
+pub(crate) use members::Roster;
 pub use names::Names;
 pub use protocol::Protocol;
 pub use settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
-use verify::Check;
+use verify::{Check, Presented};
 
 use crate::util::clock;
 
@@ -72,6 +76,8 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Tls {
     settings: TlsSettings,
     reload_state: Mutex<ReloadState>,
+    /// Set if the port [trusts members](TlsSettings::trusts_members).
+    members: Option<Members>,
 }
 
 /// The TLS files as of the last check for changes, and the certificates and keys in use.
@@ -113,6 +119,7 @@ impl Tls {
                 valid: files,
                 in_use: Arc::new(material),
             }),
+            members: settings.trusts_members().then(Members::default),
             settings,
         })
     }
@@ -133,6 +140,13 @@ impl Tls {
     #[must_use]
     pub fn settings(&self) -> &TlsSettings {
         &self.settings
+    }
+
+    /// Sets the source of the other members' hosts, which a peer port without a CA file needs.
+    pub(crate) fn set_roster(&self, roster: Weak<dyn Roster>) {
+        if let Some(members) = &self.members {
+            members.set_roster(roster);
+        }
     }
 
     /// The earliest expiry in each certificate file in use (`serving`, `dialing`, `ca`), in Unix seconds.
@@ -163,10 +177,12 @@ impl Tls {
         let mut told = Told::default();
         let handshake = async {
             let stream = self.shake_hands(stream, &mut told).await?;
-            let client = told.check.as_ref().and_then(|check| check.presented().names);
-            if self.settings.checks_origin
-                && let (Some(names), Some(address)) = (&client, address)
-            {
+            let Presented { names: client, member_hosts, .. } =
+                told.check.as_ref().map(|check| check.presented()).unwrap_or_default();
+            let address = address.filter(|_| self.settings.checks_origin);
+            if let (Some(hosts), Some(address)) = (&member_hosts, address) {
+                members::check_address(hosts, address).await.map_err(io::Error::other)?;
+            } else if let (Some(names), Some(address)) = (&client, address) {
                 let remedy = "add the address to the certificate's subject alternative names, or set \
                               --peer-skip-client-san-verification";
                 let checked = origin::check(names, address).await;
@@ -193,6 +209,7 @@ impl Tls {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        self.members.iter().for_each(|members| members.note_dialed(host));
         let material = self.material();
         let check = material.server_check();
         let connector = TlsConnector::from(Arc::new(material.client_config(check.clone())));
@@ -210,12 +227,15 @@ impl Tls {
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         told.server_name = begun.client_hello().server_name().map(str::to_owned).unwrap_or_default();
         let material = self.material();
-        told.check = material.client_check();
+        told.check = material.client_check(self.members.as_ref().map(Members::hosts));
         begun.into_stream(Arc::new(material.server_config(told.check.clone()))).await
     }
 
     fn reject(&self, error: &io::Error, told: &Told, remote: impl Display) {
         let presented = told.check.as_ref().map(|check| check.presented()).unwrap_or_default();
+        if let Some(members) = self.members.as_ref().filter(|_| presented.member_hosts.is_some()) {
+            members.note_unknown();
+        }
         let (reason, remedy) = match presented.rejection {
             Some(rejection) => (rejection.reason, Some(rejection.remedy)),
             None => words::failure(error),

@@ -16,7 +16,8 @@ pub struct TlsSettings {
     /// The certificate for outgoing connections, if it differs from `certificate`.
     pub shown_to_servers: Option<PemFiles>,
     /// The CA certificates that verify incoming connections. Without them no client certificate is requested,
-    /// unless `allowed` restricts the names: then every connection is rejected.
+    /// unless `allowed` restricts the names: then every connection is rejected. On the peer port, an empty list of
+    /// common names instead accepts the other members, with certificates from the system's CAs.
     pub trusted_ca: Option<PathBuf>,
     /// A file of certificate revocation lists. Serial numbers on them are rejected, regardless of the issuer.
     pub revoked: Option<PathBuf>,
@@ -28,6 +29,14 @@ pub struct TlsSettings {
     pub checks_origin: bool,
     /// Versions and cipher suites.
     pub protocol: Protocol,
+}
+
+impl TlsSettings {
+    /// Whether peers are verified as `members` describes.
+    pub(crate) fn trusts_members(&self) -> bool {
+        let allows_no_name = matches!(&self.allowed, AllowedNames::CommonNames(names) if names.is_empty());
+        self.audience == Audience::Peers && self.trusted_ca.is_none() && allows_no_name
+    }
 }
 
 /// Whether a port serves clients or peers.

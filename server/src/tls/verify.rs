@@ -16,6 +16,7 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
 };
 
+use super::members;
 use super::names::Names;
 use super::revocation::Revoked;
 use super::settings::AllowedNames;
@@ -49,6 +50,7 @@ impl Trust {
                 names: Some(Arc::new(Names::of(&leaf))),
                 subject: Some(leaf.subject.text),
                 issuer: Some(leaf.issuer.text),
+                member_hosts: None,
             },
             Err(rejection) => Presented { rejection: Some(rejection), ..Presented::default() },
         }
@@ -98,6 +100,8 @@ pub(super) struct Presented {
     pub(super) subject: Option<String>,
     pub(super) issuer: Option<String>,
     pub(super) rejection: Option<Rejection>,
+    /// The other members' hosts that a valid certificate is for; `None` if that was not checked.
+    pub(super) member_hosts: Option<Vec<String>>,
 }
 
 impl Presented {
@@ -116,12 +120,14 @@ impl Presented {
 #[derive(Debug)]
 pub(super) struct Check {
     trust: Arc<Trust>,
+    /// The hosts for one of which a client's certificate must be, if any are required.
+    member_hosts: Option<Vec<String>>,
     presented: Mutex<Presented>,
 }
 
 impl Check {
-    pub(super) fn new(trust: Arc<Trust>) -> Check {
-        Check { trust, presented: Mutex::default() }
+    pub(super) fn new(trust: Arc<Trust>, member_hosts: Option<Vec<String>>) -> Check {
+        Check { trust, member_hosts, presented: Mutex::default() }
     }
 
     pub(super) fn presented(&self) -> Presented {
@@ -174,7 +180,16 @@ impl ClientCertVerifier for Check {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.remember(self.trust.check(end_entity, intermediates, None, now))?;
+        let mut presented = self.trust.check(end_entity, intermediates, None, now);
+        if let Some(hosts) = self.member_hosts.as_ref().filter(|_| presented.rejection.is_none()) {
+            let leaf = parse(end_entity).expect("it was verified");
+            let is_covered =
+                |host: &&String| ServerName::try_from(host.as_str()).is_ok_and(|it| leaf.is_valid_for(&it));
+            let covered = Vec::from_iter(hosts.iter().filter(is_covered).cloned());
+            presented.rejection = covered.is_empty().then(members::not_a_member);
+            presented.member_hosts = Some(covered);
+        }
+        self.remember(presented)?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -1,15 +1,15 @@
 //! Three members over mutual TLS, and the peers that they reject.
 
 use rcgen::{CertificateParams, date_time_ymd};
-use server::pb::etcdserverpb::{MemberListRequest, MemberUpdateRequest, RangeRequest};
+use server::pb::etcdserverpb::{MemberAddRequest, MemberListRequest, MemberUpdateRequest, RangeRequest};
 
 use crate::common::authority::{Authority, Pair};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::hosts::Hosts;
 use crate::common::kv::put;
-use crate::common::program::{Lines, READY, Running};
-use crate::common::{page_with, soon};
+use crate::common::program::{Lines, READY};
+use crate::common::{eventually, page_with, soon};
 
 fn https_hosts() -> Hosts {
     let mut hosts = Hosts::new("");
@@ -133,29 +133,100 @@ fn a_running_cluster_moves_to_https_one_member_at_a_time() {
     }
 }
 
+/// The flags of a member without a peer CA file, with a certificate for `host` from `system`.
+fn without_ca(hosts: &Hosts, system: &Authority, host: &str) -> String {
+    std::fs::write(hosts.root().join("system.crt"), &system.pem).expect("written");
+    system.issue(host, host, |_| {}).write(hosts.root(), host);
+    format!("--peer-cert-file={host}.crt --peer-key-file={host}.key")
+}
+
+fn spawn_with_system_ca(hosts: &mut Hosts, n: usize, listed: usize, flags: &str) {
+    let mut command = hosts.command(n, listed, flags);
+    hosts.spawn_command(n, command.env("SSL_CERT_FILE", "system.crt"));
+}
+
+/// Whether member `n` serves its peer port to a client with the certificate `pair`.
+async fn accepts(hosts: &Hosts, n: usize, system: &Authority, pair: Option<&Pair>) -> bool {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let Ok(mut stream) = system.client(pair).connect(hosts.peer_address(n).port(), "http/1.1").await else {
+        return false;
+    };
+    let is_sent = stream.write_all(b"GET /members HTTP/1.1\r\nhost: a\r\n\r\n").await.is_ok();
+    is_sent && soon(stream.read_u8()).await.is_ok()
+}
+
 #[test]
-fn without_a_peer_ca_members_connect_only_with_the_insecure_flag() {
-    let hosts = https_hosts();
-    let (ours, ca) = (Authority::new("ours"), hosts.root().join("system.crt"));
-    std::fs::write(&ca, &ours.pem).expect("written");
-    ours.issue("member", "127.0.0.1", |_| {}).write(hosts.root(), "member");
-    let mut flags = "--peer-cert-file=member.crt --peer-key-file=member.key".to_owned();
-    let start = |n, flags: &str| Running::begin(hosts.command(n, 3, flags).env("SSL_CERT_FILE", &ca));
+fn without_a_peer_ca_only_the_hosts_of_other_members_are_accepted() {
+    let (mut hosts, system) = (https_hosts(), Authority::new("system"));
+    let flags = without_ca(&hosts, &system, "127.0.0.1") + " --strict-reconfig-check=false";
+    let own = system.issue("own", "127.0.0.1", |_| {});
+    spawn_with_system_ca(&mut hosts, 0, 1, &flags);
+    hosts.logs(0, READY);
+    run(async {
+        assert!(!accepts(&hosts, 0, &system, Some(&own)).await, "a lone member");
+        hosts.logs(0, "for no other member's host");
+        hosts.announce(1).await;
+        spawn_with_system_ca(&mut hosts, 1, 2, &format!("{flags} --initial-cluster-state=existing"));
+        hosts.logs(1, READY);
+        hosts.put(1, "k", "joined").await;
+        // Without flags, only the store knows the peers.
+        hosts.stop(0);
+        spawn_with_system_ca(&mut hosts, 0, 0, &flags);
+        hosts.logs(0, READY);
+        hosts.put(0, "k", "restarted").await;
 
-    let (closed, lines) = start(0, &flags);
-    lines.find("no peer is accepted over TLS");
-    flags += " --peer-insecure-accept-any";
-    let second = start(1, &flags);
-    let line = lines.find("rejected connection on peer endpoint");
-    assert!(line.contains("no CA is trusted") && line.contains("--peer-trusted-ca-file"), "{line}");
-    drop(closed);
+        let far = MemberAddRequest { peer_ur_ls: vec!["https://127.0.0.9:1".into()], is_learner: true };
+        soon(ClusterClient::new(hosts.connect(0).await).member_add(far)).await.expect("added");
+        assert!(accepts(&hosts, 0, &system, Some(&own)).await);
+        for (pair, reason) in [
+            (None, "didn't provide a certificate"),
+            (Some(system.issue("stranger", "stranger.test", |_| {})), "for no other member's host"),
+            (Some(system.issue("far", "127.0.0.9", |_| {})), "127.0.0.1 is no address of"),
+            (Some(Authority::new("other").issue("own", "127.0.0.1", |_| {})), "unknown authority"),
+        ] {
+            assert!(!accepts(&hosts, 0, &system, pair.as_ref()).await, "{reason}");
+            hosts.logs(0, reason);
+        }
+    });
+}
 
-    let first = start(0, &flags);
-    for (_, lines) in [&first, &second] {
-        lines.find("anyone who can reach the peer port can act as a member");
-        lines.find(READY);
+#[test]
+fn without_a_peer_ca_a_member_learns_of_a_new_host_from_its_peers() {
+    let (mut hosts, system) = (https_hosts(), Authority::new("system"));
+    let flags = without_ca(&hosts, &system, "127.0.0.1") + " --strict-reconfig-check=false";
+    (0..3).for_each(|n| spawn_with_system_ca(&mut hosts, n, 3, &flags));
+    hosts.until_serving(&[0, 1, 2]);
+    run(async {
+        hosts.stop(2);
+        hosts.put(0, "k", "two").await;
+        let new = MemberAddRequest { peer_ur_ls: vec!["https://localhost:1".into()], is_learner: true };
+        soon(ClusterClient::new(hosts.connect(0).await).member_add(new)).await.expect("added");
+        // Neither of the two that remain can lead, so the old log stays.
+        [0, 1].into_iter().for_each(|n| hosts.kill(n));
+        let passive = format!("{flags} --election-timeout=50000");
+        spawn_with_system_ca(&mut hosts, 1, 3, &passive);
+        hosts.logs(1, READY);
+        spawn_with_system_ca(&mut hosts, 2, 3, &passive);
+        let new = system.issue("new", "localhost", |_| {});
+        eventually("the new host", async || accepts(&hosts, 2, &system, Some(&new)).await.then_some(()))
+            .await;
+        hosts.logs(2, "for no other member's host");
+    });
+}
+
+#[test]
+fn with_the_insecure_flag_any_peer_is_accepted() {
+    let (mut hosts, system) = (https_hosts(), Authority::new("system"));
+    let flags = without_ca(&hosts, &system, "127.0.0.1") + " --peer-insecure-accept-any";
+    (0..2).for_each(|n| spawn_with_system_ca(&mut hosts, n, 3, &flags));
+    for n in 0..2 {
+        hosts.logs(n, "anyone who can reach the peer port can act as a member");
+        hosts.logs(n, READY);
     }
-    run(agree(&hosts, &[0, 1], "insecure"));
+    run(async {
+        agree(&hosts, &[0, 1], "insecure").await;
+        assert!(accepts(&hosts, 0, &system, None).await);
+    });
 }
 
 #[test]
