@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Replays what etcd's managers do to a member (docs/operate/managers.md): they put etcd back on its directory, replace the binary on one
-# member at a time, restore with ETCD_* variables alone (kOps), and install from an archive (Kubespray).
+# member at a time, restore with etcdutl, also beside etcd, and install from an archive (Kubespray).
 #
 # env: SERVER (default target/release/keelson); PEERS (default ~/.cache/keelson-peers) has bin/etcd, etcdctl, etcdutl, and etcd-3.4 to
 # etcd-3.6; PORT (default random) is the first of 30 ports.
@@ -17,7 +17,7 @@ trap 'stop_processes KILL "${pids[@]}" "$writer"; rm -rf "$work"' EXIT
 cd "$work"
 unset "${!ETCD@}"
 export ETCDCTL_DIAL_TIMEOUT=20s ETCDCTL_COMMAND_TIMEOUT=20s
-ETCD=$PEERS/bin/etcd
+ETCD=$PEERS/bin/etcd IMPORT=true
 
 fail() { echo "FAILED: $*" >&2; tail -n 5 ./*.log >&2; exit 1; }
 ctl() { "$PEERS/bin/etcdctl" --endpoints "$(client_url "$1")" "${@:2}"; }
@@ -25,7 +25,7 @@ ctl() { "$PEERS/bin/etcdctl" --endpoints "$(client_url "$1")" "${@:2}"; }
 variables() {
   local n members=''
   for n in "${@:2}"; do members+=,m$n=$(peer_url "$n"); done
-  VARIABLES=(ETCD_NAME="m$1" ETCD_DATA_DIR="m$1" ETCD_INITIAL_CLUSTER="${members#,}" ETCD_IMPORT_ETCD_DATA=true
+  VARIABLES=(ETCD_NAME="m$1" ETCD_DATA_DIR="m$1" ETCD_INITIAL_CLUSTER="${members#,}" ETCD_IMPORT_ETCD_DATA="$IMPORT"
     ETCD_{LISTEN,ADVERTISE}_CLIENT_URLS="$(client_url "$1")" ETCD_{LISTEN,INITIAL_ADVERTISE}_PEER_URLS="$(peer_url "$1")")
 }
 # start N COMMAND...: as a member of the cluster MEMBERS.
@@ -97,11 +97,49 @@ ctl 1 put key saved >/dev/null
 ctl 1 snapshot save snapshot.db >/dev/null 2>&1
 for n in 1 2 3; do stop $n; done
 
+# restore SNAPSHOT N...: gives each member a directory from etcdutl, for the cluster MEMBERS.
+restore() {
+  local n member members=''
+  for member in "${MEMBERS[@]}"; do members+=,m$member=$(peer_url "$member"); done
+  for n in "${@:2}"; do
+    rm -rf "m$n"
+    "$PEERS/bin/etcdutl" snapshot restore "$1" --data-dir "m$n" --name "m$n" --initial-cluster "${members#,}" \
+      --initial-advertise-peer-urls "$(peer_url "$n")" >restore.log 2>&1
+  done
+}
+# stands_apart N TEXT: the member logs TEXT, and acknowledges no write.
+stands_apart() {
+  await "${pids[$1]}" grep -q "$2" "m$1.log" || fail "member $1 does not log '$2'"
+  ! ETCDCTL_DIAL_TIMEOUT=3s ETCDCTL_COMMAND_TIMEOUT=3s ctl "$1" put key apart >/dev/null 2>&1 || fail "member $1 accepts writes"
+}
+# An empty variable sets nothing.
+IMPORT=''
+echo "without the flag: one restored member is imported beside two of etcd, and stands apart"
+restore snapshot.db 1 2 3
+start 1 "$ETCD"; start 2 "$ETCD"; start 3 "$SERVER"; serves 1 2
+ctl 1 put key by-etcd >/dev/null
+ctl 1 snapshot save later.db >/dev/null 2>&1
+stands_apart 3 "not a Keelson member"
+grep -q "Keelson is taking over" m3.log || fail "the import has no warning"
+echo "without the flag: a member that is restored into that live cluster stands apart too, and one that has run is rejected"
+stop 3; restore later.db 3; start 3 "$SERVER"; stands_apart 3 "not a Keelson member"
+stop 2; start 2 "$SERVER"
+if wait "${pids[2]}"; then fail "member 2 has started"; fi
+grep -q "start the server with ETCD_IMPORT_ETCD_DATA=true" m2.log || fail "the remedy is not the variable"
+start 2 "$ETCD"; serves 2; has_value by-etcd
+for n in 1 2 3; do stop $n; done
+echo "without the flag: two restored members serve beside one of etcd, and beside one with another snapshot"
+restore snapshot.db 1 2 3
+start 1 "$SERVER"; start 2 "$SERVER"; start 3 "$ETCD"; serves 1 2; has_value saved
+ctl 2 put key by-keelson >/dev/null
+stands_apart 3 "starting etcd server"
+stop 3; restore later.db 3; start 3 "$SERVER"; stands_apart 3 "bootstrapped from different data"
+has_value by-keelson
+for n in 1 2 3; do stop $n; done
+
 echo "kOps: a temporary member with --force-new-cluster serves etcdutl's output"
 MEMBERS=(1)
-rm -r m1
-"$PEERS/bin/etcdutl" snapshot restore snapshot.db --data-dir m1 --name m1 --initial-cluster "m1=$(peer_url 1)" \
-  --initial-advertise-peer-urls "$(peer_url 1)" >restore.log 2>&1
+restore snapshot.db 1
 start 1 "$SERVER" --force-new-cluster; serves 1; has_value saved; stop 1
 
 echo "Kubespray: the archive's binary starts with its variables, and reports the archive's version"

@@ -1,26 +1,37 @@
 //! Chooses the data directory of a member without `--data-dir`: Keelson's `NAME.keelson`, or etcd's
 //! `NAME.etcd` for a member that takes etcd's place.
 //!
-//! INVARIANT: a directory with a store is preferred whatever the flags, so no later start serves an empty one.
+//! INVARIANTS
+//! * A directory with a store is preferred whatever the flags, so no later start serves an empty one.
+//! * Otherwise a server takes `NAME.etcd` if that has etcd's data, which it then imports or rejects. It never
+//!   creates an empty store beside that data.
 
 use std::path::{Path, PathBuf};
 
-use super::Notice;
+use super::{Notice, Purpose};
 use crate::data_dir::{IMPORTED_STORE, has_store};
+use crate::values::spelling::Remedies;
 
-/// The default data directory of member `name`. `imports` is whether a server starts with `--import-etcd-data`.
-pub(super) fn choose(name: &str, imports: bool, notices: &mut Vec<Notice>) -> PathBuf {
+/// The default data directory of member `name`. `imports` is the value of `--import-etcd-data`.
+pub(super) fn choose(
+    name: &str,
+    (purpose, imports): (Purpose, bool),
+    remedies: Remedies,
+    notices: &mut Vec<Notice>,
+) -> PathBuf {
     let (own, etcds) = (format!("{name}.keelson"), format!("{name}.etcd"));
     let is_used = |dir: &str| has_store(Path::new(dir)) || has_store(&Path::new(dir).join(IMPORTED_STORE));
     let has_etcd_data = Path::new(&etcds).join("member").is_dir();
     // An empty NAME.keelson may be a volume that was mounted for the member.
-    let replaces_etcd = imports && (has_etcd_data || !Path::new(&own).exists());
+    let replaces_etcd = purpose == Purpose::Serve && (has_etcd_data || imports && !Path::new(&own).exists());
     let chosen = if !is_used(&own) && (is_used(&etcds) || replaces_etcd) {
         etcds
     } else {
         if has_etcd_data || is_used(&etcds) {
             notices.push(Notice::Warning(format!(
-                "the data in {etcds} is not used; to use it, pass --data-dir={etcds} --import-etcd-data"
+                "the data in {etcds} is not used; to use it, start with {} and {}",
+                remedies.data_dir(&etcds),
+                remedies.import()
             )));
         }
         own
@@ -41,7 +52,8 @@ mod tests {
             ("keelson", true, "keelson", false, "a mounted volume"),
             ("etcd/member", true, "etcd", false, "an import"),
             ("etcd/member keelson", true, "etcd", false, "an import beside an empty directory"),
-            ("etcd/member", false, "keelson", true, "no import was requested"),
+            ("etcd/member", false, "etcd", false, "it is imported or rejected"),
+            ("etcd/member keelson", false, "etcd", false, "also beside an empty directory"),
             ("etcd/keelson-store/IDENTITY", false, "etcd", false, "a later start needs no flag"),
             ("etcd/IDENTITY", false, "etcd", false, "nor if the member was founded there"),
             ("etcd/member keelson/IDENTITY", true, "keelson", true, "it may have newer writes"),
@@ -52,7 +64,8 @@ mod tests {
                 .split_whitespace()
                 .for_each(|it| std::fs::create_dir_all(format!("{name}.{it}")).unwrap());
             let mut notices = Vec::new();
-            assert_eq!(choose(&name, imports, &mut notices).extension().unwrap(), want, "{why}");
+            let chosen = choose(&name, (Purpose::Serve, imports), Remedies::FLAGS, &mut notices);
+            assert_eq!(chosen.extension().unwrap(), want, "{why}");
             assert_eq!(notices.len(), 1 + usize::from(warns), "{why}");
         }
     }

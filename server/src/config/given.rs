@@ -8,6 +8,7 @@ use clap::{CommandFactory, FromArgMatches};
 
 use super::flags::Flags;
 use crate::errors::ConfigError;
+use crate::values::spelling::Spelling;
 
 /// Where a value was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +50,21 @@ pub(crate) fn setting_of(given: &[Given], flag: &str) -> String {
     match given.iter().rev().find(|one| one.flag == flag) {
         Some(one) => one.setting(),
         None => format!("--{flag}"),
+    }
+}
+
+/// The form in which `flag` would be set: the one that it has, or else that of `--data-dir`, or else that of most
+/// settings.
+pub(crate) fn spelling_of(given: &[Given], flag: &str) -> Spelling {
+    let origin = |flag: &str| given.iter().rev().find(|one| one.flag == flag).map(|one| &one.origin);
+    let flags = given.iter().filter(|one| one.origin == Origin::CommandLine).count();
+    let usual =
+        given.iter().map(|one| &one.origin).find(|it| **it != Origin::CommandLine && 2 * flags < given.len());
+    match (origin(flag), origin(flag).or(origin("data-dir")).or(usual)) {
+        (Some(Origin::Environment(name)), _) if name.starts_with("KEELSON_") => Spelling::Variable("KEELSON"),
+        (_, Some(Origin::Environment(_))) => Spelling::Variable("ETCD"),
+        (_, Some(Origin::File(_) | Origin::FileItem(_))) => Spelling::FileKey,
+        (_, Some(Origin::CommandLine) | None) => Spelling::Flag,
     }
 }
 

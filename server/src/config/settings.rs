@@ -18,6 +18,7 @@ use crate::logging::LogConfig;
 use crate::logging::traces::TraceSettings;
 use crate::tls::TlsSettings;
 use crate::values::members::InitialMember;
+use crate::values::spelling::Remedies;
 use crate::values::url::ListenUrl;
 
 /// What one member needs to know to start.
@@ -31,6 +32,10 @@ pub struct Config {
     pub memory_mlock: bool,
     /// Import `data_dir` at start if it is etcd's.
     pub import_etcd_data: bool,
+    /// Import `data_dir` if `etcdutl` has just restored it. Only `--import-etcd-data=false` turns that off.
+    pub(crate) imports_restored: bool,
+    /// How a refused start spells the settings that it recommends.
+    pub(crate) remedies: Remedies,
     /// Where etcd kept its WAL, if not in its data directory. Only an import reads it.
     pub etcd_wal_dir: Option<PathBuf>,
     /// Without data, find out from the listed members whether to found a cluster or to join one.

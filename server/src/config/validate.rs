@@ -16,7 +16,7 @@ use super::auth_token;
 use super::discovery;
 use super::flags::{ClusteringFlags, Flags, LoggingFlags, MemberFlags, MonitoringFlags};
 use super::gates::FeatureGates;
-use super::given::{Given, broken_rule, setting_of};
+use super::given::{Given, broken_rule, setting_of, spelling_of};
 use super::guards;
 use super::notice::Notice;
 use super::settings::{AutoCompaction, Config, MetricsDetail};
@@ -27,6 +27,7 @@ use crate::discovery::Discovery;
 use crate::errors::ConfigError;
 use crate::logging::traces::TraceSettings;
 use crate::logging::{LogConfig, Output, Rotation};
+use crate::values::spelling::{Remedies, Spelling};
 use crate::values::{GoDuration, Signed, Whole, Words};
 
 /// The longest election timeout, in milliseconds.
@@ -73,9 +74,12 @@ pub(super) fn validate(
     warn(&flags, given, &mut notices);
 
     let replication_factor = super::sets::replication_factor(&flags, given)?;
+    let spelling =
+        |flag| if matches!(source, Source::File) { Spelling::FileKey } else { spelling_of(given, flag) };
+    let remedies = Remedies { import: spelling("import-etcd-data"), data_dir: spelling("data-dir") };
     let data_dir = if flags.member.data_dir.is_empty() {
-        let imports = flags.own.import_etcd_data.0 && purpose == Purpose::Serve;
-        super::default_dir::choose(&flags.member.name, imports, &mut notices)
+        let imports = flags.own.import_etcd_data.0;
+        super::default_dir::choose(&flags.member.name, (purpose, imports), remedies, &mut notices)
     } else {
         PathBuf::from(&flags.member.data_dir)
     };
@@ -117,6 +121,9 @@ pub(super) fn validate(
         data_dir,
         memory_mlock: flags.member.memory_mlock.0,
         import_etcd_data: flags.own.import_etcd_data.0,
+        imports_restored: flags.own.import_etcd_data.0
+            || given.iter().all(|one| one.flag != "import-etcd-data"),
+        remedies,
         etcd_wal_dir: (!flags.member.wal_dir.is_empty()).then(|| flags.member.wal_dir.clone().into()),
         auto_join: flags.own.auto_join.0,
         auto_join_recover: Some(flags.own.auto_join_recover).filter(|name| !name.is_empty()),

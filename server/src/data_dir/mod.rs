@@ -19,6 +19,7 @@ use engine::disk::{DirDisk, Disk as _};
 use sorted::internal::DynSort as _;
 
 use crate::errors::ServeError;
+use crate::values::spelling::Remedies;
 
 /// The file that exists in every store that has data.
 pub(crate) const MANIFEST_POINTER: &str = "CURRENT";
@@ -37,7 +38,7 @@ pub(crate) const REBUILD: &str = "REBUILD";
 pub(crate) const MIGRATING: &str = "MIGRATING";
 /// The temporary file into which a compressed snapshot is unpacked. It is unlinked right after it is created.
 pub(crate) const UNPACKING: &str = "UNPACKING";
-/// Records which state of etcd's database `--import-etcd-data` imported.
+/// Records which state of etcd's database was imported in place.
 pub(crate) const ETCD_SOURCE: &str = "ETCD-SOURCE";
 /// The file with the raft vote of a member that switches from etcd in place. It must outlive an interrupted
 /// import, so [`clear`] leaves it.
@@ -101,6 +102,11 @@ fn is_ours(name: &str) -> bool {
 /// [`ServeError::Config`] naming the directory and its contents; [`ServeError::DataDir`] if it cannot be
 /// read.
 pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
+    validate_with(path, Remedies::FLAGS)
+}
+
+/// As [`validate`], for a start that spells its settings as `remedies` says.
+pub(crate) fn validate_with(path: &Path, remedies: Remedies) -> Result<(), ServeError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -112,7 +118,7 @@ pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
         names.push(name.to_string_lossy().into_owned());
     }
     names.dyn_sort();
-    match strangers(&names) {
+    match strangers(&names, &remedies.import()) {
         None => {
             let is_known = |name: &str| ["lost+found", etcd_guard::GUARD].contains(&name);
             let unrelated =
@@ -122,43 +128,46 @@ pub(crate) fn validate(path: &Path) -> Result<(), ServeError> {
             }
             Ok(())
         }
-        Some(reason) => Err(ServeError::Config(format!(
-            "{} {reason}; or choose another directory with --data-dir",
-            path.display()
-        ))),
+        Some(reason) => Err(rejected(path, &reason, remedies)),
     }
 }
 
-/// Why a directory with these sorted entry names cannot be used as a data directory; `None` if it can.
-fn strangers(names: &[String]) -> Option<String> {
+/// The error for a server that may not import the etcd data directory `path`.
+pub(crate) fn is_etcds(path: &Path, remedies: Remedies) -> ServeError {
+    rejected(path, &etcd_remedy("is an etcd data directory: start the server", &remedies.import()), remedies)
+}
+
+fn etcd_remedy(start: &str, import: &str) -> String {
+    format!(
+        "{start} with {import} to import it in place, or copy it into a new directory with `keelson import --from`"
+    )
+}
+
+fn rejected(path: &Path, reason: &str, remedies: Remedies) -> ServeError {
+    let other = remedies.data_dir("DIR");
+    ServeError::Config(format!("{} {reason}; or choose another directory with {other}", path.display()))
+}
+
+/// Why a directory with these sorted entry names cannot be used as a data directory; `None` if it can. `import`
+/// is the text that enables an import.
+fn strangers(names: &[String], import: &str) -> Option<String> {
     let has = |name: &str| names.iter().any(|other| other == name);
     let has_store = has(MANIFEST_POINTER) || has(IDENTITY);
-    let reason = if has_store && (has("member") || has(IMPORTED_STORE)) {
-        Some("holds the files of both etcd and Keelson: move one set away")
+    if has_store && (has("member") || has(IMPORTED_STORE)) {
+        return Some("holds the files of both etcd and Keelson: move one set away".to_owned());
     } else if has("member") && has(IMPORTED_STORE) {
-        Some(
-            "has etcd's data in `member` and Keelson's in `keelson-store`, from --import-etcd-data: move both away if they are not \
-             needed, or start the server with that flag",
-        )
+        return Some(format!(
+            "has etcd's data in `member` and Keelson's in `keelson-store`, from an import in place: move both away if they are not \
+             needed, or start the server with {import}"
+        ));
     } else if has("member") {
-        Some(
-            "is an etcd data directory: start the server with --import-etcd-data to import it in place, \
-             or copy it into a new directory with `keelson import --from`",
-        )
+        return Some(etcd_remedy("is an etcd data directory: start the server", import));
     } else if has("snap") && has("wal") {
-        Some(
-            "is the `member` subdirectory of an etcd data directory: start the server on the parent with \
-             --import-etcd-data, or copy it into a new directory with `keelson import --from`",
-        )
+        let start = "is the `member` subdirectory of an etcd data directory: start the server on the parent";
+        return Some(etcd_remedy(start, import));
     } else if has(IMPORTED_STORE) {
-        Some(
-            "has the subdirectory keelson-store, from --import-etcd-data: move it away if its data is not needed",
-        )
-    } else {
-        None
-    };
-    if let Some(reason) = reason {
-        return Some(reason.to_owned());
+        let text = "has the subdirectory keelson-store, from an import in place: move it away if its data is not needed";
+        return Some(text.to_owned());
     }
     if has(UNFINISHED) && !has(IDENTITY) {
         let text = "holds the files of an interrupted import, restore or migration: run that command again";
@@ -346,7 +355,7 @@ mod tests {
             ("00000001.seg", Some("has data (00000001.seg) but no CURRENT"), "ours, without its head"),
         ] {
             let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
-            let got = strangers(&names);
+            let got = strangers(&names, "--import-etcd-data");
             match want {
                 None => assert_eq!(got, None, "{names:?}: {why}"),
                 Some(want) => {

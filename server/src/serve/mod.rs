@@ -156,7 +156,7 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     let (server, traces) = notify::while_starting(|| {
         let auto_join = AutoJoin::from_config(config)?;
         let data_dir = &config.data_dir;
-        let store = in_place::locate(data_dir, config.import_etcd_data)?;
+        let store = in_place::locate(config)?;
         let config = &Config { data_dir: store.path, ..config.clone() };
         crate::config::memory::log_limit(config);
         let found = if store.needs_import { None } else { discover(config)? };

@@ -7,6 +7,7 @@
 
 pub(crate) mod members;
 pub(crate) mod size;
+pub(crate) mod spelling;
 pub(crate) mod url;
 
 use std::any::TypeId;

@@ -37,6 +37,7 @@ mod recovery;
 mod reference;
 mod releases;
 mod restore;
+mod restored_by_etcdutl;
 mod rolling_restart;
 mod salvage;
 mod secrets;

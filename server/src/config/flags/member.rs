@@ -11,7 +11,7 @@ pub(crate) struct MemberFlags {
     #[arg(long, default_value = "default")]
     pub(crate) name: String,
     /// Path to the data directory. Empty means NAME.keelson in the working directory, or etcd's NAME.etcd if
-    /// the first start has --import-etcd-data.
+    /// that has etcd's data, or if the first start has --import-etcd-data.
     #[arg(long, default_value = "")]
     pub(crate) data_dir: String,
     /// Path to etcd's dedicated WAL directory. Only an import of etcd's data reads it.

@@ -43,7 +43,7 @@ pub(crate) struct OwnFlags {
     #[arg(long, default_value = "false")]
     pub(crate) nospace_alarm_stays: Switch,
     /// If --data-dir is an etcd data directory, import it at startup and keep the member's identity. etcd's files are not
-    /// modified.
+    /// modified. Unless this is set to false, a directory that etcdutl has just restored is imported without it.
     #[arg(long, default_value = "false")]
     pub(crate) import_etcd_data: Switch,
     /// If this member has no data, query the members in --initial-cluster: join their cluster, replacing this member's lost

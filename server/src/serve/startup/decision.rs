@@ -24,7 +24,7 @@ pub(in crate::serve) struct Flags {
 pub(in crate::serve) enum Directory {
     /// No data.
     Empty,
-    /// etcd's data, which `--import-etcd-data` imports.
+    /// etcd's data, which may be imported in place.
     Etcd,
     /// Data, but no identity.
     Unidentified,

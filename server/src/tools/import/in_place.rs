@@ -1,5 +1,5 @@
 //! Implements `--import-etcd-data`, with which a server that is started on etcd's data directory imports the
-//! data in place.
+//! data in place. A directory that `etcdutl` has just restored needs no flag: no etcd has served from it.
 //!
 //! The store goes into the subdirectory [`IMPORTED_STORE`], beside etcd's `member`, and is an ordinary data
 //! directory. Once it is complete every start uses it, with or without the flag and whether or not `member`
@@ -7,8 +7,8 @@
 //!
 //! INVARIANTS
 //! * etcd's files are only read.
-//! * A complete store is never replaced. An incomplete one has never served, and the next start with the flag
-//!   imports again.
+//! * A complete store is never replaced. An incomplete one has never served, and the next start imports
+//!   again.
 //! * If etcd's database changes after the import, because etcd ran again or a snapshot was restored, the
 //!   start is rejected: only the operator knows which data is wanted.
 
@@ -27,7 +27,8 @@ use super::source::{self, Source};
 pub(crate) use super::tail::EntryId;
 use super::tail::{Extent, Owner};
 use super::{ImportOptions, write};
-use crate::data_dir::{ETCD_SOURCE, IMPORTED_STORE, has_store, make_new as new_data_dir};
+use crate::config::Config;
+use crate::data_dir::{self, ETCD_SOURCE, IMPORTED_STORE, has_store, make_new as new_data_dir};
 use crate::errors::ServeError;
 use crate::settings::Settings;
 
@@ -42,17 +43,23 @@ pub(crate) struct Location {
     pub(crate) needs_import: bool,
 }
 
-/// Finds the store of `data_dir`; changes nothing. `may_import` is `--import-etcd-data`.
+/// Finds the store of the configured data directory; changes nothing. [`EtcdMember::open`] may still reject an
+/// import.
 ///
 /// # Errors
-/// [`ServeError::Config`] if etcd's database has changed since it was imported; [`ServeError::DataDir`] if
-/// that cannot be checked.
-pub(crate) fn locate(data_dir: &Path, may_import: bool) -> Result<Location, ServeError> {
-    let path = super::store_dir(data_dir);
-    if path != data_dir {
-        check_unchanged(data_dir, &path)?;
-    } else if may_import && data_dir.join("member").is_dir() && !has_store(data_dir) {
-        return Ok(Location { path: data_dir.join(IMPORTED_STORE), needs_import: true });
+/// [`ServeError::Config`] if the directory is etcd's and may not be imported, or if etcd's database has changed
+/// since it was imported; [`ServeError::DataDir`] if that cannot be checked.
+pub(crate) fn locate(config: &Config) -> Result<Location, ServeError> {
+    let (data_dir, path) = (&config.data_dir, super::store_dir(&config.data_dir));
+    if path != *data_dir {
+        check_unchanged(data_dir, &path, &config.remedies.import())?;
+    } else if !has_store(data_dir) {
+        let has = |name| data_dir.join(name).is_dir();
+        if has("member") && (config.import_etcd_data || config.imports_restored) {
+            return Ok(Location { path: data_dir.join(IMPORTED_STORE), needs_import: true });
+        } else if has("member") || has("snap") && has("wal") {
+            data_dir::validate_with(data_dir, config.remedies)?;
+        }
     }
     Ok(Location { path, needs_import: false })
 }
@@ -69,6 +76,8 @@ pub(crate) struct EtcdMember {
     pub(crate) committed: EntryId,
     /// Whether etcd has served under this identity.
     pub(crate) has_run: bool,
+    /// Whether the WAL has only the entries that found the cluster, as after `etcdutl snapshot restore`.
+    is_untouched: bool,
     /// Whether a CORRUPT alarm names this member.
     pub(crate) is_corrupt: bool,
     data_dir: PathBuf,
@@ -79,16 +88,24 @@ impl EtcdMember {
     /// Reads the WAL; changes nothing.
     ///
     /// # Errors
-    /// [`ServeError::Config`] if the directory cannot be imported.
+    /// [`ServeError::Config`] if the directory cannot be imported, or needs `--import-etcd-data`.
     pub(crate) fn open(
         data_dir: &Path,
-        wal_dir: Option<&Path>,
+        config: &Config,
         settings: &Settings,
     ) -> Result<EtcdMember, ServeError> {
-        let source = Source::directory(data_dir, wal_dir, Extent::All, settings);
-        source.and_then(|source| EtcdMember::of(data_dir, source)).map_err(|reason| {
-            ServeError::Config(format!("--import-etcd-data: {}: {reason}", data_dir.display()))
-        })
+        let source = Source::directory(data_dir, config.etcd_wal_dir.as_deref(), Extent::All, settings);
+        match source.and_then(|source| EtcdMember::of(data_dir, source)) {
+            Ok(member) if config.import_etcd_data || member.is_untouched => Ok(member),
+            Err(reason) if config.import_etcd_data => {
+                Err(ServeError::Config(format!("--import-etcd-data: {}: {reason}", data_dir.display())))
+            }
+            Ok(_) => Err(data_dir::is_etcds(data_dir, config.remedies)),
+            Err(reason) => {
+                let remedy = data_dir::is_etcds(data_dir, config.remedies);
+                Err(ServeError::Config(format!("{remedy}. At present it cannot be imported: {reason}")))
+            }
+        }
     }
 
     fn of(data_dir: &Path, source: Source) -> Result<EtcdMember, String> {
@@ -112,6 +129,7 @@ impl EtcdMember {
             committed: tail.committed(),
             has_run: !is_untouched
                 && source.database.has_run(member_id).map_err(|error| error.to_string())?,
+            is_untouched,
             is_corrupt: tail.is_corrupt(member_id),
             data_dir: data_dir.to_owned(),
             source,
@@ -212,7 +230,7 @@ impl Fingerprint {
     }
 }
 
-fn check_unchanged(data_dir: &Path, store: &Path) -> Result<(), ServeError> {
+fn check_unchanged(data_dir: &Path, store: &Path, import: &str) -> Result<(), ServeError> {
     let Some(now) = Fingerprint::of(data_dir).map_err(|error| failed(data_dir, &error))? else {
         return Ok(());
     };
@@ -229,7 +247,7 @@ fn check_unchanged(data_dir: &Path, store: &Path) -> Result<(), ServeError> {
     let member = member.display();
     Err(ServeError::Config(format!(
         "etcd's data in {member} {finding} since it was imported into {store}. To keep Keelson's data, move {member} away; \
-         to use etcd's, move {store} away and start with --import-etcd-data"
+         to use etcd's, move {store} away and start with {import}"
     )))
 }
 

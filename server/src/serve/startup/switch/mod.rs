@@ -89,7 +89,7 @@ impl Switch {
     /// # Errors
     /// [`ServeError::Config`] with the reason.
     pub(in crate::serve) fn check(&self, settings: &Settings) -> Result<(), ServeError> {
-        EtcdMember::open(&self.source, self.config.etcd_wal_dir.as_deref(), settings).map(drop)
+        EtcdMember::open(&self.source, &self.config, settings).map(drop)
     }
 
     /// Imports this member's etcd data, or copies a peer's store. Returns the member's origin. Cancelling it is as
@@ -121,7 +121,7 @@ impl Voter {
     /// needed, imports the directory at once: for example if the member is alone, or all members were restored
     /// from a snapshot (they then reject a peer with other data).
     fn begin(source: &Path, config: &Config, settings: &Settings) -> Result<Begun, ServeError> {
-        let mut etcd = EtcdMember::open(source, config.etcd_wal_dir.as_deref(), settings)?;
+        let mut etcd = EtcdMember::open(source, config, settings)?;
         config.apply_raft_groups(&mut etcd.origin);
         let adopted = first_start::adopted_by_etcd_data(config, &etcd.origin, etcd.has_run)?;
         let is_alone = etcd.origin.members.len() == 1 && etcd.voter_sets.len() == 1;
@@ -135,6 +135,14 @@ impl Voter {
         let identity =
             settings.undivided_identity(adopted.unwrap_or_else(|| etcd.origin.clone()), clock::seed())?;
         let disk = etcd.create_store_dir(settings)?;
+        if !config.import_etcd_data {
+            tracing::warn!(
+                data_dir = %source.display(),
+                disable_with = config.remedies.import.set("import-etcd-data", "false"),
+                "Keelson is taking over a directory that etcdutl has restored, and etcd will not start on it any more. If etcd was \
+                 meant to run here, stop this server, and restore again into an empty directory"
+            );
+        }
         if !votes {
             etcd.record(&disk, None)?;
             let origin = identity.origin.clone();
