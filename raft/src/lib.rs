@@ -46,7 +46,7 @@ pub use cluster::{MemberState, MemberStateError};
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, check_member_files, has_same_flags, is_store_file,
-    record_force_flag, set_disagreement,
+    record_force_flag, set_disagreement, was_recovered_from,
 };
 pub use read::{
     GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, StoredRow, StoredRows,
@@ -58,7 +58,7 @@ pub use replica::DiskReader;
 pub use state::{Predecessor, is_fork_id};
 pub use store::{MemberVersion, Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, PeerSurvey, Rebuild,
+    Archive, Asker, Bump, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, PeerSurvey, Rebuild,
     RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged, StoppedMember,
     Survivors, Unstarted, cancel_rebuild, diverged_store, format1, has_complete_copy, is_force_outdated,
     join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,

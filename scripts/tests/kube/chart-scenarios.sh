@@ -325,7 +325,8 @@ rolled_out() {
 # has_new_history CLUSTER_ID REVISION: those of the cluster before its recovery.
 has_new_history() {
   [ "$(header ClusterID)" != "$1" ] || fail "the cluster has its old ID"
-  [ "$(header Revision)" -ge $(($2 + 1000000000)) ] || fail "the revision was not bumped"
+  # The revision follows the clock, at 100,000 a second since 2025, and the recovery is less than an hour old.
+  (($(header Revision) > $2 + 100000 && $(header Revision) > 100000 * ($(date +%s) - 1735689600 - 3600))) || fail "the revision was not bumped"
   rejected compacted via 0 timeout 60 etcdctl watch --prefix key/ --rev $(($2 + 1))
 }
 

@@ -36,6 +36,7 @@ mod cluster;
 pub(crate) mod deadline;
 mod downgrade;
 mod erased;
+mod far_revisions;
 mod framing;
 mod groups;
 mod hash;
@@ -72,6 +73,7 @@ use crate::util::flag::Flag;
 use checkpoints::Checkpoints;
 
 pub(crate) use auth::permission_of;
+pub(crate) use far_revisions::FarRevisions;
 pub use hash::AskedHashes;
 pub(crate) use hash::Hasher;
 pub(crate) use nested::NestedTxn;
@@ -102,6 +104,7 @@ pub struct Context {
     pub(crate) workers: Workers,
     /// Hashes recently returned to clients.
     pub hashes: Arc<AskedHashes>,
+    pub(crate) far_revisions: Arc<FarRevisions>,
     /// Configured size limits.
     pub limits: Limits,
     /// Set once the server is shutting down.

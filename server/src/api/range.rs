@@ -41,6 +41,7 @@ pub(super) async fn answer<B: Received>(
         Ok(AdmittedRequest { request, extensions, mut reply }) => {
             let mut store = context.store_for(&extensions, client);
             reply.call.account(&mut store, &request);
+            context.warn_if_far(request.revision);
             let range = translate::range(request);
             if store.is_long(&range) {
                 let readers = context.readers.clone();
@@ -70,6 +71,7 @@ pub(super) async fn answer_stream<B: Received>(
         Ok(AdmittedRequest { request, extensions, mut reply }) => {
             let mut store = context.store_for(&extensions, client);
             reply.call.account(&mut store, &request);
+            context.warn_if_far(request.revision);
             let read = store.range_stream(translate::range(request)).await;
             drop(store);
             respond(context, reply, read, FIRST_CHUNK_ROWS).await

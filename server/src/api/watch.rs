@@ -328,6 +328,9 @@ impl Session {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 let refusal = self.refusal(&request);
+                if refusal.is_none() {
+                    self.context.warn_if_far(request.start_revision);
+                }
                 self.watch.create(create(request, refusal));
             }
             Some(RequestUnion::CancelRequest(request)) => self.watch.cancel(request.watch_id),

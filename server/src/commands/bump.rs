@@ -1,11 +1,16 @@
-//! Defines the flags `--bump-revision` and `--mark-compacted`, which raise the revision of an imported or
-//! restored store as in etcdutl.
+//! Defines the flags that raise the revision of a new store: `--bump-revision` and `--mark-compacted`, as in
+//! etcdutl, and `--bump-to-time`.
 
 use clap::ArgAction;
-use server::backup::OFFLINE_BUMP;
+use jiff::Timestamp;
+use raft::Bump;
+use server::backup::{At, OFFLINE_BUMP};
+use server::serve::Settings;
 
 use super::Failure;
 
+/// A `--bump-to-time` that differs from the clock by more than this gets a warning.
+const TIME_SKEW_MS: u64 = 600_000;
 /// Maximum value of `--bump-revision`: about 30 years at a million writes per second.
 const BUMP_MAX: u64 = 1_000_000_000_000_000;
 
@@ -50,6 +55,83 @@ impl BumpFlags {
     }
 }
 
+/// The flag that takes the revision of a new store from the time.
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct BumpTimeFlag {
+    /// Raise the revision to the one that `keelson recover` would choose at TIME, and mark it as compacted. That
+    /// exceeds the revisions of earlier recoveries and restores. Pass the current time, and the same on every member; a single
+    /// member can pass `now`
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "bump_revision")]
+    bump_to_time: Option<BumpTime>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum BumpTime {
+    Now,
+    /// In Unix milliseconds.
+    At(u64),
+}
+
+fn parse_time(text: &str) -> Result<BumpTime, String> {
+    match super::moment::parse(text).map(|moment| moment.at) {
+        Ok(At::Newest) => Ok(BumpTime::Now),
+        Ok(At::Time(time_ms)) if !text.trim().ends_with(" ago") => Ok(BumpTime::At(time_ms)),
+        _ => {
+            Err("expected now, or the current time with its zone, as `date -u +%FT%TZ` prints it".to_owned())
+        }
+    }
+}
+
+impl BumpTimeFlag {
+    /// Returns the validated time for the member of `settings`, in Unix milliseconds, and the flags that remain
+    /// to be read: the time implies `--mark-compacted`.
+    pub(super) fn given(
+        &self,
+        flags: &BumpFlags,
+        settings: &Settings,
+    ) -> Result<(Option<u64>, BumpFlags), Failure> {
+        let Some(time) = self.bump_to_time else { return Ok((None, flags.clone())) };
+        if flags.mark_compacted == Some(false) {
+            return Err(Failure::usage("--bump-to-time always compacts; remove --mark-compacted=false"));
+        }
+        let now_ms = (settings.wall_clock)();
+        let time_ms = match time {
+            BumpTime::Now if settings.bootstrap.as_ref().is_ok_and(|origin| origin.members.len() > 1) => {
+                return Err(Failure::usage(&format!(
+                    "the members of a cluster need the same revision, so give all of them --bump-to-time {} instead of `now`",
+                    text(now_ms)
+                )));
+            }
+            BumpTime::Now => now_ms,
+            BumpTime::At(time_ms) => time_ms,
+        };
+        if !Bump::TIMES_MS.contains(&time_ms) {
+            return Err(Failure::usage(&format!(
+                "--bump-to-time needs the current time, between 2025 and mid-2053, and not {}; correct it or this host's clock",
+                text(time_ms)
+            )));
+        }
+        if time_ms.abs_diff(now_ms) > TIME_SKEW_MS {
+            super::output::warn(&format!(
+                "--bump-to-time is {}, but this host's clock shows {}. It must be the time at which the first member of the new \
+                 cluster was written, or a resumed watch can skip events",
+                text(time_ms),
+                text(now_ms)
+            ));
+        }
+        Ok((Some(time_ms), BumpFlags { bump_revision: None, mark_compacted: None }))
+    }
+}
+
+/// The flag that gives another member the same bump, followed by a space; empty without a time.
+pub(super) fn time_flag(time_ms: Option<u64>) -> String {
+    time_ms.map(|ms| format!("--bump-to-time {} ", text(ms))).unwrap_or_default()
+}
+
+fn text(time_ms: u64) -> Timestamp {
+    Timestamp::from_millisecond(time_ms.cast_signed()).unwrap_or(Timestamp::MAX)
+}
+
 /// Warns if a new store begins below the revision `seen`, which `source` records. Its data ends at `unbumped`,
 /// and was bumped to `revision`. The bump itself cannot depend on `seen`, since all members need the same.
 pub(super) fn warn_if_below(seen: i64, source: &str, (unbumped, revision): (i64, i64)) {
@@ -57,7 +139,8 @@ pub(super) fn warn_if_below(seen: i64, source: &str, (unbumped, revision): (i64,
         let bump = seen.abs_diff(unbumped).saturating_add(OFFLINE_BUMP);
         super::output::warn(&format!(
             "the new store is at revision {revision}, but {source} revision {seen}, so a watch that resumes can skip events. Restart \
-             all clients, or repeat this for every member with --bump-revision {bump} --mark-compacted"
+             all clients, or repeat this for every member with --bump-to-time and the current time. If that is too low as well, pass \
+             --bump-revision {bump} --mark-compacted"
         ));
     }
 }

@@ -9,7 +9,7 @@ use server::import::{ImportOptions, Imported};
 use server::serve::Settings;
 
 use super::Failure;
-use super::bump::BumpFlags;
+use super::bump::{BumpFlags, BumpTimeFlag};
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 
@@ -42,19 +42,22 @@ struct Flags {
     skip_hash_check: Option<bool>,
     #[command(flatten)]
     bump: BumpFlags,
+    #[command(flatten)]
+    bump_time: BumpTimeFlag,
 }
 
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
-    let (Flags { from, skip_hash_check, bump }, others) = parse_own(words)?;
+    let (Flags { from, skip_hash_check, bump, bump_time }, others) = parse_own(words)?;
     let mut options = ImportOptions::default();
     options.skips_hash_check = skip_hash_check.unwrap_or(false);
-    options.revision_bump = bump.amount()?;
     let config = match super::target::load(&others)? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
     };
     options.wal_dir.clone_from(&config.etcd_wal_dir);
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
+    let (time_ms, bump) = bump_time.given(&bump, &settings)?;
+    (options.bump_time_ms, options.revision_bump) = (time_ms, bump.amount()?);
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
     let imported = server::import::run_with(&from, &settings, options, &mut told);

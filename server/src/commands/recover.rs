@@ -37,7 +37,7 @@ All other flags are server flags. Those for peer TLS let the command ask the oth
     override_usage = "keelson recover --data-dir DIR [--data-dir DIR...] [--rehearse-into NEW_DIR] [server flags]\n       \
                       keelson recover --data-dir DIR --undo [--force]",
     after_help = HOW,
-    mut_arg("bump_revision", |it| it.help("Add N to the revision, and compact to it. 0 keeps the history, but lets watches skip events. By default N is at least 1000000000, and grows with the time, to exceed the revisions of an earlier recovery")),
+    mut_arg("bump_revision", |it| it.help("Add N to the revision, and compact to it. 0 keeps the history, but lets watches skip events. By default the revision follows the clock, to exceed those of the lost writes and of earlier recoveries")),
     mut_arg("mark_compacted", |it| it.hide(true))
 )]
 struct Flags {

@@ -58,7 +58,9 @@ pub use location::holds_backups;
 pub use meter::Progress;
 pub use offline::DataDirs;
 pub use put_back::{Back, PutBack, put_back, put_back_from, put_back_with};
-pub use restore::{At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from, restore_member};
+pub use restore::{
+    At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from, restore_member, restore_member_with,
+};
 pub use s3::release_locks;
 pub use save::{SaveOptions, Saved, save, save_cluster, save_cluster_with};
 pub use undo::ExpiredKeys;

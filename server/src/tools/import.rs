@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use engine::Revision;
 use engine::disk::DirDisk;
-use raft::{Identity, Import};
+use raft::{Bump, Identity, Import};
 
 use crate::bolt::ReadError;
 use crate::data_dir::{IMPORTED_STORE, clear, finish_new, has_store, make_new as new_data_dir};
@@ -96,6 +96,8 @@ pub struct ImportOptions {
     pub skips_hash_check: bool,
     /// Raise the revision by this much and compact to it; 0 keeps revision and history.
     pub revision_bump: u64,
+    /// Instead of `revision_bump`, [bump to](Bump::ToTime) this time, in Unix milliseconds.
+    pub bump_time_ms: Option<u64>,
     /// Where etcd kept its WAL, if not in the data directory that is imported.
     pub wal_dir: Option<PathBuf>,
 }
@@ -186,7 +188,8 @@ fn write(
     options: ImportOptions,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Imported, ImportError> {
-    let filled = fill(source, Arc::clone(&disk), identity, settings, options.revision_bump, progress);
+    let bump = options.bump_time_ms.map_or(Bump::By(options.revision_bump), Bump::ToTime);
+    let filled = fill(source, Arc::clone(&disk), identity, settings, bump, progress);
     let filled = filled.and_then(|imported| {
         finish_new(&disk).map_err(|error| error.to_string())?;
         Ok(imported)
@@ -206,7 +209,7 @@ fn fill(
     disk: Arc<DirDisk>,
     identity: Identity,
     settings: &Settings,
-    bump: u64,
+    bump: Bump,
     told: &mut dyn FnMut(u64),
 ) -> Result<Imported, String> {
     let Keys { import, changes, leases, .. } = keys(&source.database, disk, identity, settings, told)?;
@@ -216,14 +219,14 @@ fn fill(
             changes,
             entries: 0,
             leases,
-            revision: import.finish_bumped(bump).map_err(text)?,
+            revision: import.finish_with(bump).map_err(text)?,
         });
     };
     let mut requests = import.into_tail().map_err(text)?;
     let mut take = |asker: &raft::Asker, request| requests.apply(asker, request).map(drop);
     let entries = tail.each(&mut take).map_err(|error: TailError| error.to_string())?;
     let leases = requests.leases() as u64;
-    Ok(Imported { changes, entries, leases, revision: requests.finish_bumped(bump).map_err(text)? })
+    Ok(Imported { changes, entries, leases, revision: requests.finish_with(bump).map_err(text)? })
 }
 
 /// An import in progress, after the keys of etcd's database have been loaded.

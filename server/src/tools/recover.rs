@@ -49,6 +49,9 @@ pub struct Report {
     /// See [`Recovery::is_bump_unreliable`].
     #[serde(default)]
     pub is_bump_unreliable: bool,
+    /// Whether the revision was taken from the clock. Release 0.1.5 does not record that.
+    #[serde(default)]
+    is_bump_default: bool,
     /// The directory that has the survivor's old store.
     #[serde(skip)]
     pub old_store: PathBuf,
@@ -98,7 +101,8 @@ pub async fn run_with(
     if member.is_freshly_recovered() {
         let bump = |it: &Report| u64::try_from(it.revision - it.highest_revision).unwrap_or(0);
         let wanted = revision_bump.unwrap_or(OFFLINE_BUMP);
-        if let Some(report) = swap::last_report(&path).filter(|it| bump(it) >= wanted) {
+        let is_enough = |it: &Report| bump(it) >= wanted || it.is_bump_default && revision_bump.is_none();
+        if let Some(report) = swap::last_report(&path).filter(is_enough) {
             return Ok(Report { old_store: swap::last_kept(&path), was_done: true, ..report });
         }
     } else {
@@ -168,7 +172,9 @@ impl Source {
             keys += 1;
             progress(keys);
         };
-        self.survivors.recover_with(&*self.first, (new, self.options), self.how, &mut count).map(describe)
+        let recovery =
+            self.survivors.recover_with(&*self.first, (new, self.options), self.how, &mut count)?;
+        Ok(Report { is_bump_default: self.how.bump.is_none(), ..describe(recovery) })
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk};
-use raft::{Salvage, Salvaged};
+use raft::{Bump, Salvage, Salvaged};
 
 use super::backup::OFFLINE_BUMP;
 use super::import::store_dir;
@@ -22,6 +22,8 @@ pub struct SalvageOptions {
     pub diverged: bool,
     /// Added to the revision; `None` is [`OFFLINE_BUMP`].
     pub revision_bump: Option<u64>,
+    /// Instead of `revision_bump`, [bump to](Bump::ToTime) this time, in Unix milliseconds.
+    pub bump_time_ms: Option<u64>,
 }
 
 /// Why a salvage wrote no directory.
@@ -85,11 +87,12 @@ pub fn run(
     let mut engine = settings.engine.clone();
     engine.log.seed = clock::seed();
     let target = (Arc::clone(&new) as Arc<dyn Disk>, engine, identity);
-    let bump = options.revision_bump.unwrap_or(OFFLINE_BUMP);
+    let bump = Bump::By(options.revision_bump.unwrap_or(OFFLINE_BUMP));
+    let bump = options.bump_time_ms.map_or(bump, Bump::ToTime);
     let salvage = if options.diverged { Salvage::read(&*old, &store) } else { Salvage::read_newest(&old) };
     let salvaged = salvage.map_err(unreadable).and_then(|salvage| {
         let written =
-            salvage.write(target, settings.dialer.compression(), settings.quota_bytes, bump, progress);
+            salvage.write_with(target, settings.dialer.compression(), settings.quota_bytes, bump, progress);
         written.and_then(|report| finish_new(&new).map(|()| report).map_err(failed)).map_err(|error| {
             match error {
                 raft::Error::NoSpace => SalvageError::NoSpace(path.clone()),

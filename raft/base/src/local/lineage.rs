@@ -62,3 +62,12 @@ pub fn record_force_flag(disk: &dyn Disk) -> Result<()> {
     }
     Lineage { had_force_flag: true, ..lineage }.store(disk)
 }
+
+/// Whether recoveries have made the member in `disk` from a member of the cluster `cluster_id`. Writes nothing.
+///
+/// # Errors
+/// [`crate::types::Error::Storage`].
+pub fn was_recovered_from(disk: &dyn Disk, cluster_id: u64) -> Result<bool> {
+    let lineage: Option<Lineage> = sealed_json::read_optional(disk, FILE)?;
+    Ok(lineage.is_some_and(|it| it.former_clusters.contains(&cluster_id)))
+}

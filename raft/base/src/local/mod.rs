@@ -35,7 +35,7 @@ pub use identity::{Division, Identity, Origin, has_same_flags};
 pub use identity::{begins_with, record_set, require_format, stored_set};
 pub use keeping::Keeping;
 pub use lineage::Lineage;
-pub use lineage::record_force_flag;
+pub use lineage::{record_force_flag, was_recovered_from};
 pub use member_files::MemberFiles;
 pub use member_files::check_member_files;
 pub use met::Met;

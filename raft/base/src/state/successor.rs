@@ -1,8 +1,8 @@
 //! Derives the replicated state with which a recovered cluster begins, and records whose successor it is.
 //!
-//! A recovery writes that record once, and no log entry changes it. Backups read it to tell which history has
-//! replaced which, peers to find a second cluster with the same origin, and the next recovery to choose its
-//! revision.
+//! A recovery writes that record once, and no log entry changes it. The records are the store's LINEAGE, which
+//! later recoveries, restores and salvages keep. Backups read it to tell which history has replaced which, peers
+//! to find a second cluster with the same origin, and the next recovery to choose its revision.
 
 use std::collections::BTreeMap;
 
@@ -24,14 +24,22 @@ pub struct Predecessor {
     /// The store ID of each member that it ever had, by member ID. Unlike the cluster ID, these differ between
     /// two clusters that were founded or restored with the same flags.
     pub stores: BTreeMap<u64, u64>,
-    /// The ID of the member that was recovered.
+    /// The ID of the member that was recovered; 0 if the record [is inherited](Predecessor::is_inherited).
     pub survivor: u64,
-    /// Its other members.
+    /// Its other members; none if the record is inherited.
     pub peers: Vec<Member>,
     /// The first revision of its successor.
     pub next_revision: i64,
     /// When it was recovered, in Unix milliseconds.
     pub recovered_ms: u64,
+}
+
+impl Predecessor {
+    /// Whether a restore or a salvage lies between that recovery and this cluster.
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.survivor == 0
+    }
 }
 
 /// Creates a [`Predecessor`], which other crates cannot do with a struct expression.
@@ -53,6 +61,13 @@ impl HomeState {
             self.predecessors.remove(0);
         }
         self.predecessors.push(predecessor);
+    }
+
+    /// The lineage of a cluster that is restored from this one. It names no member, since such a cluster may
+    /// be a test that must not contact any.
+    pub fn inherited_lineage(&self) -> Vec<Predecessor> {
+        let inherited = |it: &Predecessor| Predecessor { survivor: 0, peers: Vec::new(), ..it.clone() };
+        self.predecessors.iter().map(inherited).collect()
     }
 
     /// The state of a new cluster, before its first log entry, that has this cluster's configuration and

@@ -3,7 +3,7 @@
 //! The store is read as of its last flush. Later log entries are ignored, since it is unknown which of them
 //! were committed. Any revision from the compaction revision on can be restored into a new store, which gets:
 //! * the keys and history as of that revision;
-//! * the users and roles as of the end of the archive;
+//! * the users and roles as of the end of the archive, and its lineage;
 //! * the leases that had keys at that revision, or that were granted by then and still exist at the end.
 //!
 //! A cluster with several replica sets is read from one store of each: see `sets`. Data directories are
@@ -23,6 +23,7 @@ use engine::batch::{Decoder, Item, Malformed};
 use engine::disk::Disk;
 use engine::{CompressionOptions, Direction, Engine, KeyMeta, KeyRange, Opened, Options, Space};
 
+use super::bump::{Bump, Past};
 use super::import::Import;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
@@ -167,8 +168,8 @@ impl Archive {
         self.stored.home.forks().into()
     }
 
-    /// The clusters that recoveries have replaced since this one's data was founded or restored, oldest
-    /// first. Releases up to 0.1.4 neither record nor keep them.
+    /// The clusters that recoveries have replaced since this one's data was founded or imported, oldest
+    /// first. Releases up to 0.1.4 neither record nor keep them, and a restore by 0.1.5 drops them.
     #[must_use]
     pub fn predecessors(&self) -> &[Predecessor] {
         &self.stored.home.predecessors
@@ -288,6 +289,20 @@ impl Archive {
         &self,
         revision: i64,
         bump: u64,
+        target: (Arc<dyn Disk>, Options, Identity),
+        told: &mut dyn FnMut(),
+    ) -> Result<i64> {
+        self.restore_with(revision, Bump::By(bump), target, told)
+    }
+
+    /// As [`Archive::restore_bumped`], for any kind of bump.
+    ///
+    /// # Errors
+    /// As [`Archive::restore_bumped`].
+    pub fn restore_with(
+        &self,
+        revision: i64,
+        bump: Bump,
         (disk, options, identity): (Arc<dyn Disk>, Options, Identity),
         told: &mut dyn FnMut(),
     ) -> Result<i64> {
@@ -302,11 +317,12 @@ impl Archive {
         let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)?
             .compressing(self.compression.clone())
             .with_set_quota(self.set_quota_bytes);
+        import.inherit(&self.stored.home);
         sets::merge_histories(self.engines(), self.at(revision), &mut import, |import, _, change, _| {
             told();
             import.add(change)
         })?;
-        import.finish_bumped(bump)
+        import.finish_bumped(bump.amount(revision, Past::of(&self.stored.home)))
     }
 
     /// Up to `limit` keys from the start of `range`, as of `revision`.

@@ -37,12 +37,13 @@ use engine::compression::{Compression, CompressionOptions, Compressor};
 use engine::disk::Disk;
 use engine::{Applied, Engine, Options, Revision, Scratch, Space, Write};
 
+use super::bump::{Bump, Past};
 use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps, without_preallocation};
 use crate::consensus::{StoredState, founding};
 use crate::local::begins_with;
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
-use crate::state::{Auth, BodyAt, Effects, HomeState, Note, attachment};
+use crate::state::{Auth, BodyAt, Effects, HomeState, Note, Predecessor, attachment};
 use crate::types::auth::Accounts;
 use crate::types::request::{Alarm, KeyValue};
 use crate::types::{Error, HOME, Result};
@@ -74,6 +75,8 @@ pub struct Import {
     engine: Engine,
     identity: Identity,
     stored: StoredState,
+    /// The source's lineage, which enters `stored` at the end.
+    lineage: Vec<Predecessor>,
     /// The checksum of the imported data: the log, and the changes that are not in it.
     checksum: Hasher,
     /// The revision of the last change added.
@@ -143,6 +146,7 @@ impl Import {
             engine,
             identity,
             stored,
+            lineage: Vec::new(),
             checksum: Hasher::new(),
             last: Revision { main: 0, sub: 0 },
             changes: 0,
@@ -158,6 +162,11 @@ impl Import {
             frames: BTreeMap::new(),
             recent: BTreeMap::new(),
         }
+    }
+
+    /// Gives the new store the lineage of the store whose state is `source`.
+    pub(super) fn inherit(&mut self, source: &HomeState) {
+        self.lineage = source.inherited_lineage();
     }
 
     /// Declares that the source has at most one change of each key up to the compaction revision. Those then
@@ -269,10 +278,11 @@ impl Import {
             self.end_batch()?;
         }
         self.end_compression();
-        // The checksum covers leases, users and roles. It omits the `imported` mark, so that earlier releases
-        // derive the same cluster ID.
+        // The checksum covers leases, users and roles. It omits the `imported` mark and the lineage, so that
+        // earlier releases derive the same cluster ID.
         self.checksum.update(&self.stored.encode());
         self.stored.home.imported = true;
+        self.stored.home.predecessors = std::mem::take(&mut self.lineage);
         self.flush()?;
         self.engine.rewrite_manifest()?;
         self.engine.log().note_end()?;
@@ -301,11 +311,19 @@ impl Import {
     ///
     /// # Errors
     /// [`Error::Malformed`] if the revision would exceed 2^62; [`Error::Storage`].
-    pub fn finish_bumped(mut self, bump: u64) -> Result<i64> {
-        if bump > 0 {
+    pub fn finish_bumped(self, bump: u64) -> Result<i64> {
+        self.finish_with(Bump::By(bump))
+    }
+
+    /// As [`Import::finish_bumped`], for any kind of bump.
+    ///
+    /// # Errors
+    /// As [`Import::finish_bumped`].
+    pub fn finish_with(mut self, bump: Bump) -> Result<i64> {
+        if bump != Bump::By(0) {
             self.end_changes()?;
             let home = &mut self.stored.home;
-            home.compacted = bumped(home.revision, bump)?;
+            home.compacted = bumped(home.revision, bump.amount(home.revision, Past::of(home)))?;
             // Revisions are counted along the log, so the history starts again after the gap.
             home.history.clear();
             self.begin_history()?;

@@ -18,6 +18,7 @@ use super::Import;
 use crate::eval::{Changed, Context, EngineView, Layered, Overlay, Permit, View, attached_keys, evaluate};
 use crate::read::{GrantedLease, PastChange, next_rows, past_change};
 use crate::state::{Auth, Leases, Note, TTL_SECONDS_MAX};
+use crate::transfer::Bump;
 use crate::transfer::loader::LOAD_BYTES;
 use crate::types::auth::{Access, AuthChange, Caller};
 use crate::types::request::{DeleteRange, LeaseGrant, Put, Txn};
@@ -189,9 +190,17 @@ impl ImportTail {
     ///
     /// # Errors
     /// As [`Import::finish_bumped`].
-    pub fn finish_bumped(mut self, bump: u64) -> Result<i64> {
+    pub fn finish_bumped(self, bump: u64) -> Result<i64> {
+        self.finish_with(Bump::By(bump))
+    }
+
+    /// As [`ImportTail::finish_bumped`], for any kind of bump.
+    ///
+    /// # Errors
+    /// As [`Import::finish_bumped`].
+    pub fn finish_with(mut self, bump: Bump) -> Result<i64> {
         self.settle()?;
-        self.import.finish_bumped(bump)
+        self.import.finish_with(bump)
     }
 
     fn write(&mut self, asker: &Asker, write: &Write) -> Result<()> {

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use engine::disk::Disk;
 use engine::{CompressionOptions, Options, Revision, Scavenged};
 
+use super::bump::{Bump, Past};
 use super::import::{Import, ImportedChange};
 use super::install::{Stores, stores};
 use crate::consensus::StoredState;
@@ -138,10 +139,25 @@ impl Salvage {
     /// Those of [`Import`].
     pub fn write(
         self,
-        (disk, options, identity): (Arc<dyn Disk>, Options, Identity),
+        target: (Arc<dyn Disk>, Options, Identity),
         compression: CompressionOptions,
         set_quota_bytes: i64,
         bump: u64,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Salvaged> {
+        self.write_with(target, compression, set_quota_bytes, Bump::By(bump), progress)
+    }
+
+    /// As [`Salvage::write`], for any kind of bump.
+    ///
+    /// # Errors
+    /// Those of [`Import`].
+    pub fn write_with(
+        self,
+        (disk, options, identity): (Arc<dyn Disk>, Options, Identity),
+        compression: CompressionOptions,
+        set_quota_bytes: i64,
+        bump: Bump,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Salvaged> {
         let Replay { mut entries, index, mut home, rows, holes, mut report, mut revision, .. } = self.0;
@@ -166,6 +182,7 @@ impl Salvage {
         let import = Import::begin(disk, options, identity, revision, &leases, accounts)?;
         let mut import = import.compressing(compression).with_set_quota(set_quota_bytes);
         import.expect_compacted_keys_once();
+        import.inherit(&home);
         let pointers = Vec::from_iter(live.iter().filter_map(|(_, row)| row.indexed_pointer()));
         let mut ordered = entries.files.values_in_order(&pointers, import.scratch());
         drop(pointers);
@@ -191,7 +208,8 @@ impl Salvage {
             report.keys += 1;
             progress(report.keys);
         }
-        report.revision = import.finish_bumped(bump)?;
+        let past = Past { highest: revision, ..Past::of(&home) };
+        report.revision = import.finish_bumped(bump.amount(revision, past))?;
         report.lost_values.sort();
         report.possibly_stale.sort();
         Ok(report)

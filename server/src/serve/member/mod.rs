@@ -39,7 +39,7 @@ use super::request::clients::Clients;
 use super::request::front::{Front, Parts, Surface};
 use super::request::slow::{Remote, Slow};
 use crate::api::checkpoints::Checkpoints;
-use crate::api::{AskedHashes, Context, Limits, Readers, Services, Workers};
+use crate::api::{AskedHashes, Context, FarRevisions, Limits, Readers, Services, Workers};
 use crate::auth::{Logins, Passwords};
 use crate::http::status::StatusPage;
 use crate::http::{self, Access, Pages, View};
@@ -63,6 +63,7 @@ pub struct Member {
     readers: Readers,
     workers: Workers,
     hashes: Arc<AskedHashes>,
+    far_revisions: Arc<FarRevisions>,
     clients: Arc<Clients>,
     limits: Limits,
     request_timeout: Duration,
@@ -115,6 +116,7 @@ impl Member {
             readers,
             workers,
             hashes: Arc::default(),
+            far_revisions: Arc::default(),
             clients: Arc::default(),
             limits: Limits {
                 max_request_bytes: settings.max_request_bytes,
@@ -266,6 +268,7 @@ impl Member {
             readers: self.readers.clone(),
             workers: self.workers.clone(),
             hashes: Arc::clone(&self.hashes),
+            far_revisions: Arc::clone(&self.far_revisions),
             limits: self.limits,
             stopping: self.stopping.clone(),
             leaderless: self.leaderless.clone(),

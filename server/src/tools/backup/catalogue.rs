@@ -11,6 +11,7 @@
 mod continuity;
 mod encrypted;
 mod histories;
+mod lineage;
 mod read;
 
 use std::collections::{HashMap, HashSet};
@@ -28,6 +29,7 @@ use super::names::{
 use super::storage::{Decrypt, Storage, Upload, corrupt};
 use super::{BackupError, Result};
 pub use histories::Standing;
+pub(super) use lineage::Relative;
 
 /// The backups in one location.
 #[derive(Debug)]
@@ -169,7 +171,8 @@ impl Catalogue {
     }
 
     /// Adds a backup whose files are all complete.
-    pub(super) fn add(&mut self, backup: Backup) -> Result<()> {
+    pub(super) fn add(&mut self, mut backup: Backup) -> Result<()> {
+        self.pass_on_recoveries(&mut backup);
         let reinstated = backup.reinstated && !backup.lacked_quorum() || self.continues_reinstated(&backup);
         self.backups.push(Backup { reinstated, ..backup });
         let stale = self.stale_last().is_some();
@@ -182,7 +185,8 @@ impl Catalogue {
     }
 
     /// Keeps the `keep` backups with the newest data, and removes the others and the files that only they
-    /// use. Returns the number of backups removed. [Stale](Standing::is_stale) backups are removed first.
+    /// use. Returns the number of backups removed. [Stale](Standing::is_stale) backups, and those of a
+    /// history from which the current one does not descend, are removed first.
     /// Unless `keep` is 0, the last backup and the [protected](Catalogue::protected) ones are kept as well.
     ///
     /// # Errors
@@ -200,8 +204,10 @@ impl Catalogue {
 
     /// The positions of the backups from before `since_ms` that are not among the `keep` with the newest data.
     fn excess(&self, keep: usize, since_ms: Option<u64>) -> VecSet<usize> {
-        let mut ranks: Vec<_> =
-            self.standings().iter().enumerate().map(|(at, (_, it))| (!it.is_stale, at)).collect();
+        let lineage = self.lineage();
+        let is_valued =
+            |backup| lineage.iter().any(|it| std::ptr::eq(it.backup, backup) && !it.standing.is_stale);
+        let mut ranks: Vec<_> = self.backups.iter().enumerate().map(|(at, it)| (is_valued(it), at)).collect();
         ranks.dyn_sort();
         ranks.truncate(ranks.len().saturating_sub(keep));
         let is_old = |at: &usize| since_ms.is_none_or(|since_ms| self.backups[*at].made_ms < since_ms);

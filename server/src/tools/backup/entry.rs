@@ -53,7 +53,8 @@ pub struct Backup {
     /// Each `--force-new-cluster` in the cluster's history; see [`raft::Archive::forks`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) forks: BTreeMap<u64, i64>,
-    /// The clusters that recoveries have replaced by this one, oldest first.
+    /// The clusters that recoveries have replaced: first those that only earlier backups in the location record,
+    /// and then those of the store, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) predecessors: Vec<Predecessor>,
     /// Whether the operator has chosen this backup's history over the others in the location. Later backups of
@@ -106,11 +107,24 @@ pub(super) struct Predecessor {
     /// As [`Backup::stores`].
     pub(super) stores: BTreeMap<u64, u64>,
     pub(super) recovered_ms: u64,
+    /// See [`raft::Predecessor::is_inherited`].
+    #[serde(default, rename = "inherited", skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_inherited: bool,
+}
+
+impl Predecessor {
+    pub(super) fn is_same_recovery(&self, other: &Predecessor) -> bool {
+        (&self.stores, self.recovered_ms) == (&other.stores, other.recovered_ms)
+    }
 }
 
 impl From<&raft::Predecessor> for Predecessor {
     fn from(it: &raft::Predecessor) -> Predecessor {
-        Predecessor { stores: it.stores.clone(), recovered_ms: it.recovered_ms }
+        Predecessor {
+            stores: it.stores.clone(),
+            recovered_ms: it.recovered_ms,
+            is_inherited: it.is_inherited(),
+        }
     }
 }
 

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft::Archive;
+use raft::{Archive, Bump};
 
 use super::catalogue::Catalogue;
-use super::entry::Backup;
+use super::entry::{Backup, timestamp};
 use super::{BackupError, Result};
 use crate::data_dir::{clear, finish_new, make_new as new_data_dir};
 use crate::errors::ServeError;
@@ -92,6 +92,20 @@ pub fn restore_member(
     settings: &Settings,
     told: &mut dyn FnMut(u64),
 ) -> Result<(Restored, String)> {
+    restore_member_with(catalogue, at, bump.map(Bump::By), settings, told)
+}
+
+/// As [`restore_member`], for any kind of bump.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_member_with(
+    catalogue: &Catalogue,
+    at: At,
+    bump: Option<Bump>,
+    settings: &Settings,
+    told: &mut dyn FnMut(u64),
+) -> Result<(Restored, String)> {
     let scratch = scratch(&settings.data_dir);
     let (mut backup, mut archive, revision) = catalogue.find_moment(at, &scratch)?;
     // Members form a cluster only from the same backup. So a time takes the one that its revision does, if
@@ -107,7 +121,7 @@ pub fn restore_member(
     }
     let point =
         if by_revision == Some(backup) { revision.to_string() } else { backup.restore_point(revision) };
-    let bump = bump.unwrap_or_else(|| catalogue.default_bump(backup));
+    let bump = bump.unwrap_or_else(|| Bump::By(catalogue.default_bump(backup)));
     let from = backup.time();
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let identity = settings.new_identity(origin, clock::seed())?;
@@ -123,7 +137,7 @@ pub fn restore_member(
     };
     let target = (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, identity);
     let archive = archive.compressing(settings.dialer.compression()).with_set_quota(settings.quota_bytes);
-    let restored = archive.restore_bumped(revision, bump, target, &mut count).and_then(|revision| {
+    let restored = archive.restore_with(revision, bump, target, &mut count).and_then(|revision| {
         finish_new(&disk).map_err(|error| raft::Error::Storage(error.to_string()))?;
         Ok(revision)
     });
@@ -192,17 +206,12 @@ impl Catalogue {
     /// Selects the backup from which to restore `revision` of the current history: among the backups that
     /// contain it, the first that also has a later revision, or else the last.
     fn find_revision(&self, revision: i64) -> Option<&Backup> {
-        let (newest, mut all) = (self.newest_readable()?, self.standings());
-        all.retain(|(backup, standing)| {
-            (backup.oldest..=backup.revision).contains(&revision)
-                && (!standing.is_abandoned
-                    || newest.forked_from(backup).is_some_and(|shared| revision <= shared))
-        });
-        let (last, _) = all.iter().max_by_key(|(_, standing)| !standing.is_stale)?;
+        let mut all = self.lineage();
+        all.retain(|it| (it.backup.oldest..=it.backup.revision.min(it.shared_revision)).contains(&revision));
+        let last = all.iter().max_by_key(|it| !it.standing.is_stale)?.backup;
         // Only members that confirm a backup also record forks. After any other, the revision may have been
         // issued again.
-        let confirmed =
-            all.iter().rev().filter(|(_, standing)| !standing.is_stale).map(|(backup, _)| *backup);
+        let confirmed = all.iter().rev().filter(|it| !it.standing.is_stale).map(|it| it.backup);
         let confirmed = confirmed.take_while(|backup| backup.confirmed.is_some());
         confirmed.filter(|backup| backup.revision > revision).last().or(Some(last))
     }
@@ -219,10 +228,21 @@ impl Catalogue {
         if self.backups().is_empty() {
             return BackupError::NotThere("no backup found".to_owned());
         }
+        let lineage = self.lineage();
         let each = self.backups().iter().map(|backup| {
-            let clean = if backup.clean { " (clean: restore it by revision)" } else { "" };
+            let remark = match lineage.iter().find(|it| std::ptr::eq(it.backup, backup)) {
+                None => format!(
+                    " (stale or replaced: only --at {} restores it)",
+                    backup.restore_point(backup.revision)
+                ),
+                Some(_) if backup.clean => " (clean: restore it by revision)".to_owned(),
+                Some(it) if it.until_ms < backup.made_ms => {
+                    format!(" (a time selects it only up to the recovery at {})", timestamp(it.until_ms))
+                }
+                Some(_) => String::new(),
+            };
             format!(
-                "\n  created {}: revisions {} to {}{clean}",
+                "\n  created {}: revisions {} to {}{remark}",
                 backup.time(),
                 backup.oldest,
                 backup.revision

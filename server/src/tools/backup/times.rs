@@ -2,8 +2,9 @@
 //! stepped.
 //!
 //! Each catalogue entry records both clocks and the *lease time*, the cluster's monotonic clock for lease
-//! deadlines. A backup is a candidate if either wall clock may have shown the requested time in the interval
-//! since the previous backup. The time resolves to a revision only if the logs of all candidates agree.
+//! deadlines. A backup of the [lineage](Catalogue::lineage) is a candidate if either wall clock may have shown the
+//! requested time in the interval since the previous backup. The time resolves to a revision only if the logs of
+//! all candidates agree.
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
@@ -12,7 +13,7 @@ use std::path::Path;
 use raft::{Archive, RevisionAt};
 use sorted::internal::DynSort as _;
 
-use super::catalogue::{Catalogue, Standing};
+use super::catalogue::{Catalogue, Relative, Standing};
 use super::entry::{Backup, timestamp};
 use super::{BackupError, Result};
 
@@ -43,7 +44,7 @@ struct Candidates<'a> {
 impl Catalogue {
     /// Opens the earliest backup that covers `time_ms`, and finds the revision that was current at that time.
     pub(super) fn find_time(&self, time_ms: u64, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
-        let intervals = self.intervals();
+        let intervals = self.intervals(time_ms);
         let near = intervals.iter().filter(|it| it.is_near(time_ms));
         let far = intervals.iter().filter(|it| !it.is_near(time_ms) && it.may_reach(time_ms));
         // `guesses` are of backups whose logs cannot show what happened at that time.
@@ -107,12 +108,11 @@ impl Catalogue {
             None if guesses.is_empty() => Err(self.no_moment("time")),
             None => {
                 // Lost members may have got further than the survivor.
-                let before = self
-                    .standings()
-                    .into_iter()
-                    .rfind(|(backup, it)| !it.is_stale && backup.made_ms <= time_ms);
-                if let Some((backup, _)) = before
-                    .filter(|(backup, _)| guesses.iter().all(|it| *it.revisions.end() < backup.revision))
+                let mut lineage = self.lineage().into_iter();
+                let before = lineage.rfind(|it| !it.standing.is_stale && it.backup.made_ms <= time_ms);
+                if let Some(backup) = before
+                    .map(|it| it.backup)
+                    .filter(|backup| guesses.iter().all(|it| *it.revisions.end() < backup.revision))
                 {
                     let remark = ", the newest data that was backed up before that time".to_owned();
                     guesses.push(Candidates { backup, revisions: backup.revision..=backup.revision, remark });
@@ -137,10 +137,12 @@ impl Catalogue {
             && backup.clocks.is_none_or(|clocks| backup.made_ms.saturating_sub(clocks.wall_ms) <= STEP_MS)
     }
 
-    fn intervals(&self) -> Vec<Interval<'_>> {
+    /// The intervals of the histories that had not been replaced by `time_ms`.
+    fn intervals(&self, time_ms: u64) -> Vec<Interval<'_>> {
         let mut intervals: Vec<Interval<'_>> = Vec::new();
         // A clean backup has no times.
-        for (backup, standing) in self.standings().into_iter().filter(|(backup, _)| !backup.clean) {
+        let timed = self.lineage().into_iter().filter(|it| !it.backup.clean && time_ms <= it.until_ms);
+        for Relative { backup, standing, .. } in timed {
             let earlier =
                 intervals.iter().rfind(|it| it.standing.history == standing.history && !it.standing.is_stale);
             let earlier = earlier.filter(|_| !standing.is_stale).map(|it| it.backup);

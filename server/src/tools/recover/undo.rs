@@ -28,7 +28,7 @@ pub struct Undone {
 /// disk.
 ///
 /// # Errors
-/// [`ServeError::Config`] if the old store is gone or, unless `is_forced`, if the recovered cluster has been
+/// [`ServeError::Config`] if the old store is gone, if the last recovery is already undone or, unless `is_forced`, if the recovered cluster has been
 /// changed; others from the disk.
 pub async fn undo(data_dir: &Path, settings: &Settings, is_forced: bool) -> Result<Undone, ServeError> {
     let path = store_dir(data_dir);
@@ -54,6 +54,19 @@ pub async fn undo(data_dir: &Path, settings: &Settings, is_forced: bool) -> Resu
             "it has no store in a subdirectory before-recovery-N. It was not recovered, the recovery is already undone, or that \
              subdirectory was moved or deleted",
         ));
+    }
+    let undone = swap::last_undone(&path);
+    if has_member(&undone) {
+        let cluster_id = Identity::load(&disk)?.map_or(0, |it| it.origin.cluster_id);
+        if raft::was_recovered_from(&DirDisk::open_unlocked(&undone).map_err(ServeError::Open)?, cluster_id)?
+        {
+            return Err(rejected(&format!(
+                "its last recovery is already undone. To go back one more, to the store in {}, first move {} out of the data \
+                 directory",
+                kept.display(),
+                undone.display()
+            )));
+        }
     }
     let old = DirDisk::open_read_only(&kept).map_err(in_use)?;
     if !is_forced {

@@ -15,16 +15,16 @@ use crate::common::program::READY;
 const BACKUP: &str = "backup --to backups --keep 1";
 
 /// `keelson recover` for member `n`. It polls silent peers for three election timeouts.
-fn recover(hosts: &Hosts, n: usize) -> Result<String, String> {
+pub(super) fn recover(hosts: &Hosts, n: usize) -> Result<String, String> {
     run(hosts, &format!("recover --data-dir m{n} --heartbeat-interval 10 --election-timeout 100"))
 }
 
 /// The revision that a restore takes by default.
-fn default_revision(hosts: &Hosts) -> i64 {
+pub(super) fn default_revision(hosts: &Hosts) -> i64 {
     number_after(&run(hosts, "backup --to backups --check").unwrap(), " to ")
 }
 
-fn assert_has(text: &str, parts: &[&str]) {
+pub(super) fn assert_has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in {text}");
 }
 
@@ -200,6 +200,26 @@ async fn an_undo_needs_force_after_any_change_but_not_after_a_mere_start() {
     assert_eq!((hosts.files(0, "undone-recovery-").len(), hosts.files(0, "before-recovery-").len()), (3, 0));
     hosts.start(0, 1, GROUPS);
     assert_eq!((hosts.put(0, "key", "again").await, hosts.members(0).await), (revision + 1, 1));
+}
+
+#[tokio::test]
+async fn a_repeated_undo_goes_back_one_generation() {
+    let (mut hosts, undo) = (Hosts::new(SHARED_FLAGS), "recover --data-dir m0 --undo --force");
+    for generation in ["first", "second"] {
+        hosts.start(0, 1, "");
+        hosts.put(0, "generation", generation).await;
+        hosts.stop(0);
+        recover(&hosts, 0).unwrap();
+    }
+    assert_has(&recover(&hosts, 0).unwrap(), &["is already recovered"]);
+    for want in ["second", "first"] {
+        run(&hosts, undo).unwrap();
+        assert_has(&run(&hosts, undo).unwrap_err(), &["already undone"]);
+        hosts.start(0, 1, "");
+        assert_eq!(hosts.get(0, "generation").await.as_deref(), Some(want));
+        hosts.stop(0);
+        std::fs::rename(hosts.dir(0).join("undone-recovery-1"), hosts.root().join(want)).unwrap();
+    }
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 
 mod advice;
 mod forced;
+mod lineage;
 mod mistakes;
 mod recover;
 mod retention;

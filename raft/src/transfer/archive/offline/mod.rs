@@ -5,9 +5,8 @@
 //! an election would choose. Each member's store is replayed along that log until it lacks a write of its own
 //! set (`survivor`), so the stores may end at different revisions. The new store holds either the history up
 //! to the lowest of those revisions, or each set's newest keys without history. `recovery` writes the
-//! store of a member instead of a backup, and `bump` chooses its revision.
+//! store of a member instead of a backup.
 
-mod bump;
 mod recovery;
 mod survivor;
 
@@ -169,6 +168,7 @@ impl Survivors {
         });
         let leases: Vec<_> = leases.collect();
         let mut import = Import::begin(disk, options, identity, end.revision, &leases, end.auth.accounts())?;
+        import.inherit(end);
         // After a compaction past all transfers, a history has just the live keys, including adopted ones.
         let engines = || self.all.iter().map(|it| &it.engine);
         let past = engines().map(|it| it.compacted().max(it.revision())).fold(end.revision, i64::max) + 1;

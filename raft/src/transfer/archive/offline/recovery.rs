@@ -13,10 +13,10 @@ use sorted::internal::VecMap;
 
 use super::super::Archive;
 use super::super::sets::merge_histories;
-use super::bump::Past;
 use super::{Recovered, Survivors};
 use crate::local::{Identity, Lineage, Origin, begins_with};
 use crate::state::{Auth, predecessor};
+use crate::transfer::bump::Past;
 use crate::transfer::import::{Import, bumped};
 use crate::types::request::{Alarm, AlarmKind, Member};
 use crate::types::{Error, Result};
@@ -25,8 +25,8 @@ use crate::types::{Error, Result};
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct RecoverOptions {
-    /// Added to the highest revision in the survivors' logs; 0 keeps the history. `None` is at least a billion,
-    /// and grows with `now_ms`, so that it exceeds the revisions of an earlier recovery.
+    /// Added to the highest revision in the survivors' logs; 0 keeps the history. `None` is a
+    /// [bump to](crate::Bump::ToTime) `now_ms`.
     pub bump: Option<u64>,
     /// The wall clock, in Unix milliseconds.
     pub now_ms: u64,
@@ -104,9 +104,7 @@ impl Survivors {
             Lineage { former_clusters, ..Lineage::default() }.store(&*disk)?;
         }
 
-        let recovery = self.end.predecessors.last().map(|it| (it.next_revision, it.recovered_ms));
-        let past = Past { highest: self.end.revision, last_write_ms: self.end.wall_time_ms, recovery };
-        let default = past.target(how.now_ms);
+        let default = Past::of(&self.end).target(how.now_ms);
         let bump = how.bump.unwrap_or(default.bump);
         let peers = self.end.members.values().filter(|it| it.id != member.id).cloned().collect();
 

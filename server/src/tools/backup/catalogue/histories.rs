@@ -11,6 +11,8 @@
 //!
 //! INVARIANT: the first backup is never stale, and the last non-stale backup has the newest data.
 
+use std::collections::BTreeMap;
+
 use super::super::entry::{Backup, have_common_store};
 use super::super::{BackupError, Result};
 use super::Catalogue;
@@ -130,14 +132,22 @@ impl Backup {
     /// cluster that was recovered, and for an earlier recovery of the same cluster.
     #[must_use]
     pub fn replaces(&self, other: &Backup) -> bool {
-        let descends =
-            |new: &Backup, stores| new.predecessors.iter().any(|it| have_common_store(&it.stores, stores));
-        let recovered_ms = |backup: &Backup| backup.predecessors.last().map(|it| it.recovered_ms);
-        let has_common_origin = || other.predecessors.iter().any(|it| descends(self, &it.stores));
-        descends(self, &other.stores)
-            || recovered_ms(self) > recovered_ms(other)
-                && has_common_origin()
-                && !descends(other, &self.stores)
+        let recovered_ms = |backup: &Backup| backup.predecessors.iter().map(|it| it.recovered_ms).max();
+        let has_common_origin =
+            || other.predecessors.iter().any(|it| self.recovered_ms(&it.stores).is_some());
+        self.descends_from(other)
+            || recovered_ms(self) > recovered_ms(other) && has_common_origin() && !other.descends_from(self)
+    }
+
+    /// Whether this backup records a recovery of the cluster of `other`.
+    pub(super) fn descends_from(&self, other: &Backup) -> bool {
+        self.recovered_ms(&other.stores).is_some()
+    }
+
+    /// The time of the last recovery that this backup records of the cluster with `stores`.
+    pub(super) fn recovered_ms(&self, stores: &BTreeMap<u64, u64>) -> Option<u64> {
+        let records = self.predecessors.iter().filter(|it| have_common_store(&it.stores, stores));
+        records.map(|it| it.recovered_ms).max()
     }
 
     /// If `--force-new-cluster` forked this backup's history from that of `older`, returns the last revision
@@ -194,7 +204,7 @@ impl Backup {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::super::entry::{Predecessor, empty};
     use super::*;
 
@@ -245,18 +255,28 @@ mod tests {
     }
 
     /// Clusters and revisions. A is the original, B and later C were recovered from it, and D from B, with a
-    /// clock that was behind. R was restored. Flags: `!` with `--reinstate`, `q` no quorum.
-    fn add_of_cluster(catalogue: &mut Catalogue, number: u64, text: &str, encrypts: bool) {
+    /// clock that was behind. R was restored from A, S from B, and E recovered from R. Flags: `!` with
+    /// `--reinstate`, `q` no quorum.
+    pub(in super::super) fn add_of_cluster(
+        catalogue: &mut Catalogue,
+        number: u64,
+        text: &str,
+        encrypts: bool,
+    ) {
         let cluster = text.as_bytes()[0];
-        let predecessor =
-            |cluster: u8, recovered_ms| Predecessor { stores: [(1, cluster.into())].into(), recovered_ms };
+        let predecessor = |old: u8, recovered_ms| Predecessor {
+            stores: [(1, old.into())].into(),
+            recovered_ms,
+            is_inherited: cluster == b'S',
+        };
         let backup = Backup {
             revision: text[1..2].parse().unwrap(),
             changed_ms: if text.contains('q') { 0 } else { number },
             stores: [(1, cluster.into())].into(),
             predecessors: match cluster {
-                b'B' => vec![predecessor(b'A', 10)],
+                b'B' | b'S' => vec![predecessor(b'A', 10)],
                 b'C' => vec![predecessor(b'A', 20)],
+                b'E' => vec![predecessor(b'R', 30)],
                 b'D' => vec![predecessor(b'A', 10), predecessor(b'B', 5)],
                 _ => Vec::new(),
             },
@@ -287,7 +307,12 @@ mod tests {
             ("A1 B5 C7 B6", 3, &[1, 3, 4], "the first attempt boots"),
             ("A1 C7 B5", 2, &[1, 2, 3], "and had no backup before"),
             ("A1 B5 D7 B6 A2", 3, &[3, 4, 5], "descent outranks clocks"),
-            ("A1 B5 R2 R3", 4, &[4], "a restore ends the protection"),
+            ("A1 B5 S6 A2 A3", 3, &[3, 5], "the old site stays stale after a restore"),
+            ("S6 A2 A3", 1, &[1, 3], "also in a new location"),
+            ("A1 B5 R2 R3 A2 A3", 4, &[4, 6], "and after a restore from before the recovery"),
+            ("A1 B5 R2 E7 E8 A2 A3", 5, &[3, 5, 7], "and a recovery of that"),
+            ("A1 B5 C7 S6 S7", 5, &[1, 2, 5], "a restore of the first attempt outranks the second"),
+            ("A1 B5 S6 B6", 4, &[1, 4], "a restore can still be undone"),
         ] {
             for encrypts in [false, true] {
                 let dir = tempfile::tempdir().unwrap();

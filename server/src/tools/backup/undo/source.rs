@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use engine::KeyRange;
+use raft::RevisionAt;
 
 use super::history;
 use super::selection::Selection;
@@ -12,6 +13,7 @@ use super::view::{USE_BACKUPS, View};
 use crate::client::{Client, Retrying};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::protocol::space::readable;
+use crate::tools::backup::catalogue::Relative;
 use crate::tools::backup::{At, BackupError, Catalogue, Result};
 use crate::tools::diff::{Change, Counts, compare};
 use crate::tools::kube::{Layout, Object, is_opaque};
@@ -172,7 +174,7 @@ impl Search<'_> {
         }
     }
 
-    /// Searches the backups, newest first, with one lookup for each revision since the deletion.
+    /// Searches the backups of the lineage, newest first, with one lookup for each revision since the deletion.
     async fn in_backups(
         &self,
         catalogue: &Catalogue,
@@ -190,20 +192,40 @@ impl Search<'_> {
             Some(pair) if !is_terminating(&pair) => pair.create_revision - 1,
             _ => i64::MAX,
         };
-        for (backup, standing) in catalogue.standings().into_iter().rev() {
-            if standing.is_abandoned || standing.is_stale || backup.oldest > revision {
+        let mut lineage = catalogue.lineage();
+        lineage.retain(|it| !it.standing.is_stale);
+        let mut passed_over = catalogue.backups().len() - lineage.len();
+        for Relative { backup, standing, until_ms, .. } in lineage.into_iter().rev() {
+            if backup.oldest > revision {
                 continue;
             }
             let archive = Rc::new(catalogue.fetch_archive(backup, &std::env::temp_dir())?);
-            let precedes_gap = backup.revision < revision;
-            revision = revision.min(backup.revision);
+            // A replaced cluster may have gone on writing.
+            let end = if backup.changed_ms <= until_ms {
+                backup.revision
+            } else {
+                let at = archive.find_time(until_ms, backup.made_ms);
+                let RevisionAt::Exactly(end) = at.map_err(|it| BackupError::NotThere(it.to_string()))? else {
+                    passed_over += 1;
+                    continue;
+                };
+                end
+            };
+            let precedes_gap = end < revision;
+            revision = revision.min(end);
             while revision >= archive.oldest() {
                 let view = View::Backup(Rc::clone(&archive), revision);
                 match view.first(self.subject).await? {
                     None => revision -= 1,
                     Some(pair) if !self.is_intact(&pair)? => revision = pair.mod_revision - 1,
                     Some(_) => {
-                        if precedes_gap && revision == backup.revision {
+                        if standing.is_abandoned {
+                            warnings.push(format!(
+                                "\"{name}\" was last seen before a recovery, a restore or a forced new cluster, at {}",
+                                backup.restore_point(revision)
+                            ));
+                        }
+                        if precedes_gap && revision == end {
                             warnings.push(format!(
                                 "using the backup of {}, the last that has \"{name}\"; changes between it and the deletion are missing",
                                 backup.time()
@@ -216,7 +238,13 @@ impl Search<'_> {
                 }
             }
         }
-        Err(self.not_found("the backups. See `keelson backup --list`"))
+        Err(self.not_found(&match passed_over {
+            0 => "the backups. See `keelson backup --list`".to_owned(),
+            count => format!(
+                "the backups, of which {count} were not searched, since they are stale or of a cluster that a recovery has \
+                 replaced. See `keelson backup --list`, and name such a backup with --at REVISION@BACKUP"
+            ),
+        }))
     }
 
     /// A warning if the cluster's history has a deletion after revision `newest`, which the backups cannot

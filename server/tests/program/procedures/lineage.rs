@@ -1,0 +1,203 @@
+//! Restores around a recovery: the backups that they select, their revision, and the lineage that they keep.
+
+use std::sync::Arc;
+
+use engine::disk::DirDisk;
+
+use super::SHARED_FLAGS;
+use super::mistakes::{assert_has, default_revision, recover};
+use super::recover::{GROUPS, number_after, resume_watch, run, run_at};
+use super::standby::{EXISTING, add_standby, until_replicated};
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::hosts::Hosts;
+use crate::common::{page, until};
+
+const BACKUP: &str = "backup --to backups";
+
+/// A time after all earlier writes, and before all later ones.
+async fn now() -> jiff::Timestamp {
+    let mut ticks = tokio::time::interval(std::time::Duration::from_millis(5));
+    for _ in 0..2 {
+        ticks.tick().await;
+    }
+    let time = jiff::Timestamp::now();
+    ticks.tick().await;
+    time
+}
+
+/// Member 0 with `site` set to `old`, and member 1, which was its standby and is promoted. Both are stopped.
+async fn promote(flags: &str) -> Hosts {
+    let mut hosts = Hosts::new(SHARED_FLAGS);
+    hosts.start(0, 1, flags);
+    add_standby(&mut hosts).await;
+    hosts.put(0, "site", "old").await;
+    until_replicated(&hosts, "site").await;
+    run(&hosts, BACKUP).unwrap();
+    hosts.stop(1);
+    hosts.kill(0);
+    recover(&hosts, 1).unwrap();
+    hosts
+}
+
+#[tokio::test]
+async fn no_time_after_a_promotion_selects_the_old_site() {
+    for flags in ["", GROUPS] {
+        let mut hosts = promote(flags).await;
+        let mut times = Vec::new();
+        // The old site's first backup is not stale yet.
+        for value in ["first", "second"] {
+            hosts.start(0, 1, flags);
+            hosts.put(0, "site", "runs on").await;
+            hosts.put(0, "only-there", "yes").await;
+            times.push(now().await);
+            hosts.put(0, "heartbeat", "yes").await;
+            assert_eq!(run_at(&hosts, 0, BACKUP).unwrap().1.contains("is stale"), value == "second");
+            hosts.stop(0);
+            hosts.start(1, 2, EXISTING);
+            hosts.put(1, "site", value).await;
+            run_at(&hosts, 1, BACKUP).unwrap();
+            hosts.stop(1);
+        }
+        hosts.start(1, 2, EXISTING);
+        let restore = |words: String| run_at(&hosts, 1, &format!("restore --from backups {words}"));
+        let error = restore(format!("--at {} --prefix site", times[0])).unwrap_err();
+        assert_has(&error, &["only up to the recovery at", "stale or replaced: only --at"]);
+        restore(format!("--at {} --prefix site", times[1])).unwrap();
+        assert_eq!(hosts.get(1, "site").await.as_deref(), Some("first"));
+        let report = restore(format!("--at {} --data-dir whole", times[1])).unwrap().0;
+        assert!(number_after(&report, "up to revision ") > 1_000_000_000, "{report}");
+        assert_has(&restore("--prefix only --before-delete".into()).unwrap_err(), &["1 were not searched"]);
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_from_before_two_recoveries_is_found() {
+    for flags in ["", GROUPS] {
+        let mut hosts = Hosts::new(SHARED_FLAGS);
+        hosts.start(0, 1, flags);
+        let revision = hosts.put(0, "shop/a", "1").await;
+        let delete =
+            server::pb::etcdserverpb::DeleteRangeRequest { key: "shop/a".into(), ..Default::default() };
+        let mut kv = KvClient::new(hosts.connect(0).await);
+        kv.delete_range(delete).await.unwrap();
+        for _ in 0..2 {
+            run(&hosts, BACKUP).unwrap();
+            hosts.stop(0);
+            recover(&hosts, 0).unwrap();
+            hosts.start(0, 1, flags);
+        }
+        run(&hosts, BACKUP).unwrap();
+        let (report, warnings) =
+            run_at(&hosts, 0, "restore --from backups --prefix shop/ --before-delete").unwrap();
+        assert_has(&(report + &warnings), &["before a recovery", &format!("at {revision}@")]);
+        assert_eq!(hosts.get(0, "shop/a").await.as_deref(), Some("1"));
+    }
+}
+
+#[tokio::test]
+async fn a_bump_to_the_time_exceeds_recoveries_and_restores_that_no_backup_shows() {
+    for flags in ["", GROUPS] {
+        let mut hosts = Hosts::new(&format!("{SHARED_FLAGS} {flags}"));
+        hosts.start(0, 1, "");
+        let mut seen = hosts.put(0, "key", "value").await;
+        run(&hosts, BACKUP).unwrap();
+        for step in ["recover", "recover", "restore", "recover", "salvage", "restore"] {
+            hosts.stop(0);
+            if step == "recover" {
+                recover(&hosts, 0).unwrap();
+            } else {
+                let old = format!("old-{seen}");
+                std::fs::rename(hosts.dir(0), hosts.root().join(&old)).unwrap();
+                let from = if step == "restore" { "backups" } else { &old };
+                assert_eq!(hosts.create(&[step, "--from", from, "--bump-to-time=now"]), Some(0));
+            }
+            hosts.start(0, 1, "");
+            let first = hosts.put(0, "key", step).await;
+            assert!(first > seen + 2, "{step}: {first} after {seen}");
+            assert_eq!(resume_watch(&hosts, seen + 1).await, first - 1, "{step}");
+            seen = first;
+        }
+
+        hosts.stop(0);
+        std::fs::remove_dir_all(hosts.dir(0)).unwrap();
+        hosts.create(&["restore", "--from=backups", "--bump-revision=1000000000", "--mark-compacted"]);
+        hosts.start(0, 1, "");
+        let is_watched =
+            async || page(hosts.address(0), "GET", "/metrics").await.text.contains("mvcc_watcher_total 1");
+        tokio::select! {
+            _ = resume_watch(&hosts, seen + 1) => panic!("the watch has an event"),
+            () = until(is_watched) => {}
+        }
+        assert_has(&hosts.logs(0, "far beyond"), &["--bump-to-time", "Restart all clients"]);
+    }
+}
+
+#[tokio::test]
+async fn members_that_are_bumped_to_one_time_form_a_cluster() {
+    let mut hosts = Hosts::new(SHARED_FLAGS).found(1);
+    hosts.put(0, "key", "value").await;
+    run(&hosts, BACKUP).unwrap();
+    hosts.stop(0);
+    std::fs::remove_dir_all(hosts.dir(0)).unwrap();
+    let restore = |n, words: &str| {
+        let words = format!("restore --from backups {words} {}", hosts.flags(n, 2, ""));
+        run_at(&hosts, n, &Vec::from_iter(words.split_whitespace()).join(" "))
+    };
+    for (words, want) in [
+        ("--bump-to-time=2020-01-01T00:00:00Z", "between 2025 and"),
+        ("--bump-to-time=5", "expected now, or the current time"),
+        ("--bump-to-time=now --bump-revision=5", "cannot be used with"),
+        ("--bump-to-time=now --mark-compacted=false", "always compacts"),
+    ] {
+        assert_has(&restore(0, words).unwrap_err(), &[want]);
+    }
+    let error = restore(0, "--bump-to-time=now").unwrap_err();
+    let flag = error.split_once("all of them ").unwrap().1.split_once(" instead").unwrap().0;
+    let (report, warnings) = restore(0, flag).unwrap();
+    assert_eq!(warnings, "");
+    restore(1, report.rsplit_once("cluster with ").unwrap().1).unwrap();
+    assert_has(&restore(1, "--bump-to-time=2025-06-01T00:00:00Z").unwrap_err(), &["this host's clock shows"]);
+    hosts.start_together(&[0, 1], 2, "");
+    assert_eq!(hosts.put(1, "key", "new").await, number_after(&report, "up to revision ") + 1);
+}
+
+#[tokio::test]
+async fn the_old_site_stays_stale_after_a_copy_a_restore_and_a_salvage() {
+    for flags in ["", GROUPS] {
+        let mut hosts = promote(flags).await;
+        hosts.start(1, 2, EXISTING);
+        hosts.announce_through(1, 2).await;
+        hosts.start(2, 0, &format!("{} {EXISTING}", hosts.initial_cluster(&[1, 2])));
+        hosts.put(2, "site", "new").await;
+        run_at(&hosts, 2, "backup --to of-copy --clean").unwrap();
+        [1, 2].into_iter().for_each(|n| hosts.kill(n));
+        run(&hosts, "backup --from-data-dir m2 --newest-keys --to offline").unwrap();
+        std::fs::rename(hosts.dir(0), hosts.root().join("old-site")).unwrap();
+        hosts.shared_flags = format!("{SHARED_FLAGS} {flags}");
+
+        for source in [["restore", "--from=of-copy"], ["restore", "--from=offline"], ["salvage", "--from=m2"]]
+        {
+            assert_eq!(hosts.create(&source), Some(0));
+            let disk = Arc::new(DirDisk::open(&hosts.dir(0)).unwrap());
+            let archive = raft::Archive::open(disk, hosts.settings(0, 1, "").engine).unwrap();
+            assert!(matches!(archive.predecessors(), [one] if one.is_inherited() && one.peers.is_empty()));
+            drop(archive);
+
+            // A new location knows of the recovery only from the store.
+            std::fs::remove_dir_all(hosts.root().join("backups")).unwrap();
+            hosts.start(0, 1, "");
+            let revision = hosts.put(0, "site", "restored").await;
+            run(&hosts, BACKUP).unwrap();
+            hosts.stop(0);
+            hosts.start(0, 1, "--data-dir=old-site");
+            hosts.put(0, "site", "runs on").await;
+            assert_has(
+                &run_at(&hosts, 0, &format!("{BACKUP} --keep 1")).unwrap().1,
+                &["this backup is stale"],
+            );
+            assert_eq!(default_revision(&hosts), revision, "{source:?}");
+            hosts.stop(0);
+            std::fs::remove_dir_all(hosts.dir(0)).unwrap();
+        }
+    }
+}
