@@ -111,7 +111,7 @@ impl Life {
         }
         self.cluster.software = software;
         let command = vec!["import".to_owned(), path_flag("from", &from)];
-        self.replace_cluster(members, Source { command, revision, bump: 0 }).await
+        self.replace_cluster(members, Source { command, revision, bump: Some(0) }).await
     }
 
     /// Creates each new member by salvaging a stopped member's directory, which has lost two files that a
@@ -127,7 +127,7 @@ impl Life {
             std::fs::remove_file(from.join(name)).map_err(|error| setup_failed(name, error))?;
         }
         let command = vec!["salvage".to_owned(), path_flag("from", &from)];
-        self.replace_cluster(members, Source { command, revision, bump: BUMP }).await
+        self.replace_cluster(members, Source { command, revision, bump: Some(BUMP) }).await
     }
 
     /// Stops etcd's members, and starts Keelson on their directories. The watcher resumes.

@@ -146,11 +146,15 @@ impl Life {
             self.cluster.stop(survivor).await?;
         }
         self.start_old_members()?;
+        // A time before the old cluster's write, if that is backed up, and a revision of the new cluster by then.
+        let mut contested = None;
         if restarts {
             if loss.survivors.len() == 1 && 2 * old.len() > loss.members {
+                let time = jiff::Timestamp::now();
                 self.write_to_old_cluster(&old, loss).await?;
                 if loss.remedy == Remedy::Recover && self.cluster.software.kind == Kind::Current {
                     self.back_up_old_cluster(&old).await?;
+                    contested = self.backup.as_ref().map(|backup| (time, backup.revision));
                 }
             }
             self.cluster.start(survivor)?;
@@ -166,6 +170,9 @@ impl Life {
             self.wait_for_old_members_to_exit().await?;
         }
         self.settle().await?;
+        if let Some((time, revision)) = contested {
+            self.check_restore_by_time(time, revision).await?;
+        }
         let now = self.member_ids().await?;
         if now != members {
             return Err(Finding::new(

@@ -2,7 +2,7 @@
 //!
 //! It keeps every revision that the survivors have served, the lease, the groups and the cluster version. No
 //! watch resumes across it, and backups go on to the same location. A run that is killed can be repeated.
-//! It may follow a first [attempt](super::attempt).
+//! It may follow a first [attempt](super::attempt), or give way to a restore before it has a backup.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,6 @@ use super::cluster::Kind;
 use super::loss::{Loss, Remedy};
 use super::plan::{Step, pick};
 use super::renames::{Direction, RenameTrap};
-use super::restore::BUMP;
 use super::run::Life;
 use super::tools::{number_after, unexpected};
 use super::workload::Workload;
@@ -58,6 +57,7 @@ impl Life {
             Some(is_used) => self.attempt_and_undo(&loss, is_used).await?,
             None => None,
         };
+        let least_default = clock_revision();
         let printed = self.run_recover(&loss, bump).await?;
 
         self.faults.plan(fault);
@@ -66,7 +66,7 @@ impl Life {
         self.occasion().await?;
         let listing = checks::first_list(&mut self.cluster, survivor).await?;
         let highest = self.workload.highest_seen();
-        self.check_kept_keys(&loss, printed, bump.unwrap_or(BUMP), &listing)?;
+        self.check_kept_keys(&loss, printed, bump.unwrap_or((least_default - printed.0).max(1)), &listing)?;
         if let Some(seen) = attempted.filter(|seen| seen + 1 >= listing.0) {
             return Err(Finding::new(
                 "revisions",
@@ -77,12 +77,18 @@ impl Life {
         for from in resumed.into_iter().chain(attempted.map(|seen| seen + 1)) {
             checks::watch_is_compacted(&mut self.cluster, survivor, from, listing.0).await?;
         }
-        self.workload = Workload::new(listing.0, listing.1);
+        let before = std::mem::replace(&mut self.workload, Workload::new(listing.0, listing.1));
         self.start_clients();
         self.settle().await?;
         self.check_metadata(&metadata).await?;
         self.settle().await?;
 
+        // The backup of a used attempt would be the newest, and a bump by an amount is unknown to the clock.
+        let may_restore =
+            attempt != Some(true) && bump.is_none() && self.cluster.software.kind == Kind::Current;
+        if self.random.random() && may_restore {
+            return self.restore_after_recovery(loss.members, before).await;
+        }
         let output = self.back_up().await?;
         if output.contains("stale") {
             return Err(Finding::new("backup", format!("the first backup after a recovery: {output}")));
@@ -224,6 +230,11 @@ impl Life {
         }
         Err(Finding::new("lost", format!("{before:?} was recovered as {now:?}")))
     }
+}
+
+/// The least revision that the manual promises for a recovery now: 100,000 for each second since 2025.
+fn clock_revision() -> i64 {
+    100_000 * (jiff::Timestamp::now().as_second() - 1_735_689_600)
 }
 
 /// The subdirectories to which recoveries have moved the earlier stores.

@@ -4,20 +4,23 @@
 //! revision the new cluster must have exactly what the clients saw.
 
 use std::path::PathBuf;
+use std::rc::Rc;
 
+use jiff::Timestamp;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
+use super::cluster::Kind;
 use super::plan::pick;
 use super::run::Life;
-use super::tools::word_after;
+use super::tools::{number_after, unexpected, word_after};
 use super::workload::{REQUEST_TIMEOUT, Workload};
-use super::{Result, checks};
+use super::{Result, checks, disk};
 use crate::launch::path_flag;
 use crate::rounds::check;
 use crate::rounds::record::Finding;
 
-/// The revision bump that the manual uses for a restore, and the least default of `keelson recover`.
+/// The default revision bump of a salvage, and of the restore of an offline backup.
 pub(super) const BUMP: i64 = 1_000_000_000;
 
 pub(super) struct Backup {
@@ -32,8 +35,8 @@ pub(super) struct Source {
     pub(super) command: Vec<String>,
     /// The data has at least this revision of the current history.
     pub(super) revision: i64,
-    /// What the command adds to the revision.
-    pub(super) bump: i64,
+    /// What the command adds to the revision; `None` for a restore that bumps to the time.
+    pub(super) bump: Option<i64>,
 }
 
 impl Life {
@@ -56,15 +59,66 @@ impl Life {
 
     /// Restores the newest backup as a cluster of `members`.
     pub(super) async fn restore(&mut self, members: usize) -> Result {
-        let bump = pick(&mut self.random, &[0, BUMP]);
-        self.report("step", format!("Restore: bump {bump}"));
-        let Backup { location, revision } = self.backup.take().expect("a backup was taken");
+        let by_time = if self.cluster.software.kind == Kind::Current { None } else { Some(BUMP) };
+        let bump = pick(&mut self.random, &[Some(0), Some(BUMP), by_time]);
+        self.report("step", format!("Restore: bump {bump:?}"));
         checks::whole_history(&mut self.cluster, &self.workload).await?;
-        let mut command = vec!["restore".to_owned(), path_flag("from", &location)];
-        if bump > 0 {
-            command.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
+        let (source, seen) = (self.last_backup(bump), self.workload.highest_seen());
+        self.replace_cluster_above(members, source, bump.is_none().then_some(seen)).await
+    }
+
+    /// Replaces a recovered cluster that has no backup by the last backup of the one before, whose clients were
+    /// `before`.
+    pub(super) async fn restore_after_recovery(&mut self, members: usize, before: Rc<Workload>) -> Result {
+        self.report("step", "RestoreAfterRecover");
+        checks::whole_history(&mut self.cluster, &self.workload).await?;
+        self.stop_clients();
+        self.cluster.abandoned.clear();
+        let seen = std::mem::replace(&mut self.workload, before).highest_seen();
+        let source = self.last_backup(None);
+        self.replace_cluster_above(members, source, Some(seen)).await
+    }
+
+    /// Restores `time`, at which the cluster that a recovery has replaced was writing. The result must be of the
+    /// recovered cluster, which had reached `revision` by then.
+    pub(super) async fn check_restore_by_time(&mut self, time: Timestamp, revision: i64) -> Result {
+        self.report("step", "RestoreByTime");
+        self.back_up().await?;
+        let location = &self.backup.as_ref().expect("it was just taken").location;
+        let target = self.cluster.directory.join("restored-by-time");
+        let command = [
+            "restore".to_owned(),
+            path_flag("from", location),
+            format!("--at={time}"),
+            path_flag("data-dir", &target),
+        ];
+        let process = self.start_offline(&command)?;
+        match self.finish("`keelson restore`", process).await? {
+            (true, output)
+                if number_after(&output, "up to revision ")? >= revision && !output.contains('@') =>
+            {
+                self.report("outcome", "TimeOfRecoveredCluster");
+                disk::remove(&target)
+            }
+            // A compaction or a purged log may hide that time.
+            (false, output) if output.contains("no backup covers") || output.contains("may lack writes") => {
+                Ok(())
+            }
+            (_, output) => {
+                Err(Finding::new("backup", format!("{time} is after revision {revision}: {output}")))
+            }
         }
-        self.replace_cluster(members, Source { command, revision, bump }).await
+    }
+
+    fn last_backup(&mut self, bump: Option<i64>) -> Source {
+        let Backup { location, revision } = self.backup.take().expect("a backup was taken");
+        let mut command = vec!["restore".to_owned(), path_flag("from", &location)];
+        match bump {
+            Some(0) => {}
+            Some(bump) => command.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]),
+            None => command.push(format!("--bump-to-time={}", Timestamp::now())),
+        }
+        Source { command, revision, bump }
     }
 
     /// Loses the majority of a set, backs up one data directory of each set, and restores that. The writers
@@ -96,33 +150,55 @@ impl Life {
             .extend(survivors.map(|number| path_flag("from-data-dir", &self.cluster.data_directory(number))));
         self.offline(&backup).await?;
         let command = vec!["restore".to_owned(), path_flag("from", &location)];
-        self.replace_cluster(6, Source { command, revision, bump: BUMP }).await
+        self.replace_cluster(6, Source { command, revision, bump: Some(BUMP) }).await
     }
 
     /// Replaces the cluster by one with the data of `source`, and begins a new history. The old one must have
     /// been checked.
     pub(super) async fn replace_cluster(&mut self, members: usize, source: Source) -> Result {
+        self.replace_cluster_above(members, source, None).await
+    }
+
+    /// As [`Life::replace_cluster`]. A client that has `seen` a revision before must have to list again.
+    async fn replace_cluster_above(&mut self, members: usize, source: Source, seen: Option<i64>) -> Result {
         self.stop_clients();
-        self.start_new_cluster(members, source.command).await?;
+        let output = self.start_new_cluster(members, source.command).await?;
         let (revision, rows) = checks::first_list(&mut self.cluster, 1).await?;
-        if revision - source.bump < source.revision {
+        let unbumped = match source.bump {
+            Some(bump) => revision - bump,
+            None => {
+                let number = word_after(&output, " --at ")?.split('@').next().and_then(|it| it.parse().ok());
+                number.ok_or_else(|| unexpected(&output, "--at N"))?
+            }
+        };
+        if unbumped < source.revision {
             let detail =
-                format!("the new cluster has revision {revision}, its source had {}", source.revision);
+                format!("the new cluster has revision {unbumped}, its source had {}", source.revision);
             return Err(Finding::new("lost", detail));
         }
-        check::listed(&checks::history(&self.workload), revision - source.bump, &rows).map_or(Ok(()), Err)?;
+        check::listed(&checks::history(&self.workload), unbumped, &rows).map_or(Ok(()), Err)?;
+        if let Some(seen) = seen {
+            if revision <= seen + 1 {
+                return Err(Finding::new(
+                    "revisions",
+                    format!("{revision} is served, after a client has seen {seen}"),
+                ));
+            }
+            checks::watch_is_compacted(&mut self.cluster, 1, seen + 1, revision).await?;
+        }
         self.workload = Workload::new(revision, rows);
         self.start_clients();
         Ok(())
     }
 
-    /// Discards all members, runs `command` for each new one, and then starts them.
-    async fn start_new_cluster(&mut self, members: usize, mut command: Vec<String>) -> Result {
+    /// Discards all members, runs `command` for each new one, and then starts them. Returns the last output.
+    async fn start_new_cluster(&mut self, members: usize, mut command: Vec<String>) -> Result<String> {
         self.cluster.numbers().into_iter().try_for_each(|number| self.cluster.discard(number))?;
         (self.backup, self.histories) = (None, self.histories + 1);
         self.register_founders(members)?;
+        let mut output = String::new();
         for number in self.cluster.numbers() {
-            let output = self.offline(&[command.clone(), self.cluster.flags(number)].concat()).await?;
+            output = self.offline(&[command.clone(), self.cluster.flags(number)].concat()).await?;
             if command[0] == "restore" && number == 1 && members > 1 {
                 command.push(format!("--at={}", word_after(&output, " --at ")?));
             }
@@ -131,6 +207,6 @@ impl Life {
             self.cluster.start(number)?;
             self.occasion().await?;
         }
-        Ok(())
+        Ok(output)
     }
 }
