@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Everything that ships, in one folder: programs that need no library, images of nothing but them, a Debian package, Helm charts with
-# their index, checksums, and a list of all that went into them.
+# their index, checksums, and a list and the licenses of all that went into them.
 #
 #   scripts/release.sh [--out target/release-files] [--url http://127.0.0.1:8000] [--target TRIPLE] [--profile FILE] \
 #     [keelson] [keelson-operator]
@@ -38,7 +38,10 @@ aarch64-unknown-linux-gnu) ARCHITECTURE=arm64 SUFFIX=-arm64 ;;
 esac
 [ -d "$(rustc --print target-libdir --target "$TARGET")" ] || reject "no standard library for $TARGET: rustup target add $TARGET"
 need "install it" jq
-[[ " ${NAMES[*]} " != *" keelson "* ]] || need "install dpkg-dev and binutils" dpkg-deb dpkg-shlibdeps readelf
+need "install binutils" readelf
+[[ " ${NAMES[*]} " != *" keelson "* ]] || need "install dpkg-dev" dpkg-deb dpkg-shlibdeps
+CA_LICENSE=/usr/share/doc/ca-certificates/copyright
+[[ -n ${CA_BUNDLE:-} || -f $CA_LICENSE ]] || reject "$CA_LICENSE not found: install ca-certificates, or set CA_BUNDLE to your own certificates"
 scripts/release/version.sh --check
 VERSION=$(workspace_version)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
@@ -54,8 +57,8 @@ pack() { tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --num
 digest() { sha256sum "$1" | cut -d' ' -f1; }
 
 declare -A PACKAGE=([keelson]=server [keelson-operator]=operator)
-packages=()
-for name in "${NAMES[@]}"; do packages+=(-p "${PACKAGE[$name]}"); done
+packages=() BUILT=()
+for name in "${NAMES[@]}"; do packages+=(-p "${PACKAGE[$name]}") BUILT+=("${PACKAGE[$name]}"); done
 GUIDED=''
 if [ -n "$PROFILE" ]; then
   need "install xz-utils" xz
@@ -82,6 +85,11 @@ lay_out() {
   mkdir -p "$root/etc/ssl/certs"
   install -m 755 "${CARGO_TARGET_DIR:-target}/$TARGET/dist/$1" "$root/$1"
   install -m 644 "${CA_BUNDLE:-/etc/ssl/certs/ca-certificates.crt}" "$root/etc/ssl/certs/ca-certificates.crt"
+  scripts/release/licenses.sh "$1" "$root/$1" "${BUILT[@]}" >"$WORK/licenses"
+  if [ -z "${CA_BUNDLE:-}" ]; then
+    printf '\n\n======== The CA certificates in the container image ========\n\n' | cat - "$CA_LICENSE" >>"$WORK/licenses"
+  fi
+  install -m 644 "$WORK/licenses" "$root/LICENSES.txt"
   echo "keelson:x:10001:10001::/:" >"$root/etc/passwd"
   echo "keelson:x:10001:" >"$root/etc/group"
   chmod 644 "$root/etc/passwd" "$root/etc/group"
@@ -160,8 +168,9 @@ for name in "${NAMES[@]}"; do
   if [ "$TARGET" = "$HOST" ]; then try_image "$name"; else echo "the image of $name was not started: it is for $ARCHITECTURE" >&2; fi
   [ "$name" != keelson ] || scripts/release/deb.sh "$WORK/keelson/keelson" "$OUT" >/dev/null
   gzip -9nc "$WORK/$name/$name" >"$OUT/$name-$VERSION-linux-$ARCHITECTURE.gz"
+  cp "$WORK/$name/LICENSES.txt" "$OUT/$name-$VERSION-linux-$ARCHITECTURE.LICENSES.txt"
   materials "$name"
-  pack -C charts --exclude=.helmignore -cf - "$name" | gzip -9n >"$OUT/$name-$VERSION.tgz"
+  pack --exclude=.helmignore --transform "s,^LICENSE$,$name/&," -cf - -C "$ROOT/charts" "$name" -C "$ROOT" LICENSE | gzip -9n >"$OUT/$name-$VERSION.tgz"
 done
 
 {

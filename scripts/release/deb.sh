@@ -5,6 +5,7 @@
 #
 # The architecture is the binary's, amd64 or arm64. A dynamically linked binary must be for this machine, whose libraries the package then
 # depends on. Needs dpkg-dev and binutils. The same inputs give the same bytes.
+# The package's copyright file comes from licenses.sh: put a release's LICENSES.txt beside a binary that was not built here.
 # env: MAINTAINER ("Name <address>", default: the last committer), SOURCE_DATE_EPOCH (default: the time of the last commit).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -13,6 +14,8 @@ set -euo pipefail
 need "install dpkg-dev and binutils" dpkg-deb dpkg-shlibdeps readelf
 [ -f "$1" ] || reject "$1 is not a file"
 binary=$(realpath "$1") out=$(realpath -m "$2")
+# Not resolved, since LICENSES.txt may be beside a link.
+given=$(realpath -s "$1")
 cd "$ROOT"
 export LC_ALL=C TZ=UTC
 umask 022
@@ -37,9 +40,9 @@ install -D -m 755 "$binary" "$tree/usr/bin/keelson"
 install -D -m 644 -t "$tree/lib/systemd/system" packaging/debian/{keelson.service,keelson-backup.service,keelson-backup.timer}
 install -D -m 600 packaging/debian/backup.env "$tree/etc/keelson/backup.env"
 install -D -m 644 packaging/debian/keelson.yaml "$tree/etc/keelson/keelson.yaml"
-install -D -m 644 -t "$doc" packaging/debian/copyright docs/operate/*.md
+scripts/release/manual.sh "$doc"
+scripts/release/licenses.sh keelson "$given" >"$doc/copyright"
 install -D -m 755 -t "$tree/DEBIAN" packaging/debian/{postinst,prerm,postrm}
-gzip -9nc CHANGELOG.md >"$doc/NEWS.gz"
 printf 'keelson (%s) unstable; urgency=medium\n\n  * See NEWS.gz.\n\n -- %s  %s\n' \
   "$version" "$MAINTAINER" "$(date -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$doc/changelog.gz"
 
@@ -67,6 +70,8 @@ Description: etcd-compatible metadata store for Kubernetes control planes
  Keelson is a replicated key-value store that serves etcd's v3 API. etcdctl,
  etcd's client libraries and kube-apiserver work with it unchanged.
 END
+# A static binary has glibc, whose source must stay available with the package (Debian Policy 7.8).
+sed -n '/^Built-Using: /p' "$doc/copyright" >>"$tree/DEBIAN/control"
 printf '/etc/keelson/%s\n' backup.env keelson.yaml >"$tree/DEBIAN/conffiles"
 (cd "$tree" && find lib usr -type f | sort | xargs md5sum) >"$tree/DEBIAN/md5sums"
 

@@ -5,6 +5,7 @@
 #   scripts/release/etcd-archive.sh etcd-vVERSION-linux-ARCHITECTURE.tar.gz KEELSON DIRECTORY
 #
 # KEELSON is a release's static binary for that architecture. The new archive has the same name, in DIRECTORY.
+# Put that release's LICENSES.txt beside KEELSON. Otherwise licenses.sh collects them, which is right only for a binary that was built here.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
@@ -41,6 +42,8 @@ fi
 mkdir -p -- "$directory"
 archive=$directory/$name.tar.gz
 [ ! "$archive" -ef "$source" ] || reject "'$archive' would replace etcd's archive; choose another directory"
+"$ROOT/scripts/release/licenses.sh" keelson "$keelson" >"$work/licenses"
+install -m 644 "$work/licenses" "$work/$name/LICENSES-keelson.txt"
 tar -C "$work" --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner -cf - "$name" | gzip -n >"$work/archive"
 checksum=$(sha256sum <"$work/archive" | cut -d' ' -f1)
 mv -- "$work/archive" "$archive"

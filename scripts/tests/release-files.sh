@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks the files of scripts/release.sh as a user gets them. The images and the Debian package must contain the downloadable binaries, so
-# that tests of those binaries hold for them too. Each chart must lint and equal its source, and the package must pass try-install.sh.
+# that tests of those binaries hold for them too, and their licenses. Each chart must lint and equal its source, and the package must pass
+# try-install.sh.
 #
 #   scripts/tests/release-files.sh [DIRECTORY, default target/release-files]
 #
@@ -22,14 +23,21 @@ for name in keelson keelson-operator; do
   [ "$architecture" = amd64 ] || image=$files/$name-$version-$architecture-image.tar
   layer=$(tar -xOf "$image" ./manifest.json | jq -r '.[0].Layers[0]')
   tar -xOf "$image" "./$layer" | tar -xzO "./$name" | step cmp - "$work/$name"
+  licenses=$files/$name-$version-linux-$architecture.LICENSES.txt
+  step grep -qF "$(sha256sum <"$work/$name" | cut -d' ' -f1)" "$licenses"
+  step grep -q '^Built-Using: glibc ' "$licenses"
+  tar -xOf "$image" "./$layer" | tar -xzO ./LICENSES.txt | step cmp - "$licenses"
 
   step "$PEERS/bin/helm" lint "$chart"
   tar -C "$work" --one-top-level=charts -xzf "$chart"
-  step diff --recursive --exclude=.helmignore "$work/charts/$name" "$ROOT/charts/$name"
+  step cmp "$work/charts/$name/LICENSE" "$ROOT/LICENSE"
+  step diff --recursive --exclude=.helmignore --exclude=LICENSE "$work/charts/$name" "$ROOT/charts/$name"
   step grep -qF "digest: $(sha256sum "$chart" | cut -d' ' -f1)" "$files/index.yaml"
 done
 
 packages=("$files/keelson_$version"*"_$architecture.deb")
 [ ${#packages[@]} = 1 ] || reject "$files has several packages of $version: empty it, and run scripts/release.sh"
 dpkg-deb --fsys-tarfile "${packages[0]}" | tar -xO ./usr/bin/keelson | step cmp - "$work/keelson"
+dpkg-deb --fsys-tarfile "${packages[0]}" | tar -xO ./usr/share/doc/keelson/copyright |
+  step cmp - "$files/keelson-$version-linux-$architecture.LICENSES.txt"
 PACKAGE=${packages[0]} "$ROOT/scripts/tests/try-install.sh" deb

@@ -160,6 +160,7 @@ grep -qx "etcd_binary_checksum: sha256:$(sha256sum <"out/$name.tar.gz" | cut -d'
 grep -qx "etcd_version: \"$version\"" variables.yml || fail "wrong version"
 tar -C unpacked -xzf "out/$name.tar.gz"
 cmp "unpacked/$name/etcd" "$SERVER"
+grep -qF "$(sha256sum <"$SERVER" | cut -d' ' -f1)" "unpacked/$name/LICENSES-keelson.txt" || fail "the archive lacks the binary's licenses"
 cmp "unpacked/$name/etcdutl" "$PEERS/bin/etcdutl"
 start 1 ETCD_PROXY=off ETCD_METRICS=basic ETCD_ELECTION_TIMEOUT=5000 ETCD_HEARTBEAT_INTERVAL=250 ETCD_INITIAL_CLUSTER_TOKEN=k8s_etcd \
   ETCD_INITIAL_CLUSTER_STATE=existing ETCD_AUTO_COMPACTION_RETENTION=8 ETCD_SNAPSHOT_COUNT=10000 ETCD_MAX_SNAPSHOTS=5 ETCD_MAX_WALS=5 \
