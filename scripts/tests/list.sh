@@ -41,7 +41,7 @@ arguments --seeds "$(seeds 20)"
 long --seeds "$(seeds 100)"
 define compat/etcdctl "$member etcd" 'etcdctl prints the same for etcd and Keelson'
 quick
-define compat/managers "$member etcd old-etcd" "Steps of etcd's managers: etcd put back, a rolling swap, kOps' restore and Kubespray's archive"
+define compat/managers "$member etcd old-etcd cargo readelf" "Steps of etcd's managers: etcd put back, a rolling swap, kOps' restore and Kubespray's archive"
 define compat/migrate "$loaded etcd" 'Live migration from etcd, and back' env LOAD="$BIN" scripts/tests/compat/migrate.sh
 quick --keys 2000 --rate 200
 define compat/mirror-rate "$loaded etcd python3" 'Revisions a second that the mirror copies across a round trip of 20 ms'
@@ -130,7 +130,8 @@ define kube/chart-scenarios "$nodes helm last-release" 'The procedures of helm.m
 define kube/chart-upgrades "$containers helm" 'Upgrades of the chart keep the quorum'
 define kube/charts helm 'The charts lint, and render as in charts/golden'
 define kube/check "$kube kwok go" 'Kubernetes on a member that is killed'
-define kube/etcd-operator "$nodes buildah etcd-operator" "etcd's own operator creates, scales and switches a cluster on real kubelets"
+define kube/etcd-operator "$nodes buildah cargo readelf ETCD_OPERATOR ETCD_OPERATOR_CRD" \
+  "etcd's own operator, whose binary and CRD those variables name, creates, scales and switches a cluster on real kubelets"
 define kube/kubeadm "$containers kubeadm" "kubeadm's manifests and runbooks, as local processes"
 define kube/lost-set "$kube" 'Recovery from a lost replica set under kube-apiserver, with TLS and authentication'
 define kube/lost-site "$kube python3" 'The loss of a site under kube-apiserver, and the promotion of a standby 60 ms away'

@@ -29,7 +29,9 @@ has() {
   etcd) [[ -x $PEERS/bin/etcd && -x $PEERS/bin/etcdctl && -x $PEERS/bin/etcdutl ]] ;;
   etcd-suite) has etcd && [ -x "$PEERS/etcd/common.test" ] ;;
   old-etcd) [[ -x $PEERS/bin/etcd-3.4 && -x $PEERS/bin/etcdctl-3.4 && -x $PEERS/bin/etcd-3.5 && -x $PEERS/bin/etcd-3.6 ]] ;;
-  etcd-operator) [[ -x $PEERS/bin/etcd-operator && -f $PEERS/etcd-operator/crd.yaml ]] ;;
+  # These are variables, so the reason for a skip names what to set.
+  ETCD_OPERATOR) [[ -f ${ETCD_OPERATOR:-} && -x $ETCD_OPERATOR ]] ;;
+  ETCD_OPERATOR_CRD) [ -f "${ETCD_OPERATOR_CRD:-}" ] ;;
   kubernetes) [[ -x $PEERS/bin/kube-apiserver && -x $PEERS/bin/kube-controller-manager && -x $PEERS/bin/kube-scheduler && -x $PEERS/bin/kubectl ]] ;;
   kubeadm | kwok | helm) [ -x "$PEERS/bin/$1" ] ;;
   cgroup-v1) [ -w /sys/fs/cgroup/pids/tasks ] ;;
@@ -59,7 +61,7 @@ can_get() {
   has build || return
   case $1 in
   keelson* | simtest) [ -z "$PREBUILT" ] && has cargo ;;
-  etcd | etcd-suite | etcd-operator | kubernetes | kubeadm | kwok | helm) has go ;;
+  etcd | etcd-suite | kubernetes | kubeadm | kwok | helm) has go ;;
   old-etcd) has go && { [ -n "${ETCD_3_4:-}" ] || apt-cache show etcd-server 2>/dev/null | grep '^Version: 3\.4\.' >/dev/null; } ;;
   kubelet | kube-proxy) has go ;;
   playwright | moto) has python3 ;;
@@ -74,7 +76,6 @@ get() {
   case $1 in
   keelson* | simtest) step cargo build --locked --release --workspace && BUILT=1 ;;
   etcd | etcd-suite) step scripts/peers/etcd.sh ;;
-  etcd-operator) step scripts/peers/etcd-operator.sh ;;
   old-etcd) step scripts/peers/old-etcd.sh ;;
   kubernetes) step scripts/peers/kube.sh ;;
   kubeadm | kubelet | kube-proxy) TARGETS=$1 step scripts/peers/kube.sh ;;

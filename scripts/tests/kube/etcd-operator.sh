@@ -6,7 +6,9 @@
 #   scripts/tests/kube/etcd-operator.sh
 #
 # nodes.sh describes the cluster and what it needs. The operator runs beside its control plane. The base image is built from etcd's binaries.
-# env: SERVER (default target/release/keelson). PEERS (default ~/.cache/keelson-peers) has Kubernetes, etcd and the operator.
+# env: SERVER (default target/release/keelson). PEERS (default ~/.cache/keelson-peers) has Kubernetes and etcd.
+#      ETCD_OPERATOR is the binary of etcd-io/etcd-operator, and ETCD_OPERATOR_CRD the file that defines its resource EtcdCluster.
+#      Both are required. The tested commit is 77c7f10.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
@@ -14,10 +16,13 @@ cd "$ROOT"
 [ $# = 0 ] || usage
 SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
 need "build it, or set SERVER" "$SERVER"
-export SERVER
+[[ -f ${ETCD_OPERATOR:-} && -x $ETCD_OPERATOR ]] || reject "set ETCD_OPERATOR to the binary of etcd's operator"
+[ -f "${ETCD_OPERATOR_CRD:-}" ] || reject "set ETCD_OPERATOR_CRD to the file with the operator's custom resource definition"
+ETCD_OPERATOR=$(realpath "$ETCD_OPERATOR") ETCD_OPERATOR_CRD=$(realpath "$ETCD_OPERATOR_CRD")
+export SERVER ETCD_OPERATOR ETCD_OPERATOR_CRD
 # shellcheck source=scripts/tests/kube/nodes.sh
 source scripts/tests/kube/nodes.sh
-require buildah curl etcd etcdctl etcdutl etcd-operator
+require buildah curl etcd etcdctl etcdutl
 TAG=v$(etcd --version | sed -n 's/^etcd Version: //p')
 ETCD_IMAGE=registry.example.com/etcd IMAGE=registry.example.com/keelson-etcd
 
@@ -28,6 +33,7 @@ build_images() {
   # A release's binary is static. Any other needs its libraries in the base image.
   add_binary base/root "$SERVER" /keelson
   mv base/root/keelson context
+  "$ROOT/scripts/release/licenses.sh" keelson "$SERVER" >context/LICENSES.txt
   printf 'FROM scratch\nCOPY root /\nCMD ["/usr/local/bin/etcd"]\n' >base/Containerfile
   "${buildah[@]}" build --pull-never --tag "$ETCD_IMAGE:$TAG" base
   "${buildah[@]}" build --pull-never --tag "$IMAGE:$TAG" --build-arg "ETCD_IMAGE=$ETCD_IMAGE:$TAG" \
@@ -85,9 +91,9 @@ build_images >buildah.log 2>&1
 k create namespace ops >/dev/null
 # etcd's image runs as root, and the operator sets no security context.
 k label namespace ops pod-security.kubernetes.io/enforce=baseline >/dev/null
-k create -f "$PEERS/etcd-operator/crd.yaml" >/dev/null
+k create -f "$ETCD_OPERATOR_CRD" >/dev/null
 boot 1 2 3
-daemon operator etcd-operator --health-probe-bind-address 0
+daemon operator "$ETCD_OPERATOR" --health-probe-bind-address 0
 
 say "the operator creates three members"
 create new "$IMAGE"
