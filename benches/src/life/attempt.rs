@@ -2,6 +2,8 @@
 //!
 //! The attempt recovers the survivor or another old member. A client may write to it, and it may be backed up.
 //! The undo must leave no trace of that write, and the recovery that follows must exceed its revision.
+//!
+//! After a write, the undo must refuse unless it is forced.
 
 use std::path::Path;
 

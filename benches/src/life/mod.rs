@@ -5,13 +5,31 @@
 //! finds what goes wrong where one procedure meets another. The seed fixes the beginning, the steps and the
 //! faults, but not their timing.
 //!
-//! A life fails unless:
+//! The seed draws:
+//! * A beginning: new, restored, imported from etcd, switched in place, forced, salvaged, or on the last
+//!   release.
+//! * A topology: one raft group, three groups, or two replica sets.
+//! * Security: none, mutual TLS for clients and peers, or that with authentication.
+//! * Steps of every kind: add, replace or remove a member or set; restart; upgrade; back up; restore;
+//!   defragment; lose a quorum or a set, and then run `keelson recover`, force a new cluster or restore an
+//!   offline backup.
+//! * In some lives, or in all with `--standby`, a standby for each set. Later all voters are lost, and
+//!   `keelson recover` promotes it.
+//! * Faults of one member, during and between steps: a kill; a pause until the log is purged; silent peer
+//!   links; a flipped bit; a truncated or deleted file; a nearly full disk.
+//!
+//! Writers, a watcher and a lease run throughout, also while a quorum or a set is lost. A life fails unless:
 //! * The clients' history is linearizable, and every member serves it. Only a restore or a recovery from
 //!   quorum loss may lose writes, and only those that the manual names.
-//! * While one member has a fault, an intact majority serves within a bound. Afterwards every member does.
-//! * No member exits unless it was stopped or removed, and the lease does not expire.
+//! * While one member has a fault, an intact majority serves within a bound. Afterwards every member does,
+//!   and a corrupt one passes a scrub again.
+//! * No member exits unless it was stopped or removed, or is new and reaches no peer or has no room for its
+//!   identity. The lease does not expire.
 //! * A standby catches up after every step and fault.
-//! * Users keep their rights, and old members that return after a recovery change nothing, nor do their backups.
+//! * Users keep their rights, and old members that return after a recovery change nothing, nor do their
+//!   backups. They exit with 0, unless the cluster was forced and the survivor never knew one of them.
+//!
+//! The time limits assume half a core per life in a debug build. Lives do not use `--auto-join`.
 //!
 //! Reading order: [`plan`] (what a seed draws), [`disk`], [`network`], [`cluster`] (the
 //! members), [`workload`] (the clients), [`checks`], [`kept`], [`run`] (the main loop), and its parts

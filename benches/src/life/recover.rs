@@ -3,6 +3,9 @@
 //! It keeps every revision that the survivors have served, the lease, the groups and the cluster version. No
 //! watch resumes across it, and backups go on to the same location. A run that is killed can be repeated.
 //! It may follow a first [attempt](super::attempt), or give way to a restore before it has a backup.
+//!
+//! It must refuse while the old quorum serves. A backup of the old members that return must be stale, and no
+//! time may select it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,8 @@
 //!
 //! The manual bounds the loss. A backup has every write that was acknowledged before it began. Up to that
 //! revision the new cluster must have exactly what the clients saw.
+//!
+//! No watch may resume across a restore with `--bump-to-time`.
 
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -1,4 +1,7 @@
 //! Worlds in which members compress values, and dictionaries are trained and dropped within a minute.
+//!
+//! Only with `--compression` do members compress values. They then differ in their flags, and have several
+//! `shards`.
 
 use engine::CompressionOptions;
 use raft::Store;

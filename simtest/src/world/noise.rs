@@ -3,6 +3,20 @@
 //!
 //! The policy is set until one member has acknowledged it, and not again before the faults are over: it must
 //! survive restarts and installs.
+//!
+//! Such a world excludes `--sets`, `--compression` and the recovery scenario. The write window and the queues
+//! are small, one prefix has a rate limit, and another a hard quota. It adds these requirements, by their
+//! names in reports:
+//! * `order` and the lease checkers: `too many requests` means no effect. In other worlds it is an unknown
+//!   outcome.
+//! * `heartbeats`: heartbeats, grants and keep-alives are never shed. In the storm, heartbeats do not queue
+//!   behind the flood.
+//! * `modest_client`: it is never shed, and its latency in the storm is bounded too.
+//! * `space`: a full disk may reject heartbeats, the store's quota never.
+//! * `quota`: outside recounts, no write exceeds the hard quota; with groups, by at most one write window per
+//!   member.
+//!
+//! Every member must also keep the policy, and its final quota usage must equal a full scan.
 
 use std::collections::BTreeMap;
 use std::ops::Range as Span;

@@ -3,6 +3,17 @@
 //! Each operation is stored as a seed. A client generates its request from that seed and from the responses
 //! so far, such as a key's last seen revision. So the requests still make sense after an operation or a fault
 //! is removed from the plan.
+//!
+//! Beside the faults of single members, some seeds add one of these scenarios:
+//! * Blackout: all members stop, crash or lose power at once. At first, only a minority returns.
+//! * Readers: a client stays at each member, so that a deposed leader gets linearizable reads.
+//! * Recovery: during blackouts, clients enable authentication, revoke permissions and probe each member.
+//!   `checkers::recovery` has the rules.
+//! * Torn frames: a power loss keeps only a part of a frame that was not synced yet.
+//! * Lasting rot: a current value in a sealed segment or run is corrupt. A scrub must find it, and a peer
+//!   must repair it.
+//! * Ignored syncs: a single member's disk only pretends to sync, and then loses power. `remains` has the
+//!   rules.
 
 use std::ops::Range;
 use std::time::Duration;

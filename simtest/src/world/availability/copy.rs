@@ -3,6 +3,9 @@
 //!
 //! The member must complete a quorum within [`COPY_MS`] of the fault, plus the silence of its own link, and must
 //! give up its store only once.
+//!
+//! The source hangs, dies or is slow, or the member's own link is silent during the copy, the verification or
+//! the catch-up.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -5,6 +5,24 @@
 //! may act. The `topology` says which members must still serve. When all that has settled, the `clients` are
 //! timed. With replica sets, the `layout` decides which set has which of their keys. `retention`, `copy` and
 //! `lease_time` are phases of their own, before this one.
+//!
+//! The seed draws the delays of the network and the disks, and a burst: small or large puts, revocations,
+//! logins, or leases that expire together. It may also draw one of these faults:
+//! * A member is down, is isolated from the other members, or has a full disk.
+//! * The last replica set is down, or has no quorum. The timed keys are then in another set, and compete with
+//!   requests that need the lost one.
+//! * Links are cut or a disk is slow or stalled, while an administrator moves the leader or changes the
+//!   members. Such PARTIAL faults always leave a healthy majority that can serve.
+//!
+//! Two checks apply. A member is EXCUSED from them if it is cut off from a leader, or if its own disk holds
+//! it up.
+//! * `availability`: requests succeed within their bounds, except at excused members. Expired leases vanish
+//!   within theirs. A healthy home leader with a quorum keeps its term.
+//! * `watch_availability`: every watch delivers each heartbeat within its bound, or ends within it and
+//!   delivers after one resumption. It may lag only at an excused member that hears the home leader.
+//!
+//! Computation takes no simulated time, so busy threads go unnoticed. Requests that contend for one key are
+//! not timed.
 
 mod administrator;
 mod clients;

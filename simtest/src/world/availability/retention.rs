@@ -3,6 +3,8 @@
 //!
 //! No write may be rejected for lack of space. After the fault the member must catch up, and after a mere burst
 //! it must do so without a rebuild.
+//!
+//! A half-alive member has a slow link or a hung disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

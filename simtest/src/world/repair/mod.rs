@@ -4,6 +4,11 @@
 //! They replace the usual clients and faults, since the checks must find values on the disks: nothing is
 //! compressed, and no range moves.
 //!
+//! A round corrupts one replica set, of at least three members; `plan` lists the shapes. A file gets a
+//! flipped bit or a zeroed page, or is truncated or deleted, while its member is running, stopped, killed or
+//! without power. Writes pause before that, so only a divergence looks like a torn write. Crashes follow,
+//! most of them aimed at a copy or a swap. A member may exit only over its `IDENTITY`.
+//!
 //! INVARIANTS
 //! * A value that corruption has left on some disk stays on some disk (`copies`).
 //! * A rebuilt store keeps the votes and the acknowledged entries of the old one (`promises`).

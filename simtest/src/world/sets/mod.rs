@@ -6,6 +6,10 @@
 //! * `administrator`: moves ranges between sets, and adds and removes sets. `observer`: reports the progress.
 //!   Both run inside each member's process, and share a [`Board`] with the world.
 //! * `ending`: the checks after the clients have ended. `crossings`: the coverage that the history shows.
+//!
+//! Some worlds grow from one set, and some drain and remove the last. Ranges move constantly, and moves are
+//! paused, throttled and cancelled. Faults isolate a set, or crash the home leader, the source or the target
+//! during a move. A request that fails with `replica set N is unavailable` must have no effect.
 
 mod administrator;
 mod crossings;

@@ -2,6 +2,10 @@
 //! last fault.
 //!
 //! Where the operator's view may differ from the facts, counts of unavailable nodes are upper bounds.
+//!
+//! A node with a notice must be cordoned, a drain that is due and has room must start and remove its node,
+//! and a complete pool must release its budget. After a provider's outage, the bounds on starting and
+//! finishing a drain also wait for the outage's length.
 
 use std::collections::BTreeMap;
 

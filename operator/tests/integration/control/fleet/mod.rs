@@ -6,6 +6,9 @@
 //! Quiet time is skipped: the wall clock jumps while tokio's clock stands still, so leases and watches cost
 //! nothing. A jump ends `LEAD` seconds before the next event or boundary, with one watch event, so the
 //! operator's own timers must find that boundary.
+//!
+//! About ten minutes of each fleet run second by second. Fleets do not cover the periodic resync, warm
+//! standbys, time zones, reused node names or undone drains.
 
 mod facts;
 mod liveness;

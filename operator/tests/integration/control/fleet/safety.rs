@@ -1,6 +1,9 @@
 //! Checks that each drain had a true cause and room in every budget, from the API server's history.
 //!
 //! Where the operator's view may differ from the facts, counts are lower bounds.
+//!
+//! A drain must also respect pauses, windows and freezes, except as the guide allows for preemptible
+//! machines.
 
 use serde_json::Value;
 

@@ -1,5 +1,9 @@
 //! What users, node groups and faults do to a fleet. Events come in bursts, so that faults meet running
 //! drains.
+//!
+//! The seed draws two or three pools of two to five nodes; policies and migrations that change; spot notices,
+//! manual drains and unready nodes; replacements that join late, wrong or never; throttling, lost responses
+//! and provider errors; late, expired, rejected and silent watches; and takeovers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
