@@ -1,6 +1,10 @@
 //! Compares the engine with the two-layer design on sled, with the same operations on the same disk.
 //!
 //! In both, a put returns after an fdatasync. Reads are served from memory or the page cache.
+//!
+//! That design puts etcd's versions on top of a plain key-value store. An index key holds each key's latest
+//! revision and is updated by compare-and-swap, and each version has an object key. Lists and counts walk
+//! every version in the range.
 
 use std::hint::black_box;
 use std::path::Path;

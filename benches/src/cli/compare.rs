@@ -73,6 +73,13 @@ pub(crate) struct CompareArgs {
     pub(crate) render: bool,
     /// Instead of the cases, measure a start and a list with an empty page cache, on a volume of 500 IOPS and
     /// 100 MiB/s. Needs root.
+    ///
+    /// One member gets 60,000 puts of 5 KB of random bytes to 30,000 keys in random order, and a compaction.
+    ///
+    /// It is killed, and restarts on the volume: once for a single Range, and once for pages of 500.
+    ///
+    /// The volume is a loop device with direct I/O. A cgroup limits its reads and its writes separately. Both
+    /// are removed afterwards.
     #[arg(long, conflicts_with_all = ["cases", "members", "keys", "values", "seconds", "resume", "render", "name", "out"])]
     #[arg(conflicts_with_all = ["tls", "all_members", "peer_round_trip_ms", "sync_delay_ms"])]
     pub(crate) cold: bool,

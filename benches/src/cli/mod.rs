@@ -117,12 +117,55 @@ pub(crate) enum Command {
     /// Simulate the workload of a Kubernetes cluster of a given size.
     Kubemix(KubeArgs),
     /// Benchmark etcd and Keelson in alternating rounds; writes medians, spreads and ratios as a table and plots.
+    ///
+    /// Distance cases: after 2 s of warm-up, one client puts 500 new keys of 1 KiB per second, and watches
+    /// them at every member. Another sends 250 linearizable gets per second. Latency counts from the
+    /// scheduled start. In `distance-groups`, 70 % of the writes are outside the home group.
+    ///
+    /// Storm cases: the store starts with `--keys` pods of 1 KiB. Three loads then run against the leader for
+    /// four times `--seconds`. Each is a separate process, so that generating the storm does not delay the
+    /// heartbeats. Peak RSS is that of the largest member meanwhile. The loads are:
+    ///
+    /// `list --prefix /registry/pods/ --connections 16`
+    ///
+    /// `put --prefix /registry/configmaps/shop/ --value-size 100000 --connections 8 --calls 64`
+    ///
+    /// `put --prefix /registry/leases/kube-node-lease/ --value-size 500 --keys 5000 --calls 64 --rate 500`
+    ///
+    /// `storm` has a quota of 7,500 bytes per pod, and at least 150 MB. Its cleanup deletes the large values,
+    /// compacts, and waits until no alarm is active; etcd also needs a defragmentation and `alarm disarm`.
+    /// `storm-below-quota` has 64 GiB, at most 2,000 large puts per second, and no cleanup.
+    ///
+    /// Recovery is the throughput of 100-byte puts by 64 clients after the storm, divided by that before it.
+    /// They run for `--seconds` both times. The baseline omits its first fifth. The second run starts when
+    /// the storm's last request and the cleanup have finished, and only its last fifth counts. Both delays
+    /// are reported, the cleanup's only if an alarm was raised.
     Compare(CompareArgs),
     /// Run kubemix on etcd or Keelson at growing sizes, until one exceeds the latency bounds; writes a table and a plot.
     Nodes(NodesArgs),
     /// Measure transactional transfers per second on etcd, and on Keelson with one and three raft groups; prints a table.
     Transfers(TransfersArgs),
     /// Measure how long operations on a million keys delay other puts, with one raft group, three, and two replica sets; prints a table.
+    ///
+    /// The members have the default timeouts, and the reconciler is paused. The keys have 12 bytes and values
+    /// of one byte, and are divided equally among the groups or sets. Each operation goes to the first
+    /// member. A revocation and an expiry each get a new cluster, as does the row after a failure. An expiry
+    /// counts from the lease's deadline.
+    ///
+    /// Checks: a comparison or guard must be true, and false with a bound that is lower by one. After a move,
+    /// the ranges must have their new groups, and every member must count all keys. After the other
+    /// operations it must count none.
+    ///
+    /// Longest put: each group that owns keys has one more key, outside the operation's range. One caller per
+    /// member puts it, with pauses of 25 ms, until 2 s after the operation. "Where" gives the group and the
+    /// member of the slowest put.
+    ///
+    /// Elections: the groups whose highest term on any member has changed, which includes handovers of
+    /// leadership.
+    ///
+    /// If the request of a deletion or revocation times out, the row says so, and is still measured until the
+    /// keys are gone. A failed request or check, or an election, gives exit status 1 after the remaining
+    /// rows. The members' last warnings go to stderr.
     Stalls(StallsArgs),
     /// Measure bytes written, sent and stored, CPU and latency: of etcd, and of Keelson with value compression on and off.
     Compression(CompressionArgs),
@@ -131,6 +174,33 @@ pub(crate) enum Command {
     /// Measure clusters of several sizes: the cost per member, the capacity, and rates with an emulated core for each member.
     ScaleOut(ScaleOutArgs),
     /// Measure the total and the serial CPU time per operation, to estimate the rate on many cores.
+    ///
+    /// Three members use mutual TLS. Each load has 864 calls in flight, spread over all members. The keys
+    /// have three prefixes; with three groups, each group owns one, and that of `apiservers` is outside the
+    /// home group.
+    ///
+    /// In each round, every binary gets a new cluster for each number of groups, and the order of the
+    /// binaries alternates. The loads run on it in turn, once the groups have different leaders and the pods
+    /// and dictionaries exist. Each prints the members' process IDs for `perf`.
+    ///
+    /// A measurement ends when every member has applied all writes and every watch has all events. A failed
+    /// request or compare, a missing or misordered event, or an election gives exit status 1.
+    ///
+    /// Columns: "serial" is the CPU time per operation of the busiest thread of any member, from `schedstat`,
+    /// and "where" names it; the leader is that of the home group. "Busiest member" and "all members" count
+    /// all their threads. "Writes per entry" covers the entries of all groups, including those that assign
+    /// revisions, and "writes per sync" the syncs of an average member. "Other cores" is what other processes
+    /// and the kernel's threads used meanwhile.
+    ///
+    /// etcd's serial time is a share of the leader's CPU time, from its pprof profile: the apply loop plus
+    /// the backend's commits, which share a lock, or if greater another goroutine (raft, the WAL, the read
+    /// index, or one of a client connection or watch stream). Assists to the garbage collector do not count.
+    ///
+    /// The check runs `pods` on a single member: with forced shards, and then without them, pinned to one
+    /// core and to two. The generator runs on the remaining cores, or shares the member's if there are none.
+    /// The first run predicts the others as one operation per the longest of: the serial time; the member's
+    /// CPU time divided by its cores; that of the generator, which is one thread; and that of both, divided
+    /// by the machine's cores.
     Cores(CoresArgs),
     /// Measure the time from server start to the first linearizable read, then kill the server.
     StartTime(StartTimeArgs),

@@ -15,17 +15,21 @@ use serde::{Deserialize, Serialize};
 /// The conditions of a comparison; by default, plain loopback.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 pub(crate) struct Conditions {
-    /// Use mutual TLS for clients and between members, with generated certificates.
+    /// Use mutual TLS for clients and between members, with generated ECDSA P-256 certificates.
     #[arg(long)]
     pub(crate) tls: bool,
     /// Spread the connections of each load over all members, starting at the leader.
     #[arg(long)]
     pub(crate) all_members: bool,
     /// Milliseconds to add to each round trip between members. The `distance-` cases set their own.
+    ///
+    /// A TCP proxy in front of each peer port delays both directions by half of it. Clients are not delayed.
     #[arg(long, default_value_t = 0, value_name = "MS")]
     pub(crate) peer_round_trip_ms: u16,
     /// Milliseconds to add to each fsync and fdatasync; needs Linux 5.19. The `distance-` cases set their
     /// own.
+    ///
+    /// A seccomp filter suspends the calls, which also covers Go's raw system calls. It needs no privilege.
     #[arg(long, default_value_t = 0, value_name = "MS")]
     pub(crate) sync_delay_ms: u16,
 }

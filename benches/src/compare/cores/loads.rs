@@ -34,7 +34,7 @@ const SEED: u64 = 1;
 pub(crate) enum Load {
     /// Updates of pods under three prefixes, on 27 connections.
     Pods,
-    /// Updates of pods under one prefix, on three connections that also watch it.
+    /// Updates of pods under one prefix, on three connections that also watch it with `prev_kv`.
     Apiservers,
     /// Puts of 100 bytes.
     Puts,
