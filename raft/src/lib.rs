@@ -1,11 +1,8 @@
 //! Keelson's replicated store: everything between the API and the engine.
 //!
-//! Its directories are layers. Each imports only lower ones, which the test `layers` checks; the architecture page of the manual describes
-//! them. From the bottom:
-//!
-//! * in the crate `raft-base`: `types`, `local`, `state`, `replica`;
-//! * in the crate `raft-replication`: `transport`, `consensus`;
-//! * here: `eval`, `accounting`, `admission`, `remote`, `read`, `watch`, `leader`, `transfer`, `cluster`, and `store` with [`Store`].
+//! Its directories are layers, from `types` up to `store` with [`Store`]. Each imports only lower ones, which
+//! the test `layers` checks; docs/internals/architecture.md lists them. The lowest are in the crates
+//! `raft-base` and `raft-replication`.
 //!
 //! The two lower crates exist so that a debug build optimizes only replication. Their layers are imported here, so `crate::state` names the
 //! same layer in all three crates. Only this crate has a public API.

@@ -8,6 +8,10 @@
 //! A coalesced read (extent) is far longer than a value, so each value is first tried in the page cache. A
 //! miss costs a disk request, so a load stops trying once misses are frequent.
 //!
+//! A load stays within `--answer-memory-bytes`, and each of its reads counts against the list's share of CPU
+//! time. A list that covers a large part of the store also reads the data around each value, for its later
+//! pages. A range that ends where a prefix ends counts as a page of that prefix's list.
+//!
 //! INVARIANT: a load is a task of its own, so it releases its files even if the list is never polled again.
 
 use std::pin::pin;

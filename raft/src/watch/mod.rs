@@ -20,6 +20,10 @@
 //! what it wants. If its stream's queue is full, or it starts in the past, it *lags*: nothing is kept for it
 //! but the cursor, and its stream reads the log from there until it has caught up.
 //!
+//! A value is decompressed once for all watchers. For each it is then copied four times: into the response,
+//! into the connection's write buffer, into a TLS record, and into the kernel. A list's values are
+//! decompressed into the response, which saves the first copy.
+//!
 //! INVARIANTS
 //! * A live watcher's cursor is above the hub's position, or in the future of the store.
 //! * A progress answer with revision R is queued only when every watcher of its stream was given, or has

@@ -13,20 +13,7 @@
 //! [`Settings`], [`ServeError`] and the data directory are defined in lower layers of the crate, because the
 //! offline tools use them too.
 //!
-//! THREADS
-//! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home
-//!   shard; while it has time to spare, its thread runs the others too. The raft groups other than group 0
-//!   run on the other shards.
-//! * `keelson-log`: writes and syncs the log, with group commit.
-//! * `keelson-reads`: reads log entries that are no longer in memory, at startup and for lagging followers.
-//! * `keelson-disk`: several; they read for lists and watches that miss the page cache.
-//! * `keelson-maintain`: flushes, merges, frees space, one bounded step at a time.
-//! * `keelson-scrub`: periodically verifies all stored data (`scrubber`).
-//! * `keelson-history`: snapshots, hashes and other long reads.
-//! * `keelson-unpack`, up to three: decompress the next chunks of lists and snapshots.
-//! * `keelson-backup`: copies files for backups.
-//! * `keelson-hash`: hashes passwords. `keelson-traces`: sends traces, if enabled;
-//!   `keelson-profile`: writes a profile; `keelson-resolve`: looks up the names of peers before a join.
+//! docs/internals/scheduling.md lists the threads.
 
 mod connection;
 mod directory_size;

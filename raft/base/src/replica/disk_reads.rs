@@ -7,6 +7,10 @@
 //!
 //! Each [`ReadKind`] has its own queue, and the threads serve the queues round-robin. So thousands of waiting
 //! gets delay a write's read by only a few reads.
+//!
+//! From Linux 6.12, even an attempt with `RWF_NOWAIT` starts a request to the disk, and blocks if the
+//! device's queue is full. So while many misses of one kind wait, further attempts use only the engine's own
+//! caches.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! One running raft group, as the floors above see it.
+//! One running raft group, as the layers above see it.
 //!
 //! * `start`: starts raft, and `tasks` beside it. `elections`: logs and counts changes of leader.
 //! * `leadership`: which member leads. `membership`: voters, learners and their progress.
