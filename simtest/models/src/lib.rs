@@ -5,7 +5,8 @@
 //! position. A seed decides what happens next. Promises are checked at every step; at the end faults stop,
 //! and everything must finish.
 //!
-//! It leaves out changes of the member list, large deletions, splits and merges, watches, and time.
+//! It leaves out changes of the member list, large deletions, splits and merges, watches, disk loss and
+//! `--force-new-cluster`. It has no clock, so it treats the expiry of a lease as a revocation.
 //!
 //! READING ORDER
 //! 1. `set`, `request`, `entry`: what clients send, and what logs hold. `state`: what follows from the logs.

@@ -8,6 +8,9 @@
 //! It leaves out large deletions, reads at a past revision inside a transaction, the purging of group logs by
 //! size, and time.
 //!
+//! It allows any watcher to be cancelled once the next revision that it needs is compacted, so it does not
+//! check that a watcher that keeps up survives a compaction.
+//!
 //! READING ORDER
 //! 1. `entry`: what logs hold. `state`: what follows from the home log. `index`: a set's versions.
 //! 2. `cluster`: what the other parts act on. `member`: applying, flushes and crashes. `transfer`: the log
