@@ -10,6 +10,13 @@
 //! * The duration of a turn, until the thread has sent the batch and run its other ready tasks. It grows as
 //!   CPU gets scarce. The gathered batches of a saturated leader then take all tokens, and none is early.
 //!
+//! While other raft groups take writes, the interval after a small batch of the home group is shorter. Those
+//! writes have already waited in their own group, and now wait for a home batch to give them revisions.
+//!
+//! No early batch is proposed while the pipeline is at its maximum depth, or while its oldest batch is long
+//! overdue. The quorum may be lost: a request that is still queued can be retried at the next leader, whereas
+//! a proposed one has an unknown outcome.
+//!
 //! Safety does not depend on the depth: the fence rule voids any number of batches behind a lost one.
 
 use std::collections::VecDeque;

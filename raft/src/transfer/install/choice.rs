@@ -4,6 +4,13 @@
 //! candidate that has not been measured could be fast, and so could a connected one whose measurement is old.
 //! While none delivers, all take turns.
 //!
+//! The choice is made again after each period. While no candidate delivers, the period grows, so that a
+//! source with long gaps gets the time to respond. Once the silence has outlasted the holds, the attempt
+//! ends.
+//!
+//! A move keeps the responses that have arrived, but costs a new listing of the index. So a measurement lasts
+//! twice as long each time that the copy leaves that candidate.
+//!
 //! INVARIANTS, checked by `simtest/models/src/repair/copy/choice.rs`
 //! * A copy ends within a bound whenever one candidate is healthy, however slow.
 //! * After a short fault the copy returns to the preferred candidate.

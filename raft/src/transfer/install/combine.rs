@@ -1,7 +1,7 @@
 //! Reconstructs a log entry that is corrupt on every member, each time in another place.
 //!
 //! An entry holds a whole batch of values, so all values can be intact somewhere while no copy of their entry
-//! is.
+//! is. Each byte is taken from the majority of the copies.
 //!
 //! INVARIANT: the result matches the checksum in an intact record header of that term and index.
 

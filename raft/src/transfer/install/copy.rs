@@ -1,5 +1,9 @@
 //! Copies a raft snapshot (image) into the new store. One member, the BASE, supplies the replicated state.
 //! The keys and log entries come from the SOURCE, which is the base or another member that holds them.
+//!
+//! A candidate for the source that lacks a part of the image is dropped, and below cluster version 9 the base
+//! is the only one. If the last candidate stays silent while another member of the set responds, the copy
+//! continues with that one as its base.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

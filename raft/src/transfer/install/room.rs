@@ -1,5 +1,9 @@
 //! Remembers that a copy has filled the disk, so that retries do not fill it again while nothing has changed.
 //! Also checks that the new store can fit at all, before the old one is discarded for it.
+//!
+//! That check adds up the snapshot's values and log entries without storing them, and compares the sum with
+//! the free space plus the old store. A retry waits until there is more free space, or until the peers' data
+//! may have shrunk.
 
 use std::time::Duration;
 

@@ -9,6 +9,22 @@
 //! start a round only when the stream has room. Their rounds share scans. From the stream's queue on,
 //! everything is as with one set.
 //!
+//! MEMORY. The size of a round is limited, and a stream's queue holds two full rounds, so that it can send
+//! one while the next is fetched. The streams of a shard share one copy of a round's events, which one slow
+//! client could keep in memory. So a stream must release it once a fixed amount of newer data has arrived.
+//!
+//! LOAD ON THE SOURCE. A scan shares the source's time with the source's own lagging watchers. If it has to
+//! wait too long, the source responds with what it has read so far. Otherwise the gateway would time out, and
+//! repeat the work at another member.
+//!
+//! COMPACTION. One that falls between two rounds should not cancel a watcher that keeps up. So a source
+//! serves the changes that it has in memory even below the compaction revision. The gateway must know which
+//! set to ask for those, so it remembers the last moves below that revision.
+//!
+//! PROGRESS REQUESTS. The response names one revision for all watchers of a stream, but their cohorts advance
+//! independently. So the stream holds back newer events, for up to one election timeout, until the slower
+//! cohorts have reached the same revision.
+//!
 //! * `wants`: the keys of a request. `wire`: requests and responses.
 //! * `source`: serves them from the tail or the log. `parked`: the long polls that wait there.
 //! * `gateway`: sends a shard's requests. `scans`: combines those of lagging cohorts.

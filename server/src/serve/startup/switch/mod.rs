@@ -6,6 +6,13 @@
 //! B and B votes for C, both votes count for C, so votes cannot split. A member votes for itself only if that
 //! completes a majority, and is then chosen. `simtest/models/src/switch.rs` checks the rule exhaustively.
 //!
+//! The winner needs a majority of etcd's voters as of its commit index, and also as of each later membership
+//! change in its log. Any of these configurations may have been in force when etcd stopped.
+//!
+//! If etcd was started again after the vote and committed an entry, the import is outdated, and must get no
+//! quorum. So a member whose etcd log has changed since its vote does not start, and one whose log is newer
+//! than the chosen one joins only after the new cluster has had a quorum without it.
+//!
 //! READING ORDER
 //! 1. `protocol` defines the status that each member reports, and `peers` polls those statuses.
 //! 2. `decision` derives this member's next step from them.
