@@ -5,7 +5,7 @@
 #
 #   binary   `cargo install --locked --git file://...` gives a keelson that serves etcdctl.
 #   deb      The Debian package of that binary installs, the unit's command serves etcdctl as the package's user, and the data survives
-#            a reinstall and a purge. The backup timer is off, and its command stores a backup. It passes package-docs.sh.
+#            a reinstall and a purge. The backup timer is off, and its command stores a backup. It passes scripts/checks/package-docs.sh.
 #            Needs root on Debian. systemd itself does not run.
 #   crates   One new crate runs the example of keelson-engine's README against the .crate file, another against the package `engine`.
 #
@@ -161,7 +161,7 @@ for part; do
   binary) step isolated try_binary ;;
   deb)
     [ -n "${PACKAGE:-}" ] || PACKAGE=$(step clone/scripts/release/deb.sh "$BINARY" "$WORK")
-    step "$ROOT/scripts/tests/package-docs.sh" "$PACKAGE"
+    step "$ROOT/scripts/checks/package-docs.sh" "$PACKAGE"
     step isolated try_package
     ;;
   crates)

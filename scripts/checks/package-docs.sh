@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the documentation in a Debian package: its copyright file covers its binary, and its manual links only to files that it ships.
 #
-#   scripts/tests/package-docs.sh PACKAGE
+#   scripts/checks/package-docs.sh PACKAGE
 #
 # The package must be of this checkout's dependencies. Needs no root. try-install.sh runs this.
 set -euo pipefail
