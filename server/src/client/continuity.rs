@@ -9,13 +9,15 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 
+use super::rpc::etcdserverpb::cluster_client::ClusterClient;
 use super::{Client, ClientError, Result};
-use crate::protocol::pb::etcdserverpb::RangeRequest;
+use crate::protocol::pb::etcdserverpb::{MemberListRequest, RangeRequest};
 use crate::protocol::pb::mvccpb::{Event, KeyValue};
 
 /// Maximum number of keys in the sample.
@@ -27,6 +29,8 @@ const VALUE_BYTES_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Continuity {
     cluster_id: OnceLock<u64>,
+    /// The highest revision that a check has read.
+    checked_revision: AtomicI64,
     sample: Mutex<Sample>,
 }
 
@@ -75,15 +79,26 @@ impl Continuity {
             )))
         };
         let Sample { revision, pairs } = self.sample.lock().clone();
+        let seen = revision.max(self.checked_revision.load(Ordering::Relaxed));
         let no_key = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
-        let header = client.kv().range(no_key).await?.into_inner().header.unwrap_or_default();
+        let header = match client.kv().range(no_key).await {
+            // A user may have only the keys that the command needs.
+            Err(status) if status.code() == tonic::Code::PermissionDenied && revision == 0 => {
+                let mut cluster = ClusterClient::new(client.connection.clone());
+                cluster.member_list(MemberListRequest { linearizable: true }).await?.into_inner().header
+            }
+            response => response?.into_inner().header,
+        };
+        let header = header.unwrap_or_default();
         let cluster_id = *self.cluster_id.get_or_init(|| header.cluster_id);
         if header.cluster_id != cluster_id {
             return forked(format!("the cluster ID changed from {cluster_id:x} to {:x}", header.cluster_id));
         }
-        if header.revision < revision {
-            return forked(format!("the revision fell from {revision} to {}", header.revision));
+        // A member list has no revision.
+        if (1..seen).contains(&header.revision) {
+            return forked(format!("the revision fell from {seen} to {}", header.revision));
         }
+        self.checked_revision.fetch_max(header.revision, Ordering::Relaxed);
         let reads: Vec<_> = pairs.iter().map(|pair| has(client, pair, revision)).collect();
         match try_join_all(reads).await {
             Ok(found) if found.contains(&false) => {

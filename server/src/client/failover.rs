@@ -1,6 +1,6 @@
 //! A connection to any working member of a cluster, for commands that run for a long time.
 //!
-//! Unlike `retrying`, it gives each request a time limit and dials all endpoints side by side, so a frozen
+//! It gives each request a time limit and dials all endpoints side by side, so a frozen
 //! member costs seconds. A member counts as working once it has served a linearizable read: it follows a
 //! quorum, and has every earlier write. A member with another history (`continuity`) is a permanent error.
 
@@ -20,6 +20,8 @@ use super::{Client, ClientError, ClientOptions, Result};
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between starting to dial one endpoint and the next, and the pause before a retry.
 const PAUSE: Duration = Duration::from_millis(200);
+/// How long a command that an operator waits for retries a request.
+const COMMAND_RETRY_FOR: Duration = Duration::from_secs(60);
 /// The shortest time between two log lines about one cluster.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
@@ -28,6 +30,8 @@ const LOG_EVERY: Duration = Duration::from_secs(5);
 pub(crate) struct Failover {
     cluster: Arc<Cluster>,
     client: Mutex<Option<Client>>,
+    /// The caller's connection, until its history has been checked.
+    unchecked: Mutex<Option<Client>>,
 }
 
 /// State shared by the connections to one cluster.
@@ -57,12 +61,18 @@ impl Failover {
         let continuity = Continuity::default();
         let cluster =
             Arc::new(Cluster { options, name, retry_for, errors, preferred, logged_at, continuity });
-        Failover { cluster, client: Mutex::new(None) }
+        Failover { cluster, client: Mutex::new(None), unchecked: Mutex::new(None) }
+    }
+
+    /// Creates a client for a command that an operator waits for. It begins with the connection of `client`.
+    pub(crate) fn starting_with(client: &Client) -> Failover {
+        let failover = Failover::new(&client.options, "cluster", Some(COMMAND_RETRY_FOR), None);
+        Failover { unchecked: Mutex::new(Some(client.clone())), ..failover }
     }
 
     /// Another connection to the same cluster, whose requests do not queue behind those of this one.
     pub(crate) fn fork(&self) -> Failover {
-        Failover { cluster: Arc::clone(&self.cluster), client: Mutex::new(None) }
+        Failover { cluster: Arc::clone(&self.cluster), client: Mutex::new(None), unchecked: Mutex::new(None) }
     }
 
     /// The history that each new connection to this cluster must have.
@@ -103,6 +113,16 @@ impl Failover {
         if let Some(client) = self.client.lock().clone() {
             return Ok(client);
         }
+        let unchecked = self.unchecked.lock().clone();
+        if let Some(client) = unchecked {
+            let checked = within(REQUEST_TIMEOUT, self.continuity().check(&client)).await;
+            *self.unchecked.lock() = None;
+            match checked {
+                Ok(()) => return Ok(self.client.lock().insert(client).clone()),
+                Err(error) if error.is_retryable() => self.leave(&client, &error),
+                Err(error) => return Err(error),
+            }
+        }
         let count = self.cluster.options.endpoints.len();
         if count == 0 {
             return Client::connect(&self.cluster.options).await;
@@ -122,15 +142,12 @@ impl Failover {
     pub(crate) async fn recover(&self, error: ClientError) -> Result<()> {
         // Authentication was enabled after this connection was made.
         let needs_login = self.cluster.options.user.is_some() && error.has_message("user name is empty");
-        if !is_temporary(&error) && !needs_login {
+        if !self.is_temporary(&error) && !needs_login {
             return Err(error);
         }
         let failed = self.client.lock().take();
         if let Some(failed) = failed {
-            let mut endpoints = self.cluster.options.endpoints.iter();
-            let index = endpoints.position(|endpoint| endpoint == failed.endpoint());
-            self.cluster.preferred.store(index.map_or(0, |index| index + 1), Ordering::Relaxed);
-            self.report(failed.endpoint(), &error);
+            self.leave(&failed, &error);
         }
         sleep(PAUSE).await;
         Ok(())
@@ -153,11 +170,26 @@ impl Failover {
                     self.cluster.preferred.store(index, Ordering::Relaxed);
                     return Ok(client);
                 }
-                Err(error) if !is_temporary(&error) || self.is_exhausted(started) => return Err(error),
+                Err(error) if !self.is_temporary(&error) || self.is_exhausted(started) => return Err(error),
                 Err(error) => self.report(endpoint, &error),
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// Prefers the endpoint after that of `failed` from now on.
+    fn leave(&self, failed: &Client, error: &ClientError) {
+        let index = self.cluster.options.endpoints.iter().position(|endpoint| endpoint == failed.endpoint());
+        self.cluster.preferred.store(index.map_or(0, |index| index + 1), Ordering::Relaxed);
+        self.report(failed.endpoint(), error);
+    }
+
+    /// Whether a retry may succeed: later, or on another member. A client that retries for ever also waits for an
+    /// operator to free space.
+    fn is_temporary(&self, error: &ClientError) -> bool {
+        let waits_for_space =
+            self.cluster.retry_for.is_none() && error.has_message("database space exceeded");
+        error.is_retryable() || error.is_from_learner() || waits_for_space
     }
 
     fn is_exhausted(&self, failed_at: Instant) -> bool {
@@ -183,9 +215,4 @@ pub(crate) async fn within<T, E: Into<ClientError>>(
         Ok(response) => response.map_err(Into::into),
         Err(_) => Err(tonic::Status::deadline_exceeded(format!("no response within {limit:?}")).into()),
     }
-}
-
-/// Whether a retry may succeed: later, on another member, or after an operator has intervened.
-fn is_temporary(error: &ClientError) -> bool {
-    error.is_retryable() || error.is_from_learner() || error.has_message("database space exceeded")
 }

@@ -3,9 +3,9 @@
 //! `options` holds the endpoints and credentials, and `endpoint` parses and dials one address. `connection`
 //! runs HTTP/2 over it, and `diagnosis` explains a failed connection. [`rpc`] has the generated gRPC clients.
 //!
-//! `choice` picks one of the endpoints. A client has one connection and does not reconnect. `retrying` adds
-//! reconnection and retries, and `failover` does so for commands that must outlast an outage. `continuity`
-//! keeps those from reconnecting to another history. `standby` adds a standby to a cluster.
+//! `choice` picks one of the endpoints. A client has one connection and does not reconnect. `failover` adds time
+//! limits, reconnection and retries, and `continuity` keeps it from reconnecting to another history. `standby`
+//! adds a standby to a cluster.
 
 mod choice;
 mod connection;
@@ -14,7 +14,6 @@ mod diagnosis;
 mod endpoint;
 mod failover;
 mod options;
-mod retrying;
 mod standby;
 
 use std::sync::Arc;
@@ -29,7 +28,6 @@ pub use connection::Connection;
 pub(crate) use failover::{Failover, REQUEST_TIMEOUT, within};
 pub use keelson_proto::rpc;
 pub use options::{ClientOptions, PemPaths};
-pub(crate) use retrying::Retrying;
 use rpc::etcdserverpb::auth_client::AuthClient;
 use rpc::etcdserverpb::cluster_client::ClusterClient;
 use rpc::etcdserverpb::kv_client::KvClient;

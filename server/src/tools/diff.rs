@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 
 use super::scan::{Live, Scan, Snapshot, prefix_range};
-use crate::client::{Client, ClientError, Retrying};
+use crate::client::{Client, ClientError, Failover};
 use crate::protocol::pb::mvccpb::KeyValue;
 
 /// A key that differs between two revisions. [`diff`] reports changes without values.
@@ -69,7 +69,7 @@ pub async fn diff(
     (from, to): (i64, i64),
     each: &mut dyn FnMut(&Change),
 ) -> Result<Counts, ClientError> {
-    let cluster = Retrying::new(client);
+    let cluster = Failover::starting_with(client);
     let at = |revision| Live { cluster: &cluster, revision, keys_only: true };
     compare(&at(from), &at(to), &[prefix_range(prefix)], each).await
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use engine::KeyRange;
 
-use crate::client::{ClientError, Retrying, interval};
+use crate::client::{Client, ClientError, Failover, interval};
 use crate::protocol::pb::etcdserverpb::RangeRequest;
 use crate::protocol::pb::mvccpb::KeyValue;
 
@@ -28,7 +28,7 @@ pub(crate) trait Snapshot {
 /// A running cluster, read as a snapshot.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Live<'a> {
-    pub(crate) cluster: &'a Retrying,
+    pub(crate) cluster: &'a Failover,
     /// The revision to read. With 0, each page has the newest data, and no compaction can fail the scan.
     pub(crate) revision: i64,
     pub(crate) keys_only: bool,
@@ -41,7 +41,9 @@ impl Snapshot for Live<'_> {
         let ((key, range_end), Live { cluster, revision, keys_only }) = (on_wire(range), *self);
         let request =
             RangeRequest { key, range_end, revision, limit: limit as i64, keys_only, ..Default::default() };
-        Ok(cluster.call(async |client| client.kv().range(request.clone()).await).await?.into_inner().kvs)
+        let read = async |client: Client| Ok(client.kv().range(request.clone()).await?.into_inner().kvs);
+        // A page of values can have 150 MB.
+        if keys_only || limit == 1 { cluster.call(read).await } else { cluster.call_untimed(read).await }
     }
 
     fn has_values(&self) -> bool {

@@ -350,6 +350,24 @@ async fn a_restore_survives_a_compaction_and_a_killed_member_and_counts_only_its
 }
 
 #[tokio::test]
+async fn a_restore_leaves_a_stalled_member_but_writes_to_no_other_cluster() {
+    let (cluster, other) = (Cluster::new(3, "").await, Cluster::new(1, "").await);
+    let revision = cluster.put("/app/a", "old").await;
+    cluster.delete("/app/").await;
+    let [stalled, healthy] = [0, 1].map(|n| cluster.members.address(n));
+    let astray = plan(&connect(&[stalled, other.members.address(0)]).await, revision).await;
+    let right = plan(&connect(&[stalled, healthy]).await, revision).await;
+    cluster.members.signal(0, "STOP");
+    let (mut first, mut second) = (|_: &_| (), |_: &_| ());
+    let (astray, right) = tokio::join!(
+        astray.apply(ExpiredKeys::Skip, &mut first),
+        right.apply(ExpiredKeys::Skip, &mut second)
+    );
+    assert!(astray.unwrap_err().to_string().contains("the history has forked"));
+    assert_eq!((right.unwrap().counts.created, other.values("/app/").await.len()), (1, 0));
+}
+
+#[tokio::test]
 async fn a_write_whose_response_is_lost_counts_once() {
     let cluster = Cluster::new(1, "").await;
     cluster.put("/app/a", "old").await;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::view::{View, is_denied};
 use super::write::transaction;
-use crate::client::Retrying;
+use crate::client::Failover;
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::diff::Change;
@@ -33,7 +33,7 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// kube-controller-manager's leader election.
 pub(super) struct Election<'a> {
-    cluster: &'a Retrying,
+    cluster: &'a Failover,
     key: Bytes,
     identity: String,
     /// The lease duration of kube-controller-manager; 0 until this restore has tried to take the lease.
@@ -41,7 +41,7 @@ pub(super) struct Election<'a> {
 }
 
 impl<'a> Election<'a> {
-    pub(super) fn new(cluster: &'a Retrying, layout: &Layout) -> Election<'a> {
+    pub(super) fn new(cluster: &'a Failover, layout: &Layout) -> Election<'a> {
         let identity = format!("{HOLDER}{}-{}", std::process::id(), jiff::Timestamp::now().as_nanosecond());
         Election { cluster, key: lease_key(layout), identity, duration_seconds: Cell::new(0) }
     }
@@ -200,7 +200,7 @@ impl<'a> Election<'a> {
         let request = transaction(&[Change::Changed(pair, new)]);
         Ok(self
             .cluster
-            .call(async |client| client.kv().txn(request.clone()).await)
+            .call(async |client| Ok(client.kv().txn(request.clone()).await?))
             .await?
             .get_ref()
             .succeeded)

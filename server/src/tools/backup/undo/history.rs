@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use tonic::Status;
 
 use super::view::USE_BACKUPS;
-use crate::client::{Client, Retrying};
+use crate::client::{Client, Failover};
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::protocol::pb::keelsonpb::{KeyHistoryRequest, KeyHistoryResponse};
@@ -24,27 +24,29 @@ use crate::tools::scan::{on_wire, prefix_range};
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// Reads the cluster's current revision, with a request that needs no permission outside `range`.
-pub(super) async fn newest(cluster: &Retrying, range: &KeyRange) -> Result<i64> {
+pub(super) async fn newest(cluster: &Failover, range: &KeyRange) -> Result<i64> {
     let request = pb::RangeRequest { key: range.start.clone(), count_only: true, ..Default::default() };
-    let response = cluster.call(async |client| client.kv().range(request.clone()).await).await?;
+    let response = cluster.call(async |client| Ok(client.kv().range(request.clone()).await?)).await?;
     Ok(response.into_inner().header.map_or(0, |header| header.revision))
 }
 
 /// Finds the last deletion in `range` at or after revision `from`. Returns its revision, and one of the
 /// deleted keys.
 pub(super) async fn last_deletion(
-    cluster: &Retrying,
+    cluster: &Failover,
     range: &KeyRange,
     from: i64,
 ) -> Result<Option<(i64, Bytes)>> {
     let revisions = (from, newest(cluster, range).await?);
     let filter = pb::watch_create_request::FilterType::Noput;
-    Ok(cluster.call(async |client| last_event(&client, range, revisions, Some(filter)).await).await?)
+    Ok(cluster
+        .call_untimed(async |client| Ok(last_event(&client, range, revisions, Some(filter)).await?))
+        .await?)
 }
 
 /// The revision that was the newest at a time. Bisects, and so assumes that the leader's clock was not set
 /// back.
-pub(super) async fn revision_at(cluster: &Retrying, time_ms: u64) -> Result<i64> {
+pub(super) async fn revision_at(cluster: &Failover, time_ms: u64) -> Result<i64> {
     let bounds = key_history(cluster, "\0".into(), 0).await?;
     let (mut low, mut high) = (bounds.compact_revision.max(1), bounds.header.map_or(0, |it| it.revision));
     while low < high {
@@ -64,18 +66,19 @@ pub(super) async fn revision_at(cluster: &Retrying, time_ms: u64) -> Result<i64>
     )))
 }
 
-async fn time_of(cluster: &Retrying, revision: i64) -> Result<Option<u64>> {
+async fn time_of(cluster: &Failover, revision: i64) -> Result<Option<u64>> {
     let all = prefix_range(b"");
-    let event =
-        cluster.call(async |client| last_event(&client, &all, (revision, revision), None).await).await?;
+    let event = cluster
+        .call_untimed(async |client| Ok(last_event(&client, &all, (revision, revision), None).await?))
+        .await?;
     let Some((_, key)) = event else { return Ok(None) };
     let versions = key_history(cluster, key, revision).await?.versions;
     Ok(versions.first().map(|version| version.time_ms).filter(|time_ms| *time_ms > 0))
 }
 
-async fn key_history(cluster: &Retrying, key: Bytes, revision: i64) -> Result<KeyHistoryResponse> {
+async fn key_history(cluster: &Failover, key: Bytes, revision: i64) -> Result<KeyHistoryResponse> {
     let request = KeyHistoryRequest { key, limit: 1, revision };
-    let response = cluster.call(async |client| client.space().key_history(request.clone()).await).await;
+    let response = cluster.call(async |client| Ok(client.space().key_history(request.clone()).await?)).await;
     response.map(tonic::Response::into_inner).map_err(|error| {
         BackupError::NotThere(format!(
             "cannot look up a time in the cluster ({error}); specify a revision instead"

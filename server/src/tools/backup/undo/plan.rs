@@ -2,6 +2,7 @@
 //! then writes them.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::checks::{Losses, check_namespaces, reject_terminating};
@@ -16,7 +17,7 @@ use super::source::{Point, Source};
 use super::verify::gone_again;
 use super::view::View;
 use super::write::{ExpiredKeys, Outcome, Writer};
-use crate::client::{Client, Retrying};
+use crate::client::{Client, Failover};
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::diff::Change;
 use crate::tools::scan::{Snapshot as _, key_range};
@@ -52,7 +53,7 @@ pub struct ApplyError {
 /// The writes that return a selection to an earlier state.
 #[derive(Debug)]
 pub struct Plan {
-    cluster: Retrying,
+    cluster: Arc<Failover>,
     revision: i64,
     /// Whether the values come from the cluster's own history.
     is_recent: bool,
@@ -92,7 +93,7 @@ impl Plan {
         point: &Point,
         options: Options,
     ) -> Result<Plan> {
-        let (cluster, mut warnings) = (Retrying::new(client), Vec::new());
+        let (cluster, mut warnings) = (Arc::new(Failover::starting_with(client)), Vec::new());
         let now = View::live(&cluster, 0);
         reject_terminating(selection, &now).await?;
         let then = source.open(selection, point, Some(&now), &mut warnings).await?;
@@ -201,7 +202,7 @@ impl Plan {
         each: &mut dyn FnMut(&Change),
         interrupted: impl Future<Output = ()>,
     ) -> std::result::Result<Outcome, ApplyError> {
-        let (cluster, phase) = (self.cluster.clone(), Cell::new(Phase::Preparing));
+        let (cluster, phase) = (Arc::clone(&self.cluster), Cell::new(Phase::Preparing));
         let election = Election::new(&cluster, &self.selection.layout);
         let applied = tokio::select! {
             biased;
@@ -315,7 +316,7 @@ impl Plan {
 /// Performs the planned writes. Also returns a revision at which the writes were complete, or 0 if there is
 /// no Kubernetes object to verify.
 async fn write(
-    cluster: &Retrying,
+    cluster: &Failover,
     comparison: &mut Comparison,
     phase: &Cell<Phase>,
     expired_keys: ExpiredKeys,

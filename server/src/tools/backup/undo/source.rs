@@ -10,7 +10,7 @@ use raft::RevisionAt;
 use super::history;
 use super::selection::Selection;
 use super::view::{USE_BACKUPS, View};
-use crate::client::{Client, Retrying};
+use crate::client::{Client, Failover};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::protocol::space::readable;
 use crate::tools::backup::catalogue::Relative;
@@ -37,7 +37,7 @@ pub struct Source<'a>(Kind<'a>);
 
 #[derive(Debug)]
 enum Kind<'a> {
-    Cluster(Retrying),
+    Cluster(Failover),
     Backups(&'a Catalogue),
 }
 
@@ -45,7 +45,7 @@ impl<'a> Source<'a> {
     /// The revisions that the cluster has not compacted.
     #[must_use]
     pub fn cluster(client: &Client) -> Source<'a> {
-        Source(Kind::Cluster(Retrying::new(client)))
+        Source(Kind::Cluster(Failover::starting_with(client)))
     }
 
     /// The revisions in any of these backups.
@@ -154,7 +154,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    async fn in_cluster<'a>(&self, cluster: &'a Retrying) -> Result<View<'a>> {
+    async fn in_cluster<'a>(&self, cluster: &'a Failover) -> Result<View<'a>> {
         let current = View::live(cluster, 0).first(self.subject).await?;
         let terminating = current.filter(|pair| is_one_key(self.subject) && is_terminating(pair));
         let deletion = match terminating {
@@ -249,7 +249,7 @@ impl Search<'_> {
 
     /// A warning if the cluster's history has a deletion after revision `newest`, which the backups cannot
     /// show.
-    async fn later_deletion(&self, cluster: &Retrying, newest: i64) -> Option<String> {
+    async fn later_deletion(&self, cluster: &Failover, newest: i64) -> Option<String> {
         let name = readable(self.subject.start.escape_ascii());
         match history::last_deletion(cluster, self.subject, newest + 1).await {
             Ok(deletion) => deletion.map(|(revision, _)| {

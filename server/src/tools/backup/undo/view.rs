@@ -5,7 +5,7 @@ use std::rc::Rc;
 use engine::KeyRange;
 use raft::Archive;
 
-use crate::client::{ClientError, Retrying};
+use crate::client::{ClientError, Failover};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::scan::{Live, Scan, Snapshot};
@@ -21,7 +21,7 @@ pub(super) enum View<'a> {
 
 impl<'a> View<'a> {
     /// A view of a running cluster at `revision`. With 0, each read sees the newest revision.
-    pub(super) fn live(cluster: &'a Retrying, revision: i64) -> View<'a> {
+    pub(super) fn live(cluster: &'a Failover, revision: i64) -> View<'a> {
         View::Live(Live { cluster, revision, keys_only: false })
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::client::Retrying;
+use crate::client::Failover;
 use crate::protocol::pb::etcdserverpb as pb;
 use crate::protocol::pb::etcdserverpb::request_op::Request;
 use crate::protocol::pb::etcdserverpb::response_op::Response;
@@ -54,7 +54,7 @@ pub struct Outcome {
 }
 
 pub(super) struct Writer<'a> {
-    cluster: &'a Retrying,
+    cluster: &'a Failover,
     expired_keys: ExpiredKeys,
     each: &'a mut dyn FnMut(&Change),
     /// Whether each lease that was looked up exists.
@@ -65,7 +65,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(
-        cluster: &'a Retrying,
+        cluster: &'a Failover,
         expired_keys: ExpiredKeys,
         each: &'a mut dyn FnMut(&Change),
     ) -> Self {
@@ -117,7 +117,7 @@ impl<'a> Writer<'a> {
             let (request, mut attempts) = (transaction(&batch), 0);
             let result = self.cluster.call(async |client| {
                 attempts += 1;
-                client.kv().txn(request.clone()).await.map(tonic::Response::into_inner)
+                Ok(client.kv().txn(request.clone()).await?.into_inner())
             });
             let result = result.await;
             is_uncertain |= attempts > 1;
@@ -150,7 +150,7 @@ impl<'a> Writer<'a> {
         }
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let response =
-            self.cluster.call(async |client| client.lease().lease_time_to_live(request).await).await?;
+            self.cluster.call(async |client| Ok(client.lease().lease_time_to_live(request).await?)).await?;
         Ok(*self.leases.entry(id).or_insert(response.get_ref().ttl >= 0))
     }
 }
