@@ -10,6 +10,7 @@ use bytes::Bytes;
 use zstd::zstd_safe::{CCtx, DCtx};
 
 use super::dictionary::Dictionary;
+use super::tables::{BUDGET, Budget};
 
 /// zstd's compression level.
 pub(super) const LEVEL: i32 = 1;
@@ -41,9 +42,21 @@ pub(super) fn looks_random(value: &[u8]) -> bool {
 
 /// Compresses `value`; `None` if that saves less than an eighth of its bytes.
 pub(super) fn compress(value: &[u8], dictionary: Option<&Dictionary>) -> Option<Vec<u8>> {
+    compress_within(&BUDGET, value, dictionary)
+}
+
+/// As [`compress`], with the `budget` for a dictionary's match tables.
+pub(super) fn compress_within(
+    budget: &'static Budget,
+    value: &[u8],
+    dictionary: Option<&Dictionary>,
+) -> Option<Vec<u8>> {
     let mut frame = Vec::with_capacity(zstd::zstd_safe::compress_bound(value.len()));
     let written = COMPRESSION.with_borrow_mut(|context| match dictionary {
-        Some(dictionary) => context.compress_using_cdict(&mut frame, value, dictionary.for_compression()),
+        Some(dictionary) => match dictionary.for_compression(budget) {
+            Some(prepared) => context.compress_using_cdict(&mut frame, value, prepared),
+            None => context.compress_using_dict(&mut frame, value, dictionary.content(), LEVEL),
+        },
         None => context.compress(&mut frame, value, LEVEL),
     });
     // With room for the worst case, zstd fails only for lack of memory. The value is then stored as it is.

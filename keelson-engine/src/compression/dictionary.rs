@@ -12,6 +12,7 @@ use zstd::zstd_safe::{CDict, DDict};
 
 use super::codec::LEVEL;
 use super::prefix::PREFIX_BYTES_MAX;
+use super::tables::{Budget, Tables};
 use crate::batch::{Malformed, put_varint};
 use crate::encoding::fields::{Fields, Reason};
 
@@ -33,7 +34,7 @@ pub struct Dictionary {
     for_decompression: DDict<'static>,
     /// The dictionary in zstd's prepared form for compression. Built lazily, since only a member that
     /// evaluates writes needs it.
-    for_compression: OnceLock<CDict<'static>>,
+    for_compression: OnceLock<Tables>,
 }
 
 impl Dictionary {
@@ -82,8 +83,15 @@ impl Dictionary {
         self.exclusions
     }
 
-    pub(super) fn for_compression(&self) -> &CDict<'static> {
-        self.for_compression.get_or_init(|| CDict::create(&self.content, LEVEL))
+    /// The prepared form for compression; `None` if it is not built yet, and `budget` is spent.
+    pub(super) fn for_compression(&self, budget: &'static Budget) -> Option<&CDict<'static>> {
+        let build =
+            || (!budget.is_spent()).then(|| self.for_compression.get_or_init(|| budget.build(&self.content)));
+        self.for_compression.get().or_else(build).map(|tables| &tables.prepared)
+    }
+
+    pub(super) fn content(&self) -> &[u8] {
+        &self.content
     }
 
     pub(super) fn for_decompression(&self) -> &DDict<'static> {

@@ -35,6 +35,7 @@ mod prepared;
 mod registry;
 mod sampler;
 mod stored;
+mod tables;
 mod training;
 
 pub use crate::types::Compression;
