@@ -77,7 +77,7 @@ pub(super) fn frames_from(
 
 /// Whether the segment's first frame is there and whole.
 pub(super) fn has_first_frame(place: &PoolFile, header: &SegmentHeader) -> Result<bool> {
-    let mut window = window(place);
+    let mut window = window(place).reading_ahead_to(HEADER_PAGE);
     let frame = read(place, &mut window, HEADER_PAGE, FRAME_HEADER)?.and_then(FrameHeader::decode);
     let Some(frame) = frame.filter(|it| it.belongs(header.uid, header.incarnation, HEADER_PAGE)) else {
         return Ok(false);
