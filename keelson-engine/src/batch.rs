@@ -20,8 +20,11 @@
 //! Items take effect in order. The first byte tells a batch from what else an entry of the log may hold.
 //! The decoder takes any bytes without panicking: what does not decode is [`Malformed`].
 
+mod deletions;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub(crate) use self::deletions::{Deletions, DeletionsEncoder};
 use crate::encoding::fields::Fields;
 pub use crate::encoding::varint::{put_varint, unzigzag, zigzag};
 use crate::types::{Compression, FileId, Pointer, Value};

@@ -45,6 +45,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use crate::batch::Deletions;
 use crate::bulk::Scratch;
 use crate::damages::Damages;
 use crate::disk::Disk;
@@ -353,15 +354,32 @@ impl Engine {
     /// If nothing is staged, or `revision` is not new.
     pub fn join(&self, revision: i64) {
         let _applying = self.applying.lock();
-        let before = self.revision.load(Ordering::Acquire);
-        assert!(revision > before, "a transaction joined at {revision}, the latest is {before}");
         let staged = self.staged.lock().take().expect("something is staged");
         staged.set_revision(revision);
+        self.publish_memtable(staged, revision);
+    }
+
+    /// Publishes the deletion of existing keys as `revision`, which becomes the latest, and requests a flush. The keys are not
+    /// copied.
+    ///
+    /// # Panics
+    /// If `revision` is not new.
+    pub(crate) fn apply_deletions(&self, space: Space, deletions: Deletions, revision: i64) {
+        let _applying = self.applying.lock();
+        self.publish_memtable(Arc::new(Memtable::of_deletions(space, revision, deletions)), revision);
+        self.request_flush();
+    }
+
+    /// Adds the memtable of one transaction as the newest immutable one. The caller holds `applying`.
+    fn publish_memtable(&self, memtable: Arc<Memtable>, revision: i64) {
+        let before = self.revision.load(Ordering::Acquire);
+        assert!(revision > before, "a transaction joined at {revision}, the latest is {before}");
         let mut view = self.view.write();
         let is_new = view.active.keys() == 0;
         let (active, older) =
             if is_new { (Arc::clone(&view.active), None) } else { (self.new_memtable(), Some(&view.active)) };
-        let waiting = std::iter::once(&staged).chain(older).chain(&view.waiting).cloned().collect();
+        let waiting =
+            std::iter::once(memtable).chain(older.into_iter().chain(&view.waiting).cloned()).collect();
         *view = Arc::new(View { active, waiting, tables: view.tables.clone() });
         drop(view);
         self.revision.store(revision, Ordering::Release);
@@ -662,8 +680,13 @@ impl Engine {
         let (mut rest, mut count, mut keys) = (range.clone(), 0, Vec::new());
         loop {
             keys.clear();
-            let question =
-                Question { space, range: rest.clone(), main: revision, direction: Direction::Forward };
+            let question = Question {
+                space,
+                range: rest.clone(),
+                main: revision,
+                direction: Direction::Forward,
+                fills_cache: true,
+            };
             self.damages.noted(view.scan(question, 1000, false, &mut keys))?;
             let Some(last) = keys.last() else { return Ok(count) };
             count += keys.len() as u64;
@@ -685,7 +708,7 @@ impl Engine {
         limit: usize,
         out: &mut Vec<KeyMeta>,
     ) -> Result<()> {
-        let question = Question { space, range: range.clone(), main: revision, direction };
+        let question = Question { space, range: range.clone(), main: revision, direction, fills_cache: true };
         let trusts_counts = !self.sums_wrong.load(Ordering::Acquire);
         self.damages.noted(self.view_at(revision)?.scan(question, limit, trusts_counts, out))
     }

@@ -21,6 +21,7 @@
 //! | Commit without a sync | [`Db::unsynced`], [`Db::sync`] |
 //! | Keep separate sets of keys | [`Keyspace`] |
 //! | Read consistently, now or in the past | [`db::Snapshot`] |
+//! | List the versions of a key | [`Db::history`] |
 //! | Follow changes | [`db::Feed`] |
 //! | Discard history, which is kept by default | [`Db::compact`], [`DbOptions::keep_revisions`] |
 //! | Open read-only, or without creating | [`OpenOptions`] |

@@ -10,6 +10,9 @@ use crate::table::Write;
 const APPLY_WRITES: usize = 1024;
 /// Maximum bytes of log entries per read while the log is replayed at startup.
 const REPLAY_BYTES: usize = 4 << 20;
+/// A deletion gets a memtable of its own from one key per this many bytes of a full memtable on. Ordinary
+/// tombstones would then take about a quarter of that.
+const MEMTABLE_BYTES_PER_DELETION: u64 = 1024;
 
 /// The state of the index's only writer. Its buffers are reused between commits.
 #[derive(Debug, Default)]
@@ -20,11 +23,24 @@ pub(super) struct Applier {
 }
 
 impl Applier {
-    /// Applies and clears `entries`.
-    pub(super) fn apply(&mut self, engine: &Engine) -> Result<()> {
+    /// Applies `entries`, passes them to `on_applied`, and clears them.
+    pub(super) fn apply(
+        &mut self,
+        engine: &Engine,
+        on_applied: impl FnOnce(&[Entry]) -> Result<()>,
+    ) -> Result<()> {
         let Some(revision) = self.entries.last().map(effects::revision) else { return Ok(()) };
-        for entry in self.entries.drain(..) {
-            effects::for_each_write(&entry, |write| {
+        let keys_min = engine.options().memtable_bytes_max / MEMTABLE_BYTES_PER_DELETION;
+        for entry in &self.entries {
+            if let Some((space, deletions)) =
+                effects::as_deletions(entry, keys_min.try_into().unwrap_or(usize::MAX))
+            {
+                engine.apply(&self.writes, effects::revision(entry) - 1);
+                self.writes.clear();
+                engine.apply_deletions(space, deletions, effects::revision(entry));
+                continue;
+            }
+            effects::for_each_write(entry, |write| {
                 if self.writes.len() == APPLY_WRITES {
                     // Readers do not see them before the revision rises.
                     engine.apply(&self.writes, engine.revision());
@@ -35,6 +51,8 @@ impl Applier {
         }
         engine.apply(&self.writes, revision);
         self.writes.clear();
+        on_applied(&self.entries)?;
+        self.entries.clear();
         self.entries.shrink_to(APPLY_WRITES);
         Ok(())
     }
@@ -52,7 +70,7 @@ impl Applier {
                 return Err(Error::Corrupt { file, offset: 0, reason });
             }
             next += self.entries.len() as u64;
-            self.apply(engine)?;
+            self.apply(engine, |_| Ok(()))?;
         }
         Ok(())
     }

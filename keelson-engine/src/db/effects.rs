@@ -11,9 +11,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::Keys;
 use super::scope::{NAMED, PerSpace, prefix_len};
 use super::write_key::WriteKey;
-use crate::batch::{Change, Decoder, Encoder, HEADER_LEN, Header, Malformed, OpRef, PutRef, StoredOp};
+use crate::batch::{
+    Change, Decoder, Deletions, DeletionsEncoder, Encoder, HEADER_LEN, Header, Malformed, OpRef, PutRef,
+    StoredOp,
+};
 use crate::compression::Compressor;
 use crate::error::{Error, Result};
 use crate::log::{BODY_BYTES_MAX, Entry, GroupId, Kind, Log, Record};
@@ -142,6 +146,39 @@ pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor
     Ok(Some(encoder.finish(&Header::default())))
 }
 
+/// Encodes the deletion of `keys`, which are index keys of `space`; `None` if there are none.
+///
+/// # Errors
+/// The first error of `keys`; [`Error::TooLarge`] as soon as they exceed an entry.
+pub(super) fn encode_deletions(space: Space, mut keys: Keys<'_>) -> Result<Option<Deletions>> {
+    let mut encoder = DeletionsEncoder::new(old_lease(space));
+    while let Some(key) = keys.next_ref().transpose()? {
+        let (bytes, bytes_max) = (encoder.add(key) as u64, BODY_BYTES_MAX as u64);
+        if bytes > bytes_max {
+            return Err(Error::TooLarge { bytes, bytes_max });
+        }
+    }
+    Ok(encoder.finish(&Header::default()))
+}
+
+/// The keys and the space of a transaction that only deletes, in one space, at least `keys_min` keys.
+pub(super) fn as_deletions(entry: &Entry, keys_min: usize) -> Option<(Space, Deletions)> {
+    let deletions = Deletions::parse(&entry.body, keys_min)?;
+    Some((space_of(deletions.old_lease())?, deletions))
+}
+
+fn old_lease(space: Space) -> i64 {
+    if space == NAMED { IN_NAMED } else { 0 }
+}
+
+fn space_of(old_lease: i64) -> Option<Space> {
+    match old_lease {
+        0 => Some(Space::Kv),
+        IN_NAMED => Some(NAMED),
+        _ => None,
+    }
+}
+
 fn op<'a>(space: Space, key: &'a [u8], value: Option<&'a [u8]>, latest: &Latest) -> OpRef<'a> {
     let put = value.map(|value| PutRef {
         create: latest.exists().then_some(latest.create),
@@ -150,7 +187,7 @@ fn op<'a>(space: Space, key: &'a [u8], value: Option<&'a [u8]>, latest: &Latest)
         value,
         value_crc: crc32fast::hash(value),
     });
-    OpRef { key, old_lease: if space == NAMED { IN_NAMED } else { 0 }, put }
+    OpRef { key, old_lease: old_lease(space), put }
 }
 
 /// Builds the log record for the transaction `body`. The revision is the record's index.
@@ -193,11 +230,9 @@ pub(super) fn ops(entry: &Entry) -> Result<impl Iterator<Item = Result<(Space, S
     let ops = Decoder::new(entry.body.clone()).and_then(Decoder::into_ops).map_err(corrupt)?;
     Ok(ops.map(move |stored| {
         let stored = stored.map_err(corrupt)?;
-        match stored.op.old_lease {
-            0 => Ok((Space::Kv, stored)),
-            IN_NAMED => Ok((NAMED, stored)),
-            _ => Err(corrupt(Malformed("unknown kind of keyspace"))),
-        }
+        let space =
+            space_of(stored.op.old_lease).ok_or_else(|| corrupt(Malformed("unknown kind of keyspace")))?;
+        Ok((space, stored))
     }))
 }
 

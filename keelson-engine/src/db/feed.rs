@@ -1,9 +1,8 @@
-//! Implements the change feed, which reads committed changes from the log in revision order. An idle feed
-//! costs nothing and keeps no history.
+//! Implements the change feed, which reads committed changes from the log in revision order. A feed keeps no
+//! history. While it waits, commits to other keys do not wake it (see `waiters`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,12 +11,11 @@ use super::Db;
 use super::effects::{self, GROUP};
 use super::scope::{Scope, prefix_len};
 use super::threads::now;
-use super::turn::Turns;
+use super::waiters::{Waiter, Waiters};
 use crate::batch::{self, StoredOp};
 use crate::error::{Error, Result};
 use crate::log::Entry;
 use crate::table::KeyRange;
-use crate::types::Space;
 
 /// Maximum bytes per log read, unless a single transaction is larger.
 const READ_BYTES: usize = 256 << 10;
@@ -42,14 +40,11 @@ const READ_BYTES: usize = 256 << 10;
 /// ```
 pub struct Feed {
     db: Db,
-    space: Space,
-    /// The watched range, as index keys (with the keyspace's prefix).
-    range: KeyRange,
+    waiter: Arc<Waiter>,
     /// The last revision that was returned or skipped.
     revision: i64,
     /// Log entries that were read ahead and not yet processed.
     ahead: VecDeque<Entry>,
-    is_cancelled: Arc<AtomicBool>,
 }
 
 /// Ends a [`Feed`] from another thread. It does not keep the store open.
@@ -67,16 +62,15 @@ pub struct Feed {
 /// ```
 #[derive(Debug, Clone)]
 pub struct FeedCanceller {
-    is_cancelled: Arc<AtomicBool>,
-    turns: Arc<Turns>,
+    waiter: Arc<Waiter>,
+    waiters: Arc<Waiters>,
 }
 
 impl FeedCanceller {
     /// Makes a waiting [`Feed::next_within`] and all later calls return [`Error::Cancelled`]. A new feed can
     /// resume after [`Feed::revision`].
     pub fn cancel(&self) {
-        self.is_cancelled.store(true, Ordering::Release);
-        self.turns.wake_waiters();
+        self.waiters.cancel(&self.waiter);
     }
 }
 
@@ -120,11 +114,9 @@ impl Feed {
         }
         Ok(Feed {
             db: db.clone(),
-            space: scope.space(),
-            range: scope.range(range),
+            waiter: Waiter::new(scope.space(), scope.range(range)),
             revision,
             ahead: VecDeque::new(),
-            is_cancelled: Arc::default(),
         })
     }
 
@@ -138,8 +130,8 @@ impl Feed {
     #[must_use]
     pub fn canceller(&self) -> FeedCanceller {
         FeedCanceller {
-            is_cancelled: Arc::clone(&self.is_cancelled),
-            turns: Arc::clone(&self.db.sequencer().turns),
+            waiter: Arc::clone(&self.waiter),
+            waiters: Arc::clone(&self.db.sequencer().turns.feeds),
         }
     }
 
@@ -156,15 +148,13 @@ impl Feed {
         let mut left = most;
         loop {
             self.check_cancelled()?;
-            let next = self.revision + 1;
             if self.ahead.is_empty() {
-                if self.db.revision() < next
-                    && !self.db.wait_unless(next, left, || self.check_cancelled().is_err())?
-                {
-                    return self.check_cancelled().map(|()| None);
+                if !self.wait(left)? {
+                    return Ok(None);
                 }
                 self.read_ahead()?;
             }
+            let next = self.revision + 1;
             let entry = self.ahead.front().expect("a revision that can be read is in the log");
             assert_eq!(effects::revision(entry), next, "the log has a gap");
             let keys = self.changes_in(entry)?;
@@ -180,8 +170,35 @@ impl Feed {
         }
     }
 
+    /// Waits for up to `most` until there is a revision to read, and returns whether there is. Skips the
+    /// revisions that change none of the feed's keys meanwhile.
+    fn wait(&mut self, most: Duration) -> Result<bool> {
+        let sequencer = self.db.sequencer();
+        let engine = &sequencer.engine;
+        if engine.revision() > self.revision {
+            return Ok(true);
+        }
+        let (began, after, mut result) = (now(), self.revision, Ok(()));
+        self.revision = sequencer.turns.feeds.wait(engine, &self.waiter, after, || {
+            // A store without threads writes a submitted commit only if a caller waits for it.
+            result = if sequencer.submitted() > after {
+                sequencer.sync().map(drop)
+            } else {
+                engine.log().poisoned().map_or(Ok(()), Err)
+            };
+            if result.is_ok() { most.saturating_sub(now() - began) } else { Duration::ZERO }
+        });
+        sequencer.turns.check();
+        self.check_cancelled()?;
+        if engine.revision() > self.revision {
+            return Ok(true);
+        }
+        result?;
+        engine.log().poisoned().map_or(Ok(false), Err)
+    }
+
     fn check_cancelled(&self) -> Result<()> {
-        if self.is_cancelled.load(Ordering::Acquire) { Err(Error::Cancelled) } else { Ok(()) }
+        if self.waiter.is_cancelled() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
     /// Decodes the changes to the feed's keys in `entry`. Keys and values are copied, because a slice would
@@ -190,7 +207,7 @@ impl Feed {
         let (engine, mut changes) = (&self.db.sequencer().engine, Vec::new());
         for stored in effects::ops(entry)? {
             let (space, StoredOp { op, compression }) = stored?;
-            if space != self.space || !self.range.contains(&op.key) {
+            if space != self.waiter.space || !self.waiter.range.contains(&op.key) {
                 continue;
             }
             let key = Bytes::copy_from_slice(&op.key[prefix_len(space, &op.key)..]);

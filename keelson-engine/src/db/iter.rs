@@ -8,17 +8,17 @@
 //! [`Iterator`] copy it.
 
 use std::cmp::Ordering;
-use std::collections::btree_map;
 use std::iter::FusedIterator;
+use std::marker::PhantomData;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::buffer::{WriteBuffer, unchunked};
+use super::buffer::{BufferCursor, BufferSnapshot, WriteBuffer, unchunked};
 use super::key_set::KeySet;
 use super::scope::Scope;
 use super::snapshot::Snapshot;
-use super::write_key::WriteKey;
 use crate::engine::{Engine, ValueBatch};
 use crate::error::{Error, Result};
 use crate::mvcc::live::LiveKeys;
@@ -49,6 +49,8 @@ const GAP_DELETIONS_MIN: usize = 8;
 /// `last` seeks to the end. `nth`, `skip` and `count` do not read the values that they pass. `count` cannot
 /// return an error, and counts it as the last item: prefer [`Snapshot::count`].
 ///
+/// An iterator borrows nothing, so its lifetime parameter can always be `'static`.
+///
 /// ```
 /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
 /// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
@@ -69,14 +71,16 @@ pub struct Iter<'t> {
     range: KeyRange,
     /// Length of the keyspace's prefix, which is stripped from each returned key.
     prefix_len: usize,
-    /// The transaction's own changes.
-    buffer: Option<&'t WriteBuffer>,
+    /// The transaction's own changes to `range` before the scan was created; `None` if there were none.
+    buffer: Option<Arc<BufferSnapshot>>,
     /// The read set to which the scanned range is added; `None` unless the transaction is serializable.
-    reads: Option<&'t Mutex<KeySet>>,
-    front: Option<Box<End<'t>>>,
-    back: Option<Box<End<'t>>>,
+    reads: Option<Arc<Mutex<KeySet>>>,
+    front: Option<Box<End>>,
+    back: Option<Box<End>>,
     is_keys_only: bool,
+    fills_cache: bool,
     is_finished: bool,
+    _lifetime: PhantomData<&'t ()>,
 }
 
 impl std::fmt::Debug for Iter<'_> {
@@ -100,18 +104,17 @@ pub struct Keys<'t>(Iter<'t>);
 
 /// One end of a double-ended iterator: a cursor over the whole range in one direction.
 #[derive(Debug)]
-struct End<'t> {
+struct End {
     direction: Direction,
     stored: LiveKeys,
-    buffer: Option<&'t WriteBuffer>,
     /// The value of the current key of `stored`, held back while a buffered write that sorts before it is
     /// returned.
     deferred: Option<Value>,
     /// The current key, if it comes from the transaction's buffered writes. Otherwise `stored` has it.
-    own_key: Option<&'t [u8]>,
-    own: btree_map::Range<'t, WriteKey, Option<Bytes>>,
+    own_key: Option<Bytes>,
+    own: Option<BufferCursor>,
     /// The transaction's next buffered write, peeked from `own`; `None` after the last.
-    next_own: Option<(&'t Bytes, &'t Option<Bytes>)>,
+    next_own: Option<(Bytes, Option<Bytes>)>,
     /// Its current row is the last that this cursor has passed. The opposite cursor stops there.
     batch: ValueBatch,
     /// The index error that ended `batch`. It is returned after the batch's keys.
@@ -123,9 +126,9 @@ struct End<'t> {
 }
 
 /// The state of a key after the transaction's own changes.
-enum Merged<'t> {
+enum Merged {
     Value(Value),
-    Deleted(&'t Bytes),
+    Deleted(Bytes),
     End,
 }
 
@@ -160,22 +163,24 @@ impl<'t> Iter<'t> {
         snapshot: Snapshot,
         scope: Scope<'_>,
         range: KeyRange,
-        buffer: Option<&'t WriteBuffer>,
-        reads: Option<&'t Mutex<KeySet>>,
+        buffer: Option<&WriteBuffer>,
+        reads: Option<Arc<Mutex<KeySet>>>,
     ) -> Self {
         let is_finished = range.is_empty();
-        let space = scope.space();
+        let (space, range) = (scope.space(), scope.range(range));
         Iter {
             snapshot,
             space,
-            range: scope.range(range),
+            buffer: buffer.and_then(|buffer| buffer.snapshot(space, &range)),
+            range,
             prefix_len: scope.prefix.len(),
-            buffer,
             reads,
             front: None,
             back: None,
             is_keys_only: false,
+            fills_cache: true,
             is_finished,
+            _lifetime: PhantomData,
         }
     }
 
@@ -183,9 +188,10 @@ impl<'t> Iter<'t> {
         Keys(Iter { is_keys_only: true, ..self })
     }
 
-    /// Iterates over the keys as they are in the index, including the keyspace's prefix.
+    /// Iterates over the keys as they are in the index, including the keyspace's prefix, to delete them. Their
+    /// blocks are of no later use, so they are not cached.
     pub(super) fn index_keys(self) -> Keys<'t> {
-        Iter { prefix_len: 0, ..self }.keys()
+        Iter { prefix_len: 0, fills_cache: false, ..self }.keys()
     }
 
     /// Skips `skipped` keys at one end, and returns a copy of the next row. An error is never skipped.
@@ -215,10 +221,14 @@ impl<'t> Iter<'t> {
         }
         let ends = self.front.iter().chain(&self.back);
         let rest = ends.fold(self.range.clone(), |rest, end| rest.after(end.batch.key(), end.direction));
-        if own_writes(self.buffer, self.space, &rest).next().is_some() {
+        if self
+            .buffer
+            .as_ref()
+            .is_some_and(|own| own.cursor(rest.clone(), Direction::Forward).next().is_some())
+        {
             return None;
         }
-        if let Some(reads) = self.reads {
+        if let Some(reads) = &self.reads {
             reads.lock()[self.space].add(rest.clone());
         }
         let Snapshot { db, revision, .. } = &self.snapshot;
@@ -263,7 +273,7 @@ impl<'t> Iter<'t> {
 
     fn finish(&mut self) {
         self.is_finished = true;
-        if let Some(reads) = self.reads {
+        if let Some(reads) = &self.reads {
             reads.lock()[self.space].add(self.range.clone());
         }
     }
@@ -277,7 +287,12 @@ impl<'t> Iter<'t> {
         };
         let near = match near {
             Some(near) => near,
-            None => near.insert(End::seek(&self.snapshot, self.space, &self.range, self.buffer, direction)?),
+            None => {
+                let Self { space, fills_cache, .. } = *self;
+                let (range, main) = (self.range.clone(), self.snapshot.revision);
+                let question = Question { space, range, main, direction, fills_cache };
+                near.insert(End::seek(&self.snapshot, question, self.buffer.as_ref())?)
+            }
         };
         if !near.batch.advance() && !near.refill(engine, view, skips_value, self.is_keys_only)? {
             return Ok(false);
@@ -289,7 +304,7 @@ impl<'t> Iter<'t> {
             near.batch.load_value(engine)?;
         }
         near.count += 1;
-        if let Some(reads) = self.reads {
+        if let Some(reads) = &self.reads {
             reads.lock()[self.space].add(self.range.up_to(near.batch.key(), direction));
         }
         Ok(true)
@@ -316,22 +331,20 @@ impl Keys<'_> {
     }
 }
 
-impl<'t> End<'t> {
+impl End {
     fn seek(
         snapshot: &Snapshot,
-        space: Space,
-        range: &KeyRange,
-        buffer: Option<&'t WriteBuffer>,
-        direction: Direction,
+        question: Question,
+        buffer: Option<&Arc<BufferSnapshot>>,
     ) -> Result<Box<Self>> {
-        let question = Question { space, range: range.clone(), main: snapshot.revision, direction };
+        let direction = question.direction;
+        let own = buffer.map(|buffer| buffer.cursor(question.range.clone(), direction));
         let mut end = Box::new(End {
             direction,
             stored: snapshot.db.sequencer().engine.live_keys(snapshot.view(), question)?,
             deferred: None,
             own_key: None,
-            buffer,
-            own: own_writes(buffer, space, range),
+            own,
             next_own: None,
             batch: ValueBatch::default(),
             error: None,
@@ -381,7 +394,7 @@ impl<'t> End<'t> {
                     break;
                 }
             };
-            let key = self.own_key.unwrap_or_else(|| self.stored.key());
+            let key = self.own_key.as_deref().unwrap_or_else(|| self.stored.key());
             bytes += key.len() + value.len();
             self.batch.push(key, value);
             if bytes >= BATCH_BYTES {
@@ -412,11 +425,11 @@ impl<'t> End<'t> {
 
     /// Skips the transaction's buffered deletions that follow `first`, and returns the next existing key's
     /// value. Records many consecutive deletions as a gap.
-    fn pass_deletions(&mut self, engine: &Engine, view: &View, first: &'t Bytes) -> Result<Option<Value>> {
-        let buffer = self.buffer.expect("only a transaction has deletions");
-        let (space, mut last, mut passed) = (self.stored.question().space, first, 1);
+    fn pass_deletions(&mut self, engine: &Engine, view: &View, first: Bytes) -> Result<Option<Value>> {
+        let buffer = Arc::clone(&self.own.as_ref().expect("only a transaction has deletions").snapshot);
+        let (mut last, mut passed) = (first.clone(), 1);
         let next = loop {
-            if let Some(gap) = buffer.gap_around(space, last) {
+            if let Some(gap) = buffer.gap_around(&last) {
                 self.seek_past(engine, view, gap)?;
             }
             match self.next_merged(engine, view)? {
@@ -426,7 +439,7 @@ impl<'t> End<'t> {
             }
         };
         if passed >= GAP_DELETIONS_MIN {
-            buffer.add_gap(space, (first.min(last)..=first.max(last)).into());
+            buffer.add_gap(((&first).min(&last)..=(&first).max(&last)).into());
         }
         Ok(next)
     }
@@ -441,7 +454,7 @@ impl<'t> End<'t> {
             }
             Direction::Backward => rest.end = Some(gap.start.max(rest.start.clone())),
         }
-        self.own = own_writes(self.buffer, question.space, rest);
+        self.own = self.own.as_ref().map(|own| own.snapshot.cursor(rest.clone(), self.direction));
         self.advance_own();
         (self.stored, self.deferred) = (engine.live_keys(view, question)?, None);
         Ok(())
@@ -449,7 +462,7 @@ impl<'t> End<'t> {
 
     /// Moves to the next key that is stored or that the transaction has written.
     #[inline(always)] // Spares a scan one copy of each entry.
-    fn next_merged(&mut self, engine: &Engine, view: &View) -> Result<Merged<'t>> {
+    fn next_merged(&mut self, engine: &Engine, view: &View) -> Result<Merged> {
         let stored = match self.deferred.take() {
             None => match self.stored.next(view) {
                 Ok(version) => version.and_then(|version| version.value),
@@ -457,26 +470,27 @@ impl<'t> End<'t> {
             },
             deferred => deferred,
         };
-        if let Some((key, value)) = self.next_own
+        if let Some((key, _)) = &self.next_own
             && (stored.is_none() || self.order(key, self.stored.key()).is_le())
         {
             self.deferred = stored.filter(|_| self.stored.key() != key);
-            self.own_key = Some(key);
-            self.advance_own();
-            return Ok(value
-                .as_ref()
-                .map_or(Merged::Deleted(key), |value| Merged::Value(Value::Inline(unchunked(value)))));
+            return Ok(self.take_own());
         }
         self.own_key = None;
         Ok(stored.map_or(Merged::End, Merged::Value))
     }
 
+    /// Moves to the transaction's next buffered write.
+    fn take_own(&mut self) -> Merged {
+        let (key, value) = self.next_own.take().expect("it was peeked");
+        self.advance_own();
+        let Some(value) = value else { return Merged::Deleted(key) };
+        self.own_key = Some(key);
+        Merged::Value(Value::Inline(unchunked(&value)))
+    }
+
     fn advance_own(&mut self) {
-        let next = match self.direction {
-            Direction::Forward => self.own.next(),
-            Direction::Backward => self.own.next_back(),
-        };
-        self.next_own = next.map(|(key, value)| (key.bytes(), value));
+        self.next_own = self.own.as_mut().and_then(Iterator::next);
     }
 
     /// Compares two keys in this cursor's scan direction.
@@ -552,11 +566,3 @@ impl DoubleEndedIterator for Keys<'_> {
 }
 
 impl FusedIterator for Keys<'_> {}
-
-fn own_writes<'t>(
-    buffer: Option<&'t WriteBuffer>,
-    space: Space,
-    range: &KeyRange,
-) -> btree_map::Range<'t, WriteKey, Option<Bytes>> {
-    buffer.map(|buffer| range.within(&buffer.writes()[space])).unwrap_or_default()
-}

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::scope::{self, Scope};
-use super::{Db, Feed, Iter, Keys, Mismatch, write};
+use super::{Db, Feed, History, Iter, Keys, Mismatch, write};
 use crate::error::Result;
 use crate::table::KeyRange;
 
@@ -81,6 +81,12 @@ impl Keyspace {
     #[must_use]
     pub fn keys(&self, range: impl Into<KeyRange>) -> Keys<'static> {
         self.range(range).keys()
+    }
+
+    /// As [`Db::history`], in this keyspace.
+    #[must_use]
+    pub fn history(&self, key: impl AsRef<[u8]>) -> History {
+        self.db.snapshot().history_in(self, key)
     }
 
     /// As [`Db::put`], in this keyspace.

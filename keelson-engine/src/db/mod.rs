@@ -59,7 +59,7 @@
 //!
 //! Every revision stays readable, and every old value takes disk space, until it is compacted. Call
 //! [`Db::compact`], or set [`DbOptions::keep_revisions`]. The space is then reclaimed in the background, or
-//! at once by [`Db::reclaim_space`].
+//! at once by [`Db::reclaim_space`]. [`Db::history`] lists the versions of one key.
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
@@ -161,10 +161,10 @@
 
 // READING ORDER
 // 1. `scope`, `effects`, `format`: keys and transactions in the log and in the index.
-// 2. `recent`, `key_set`, `reservations`, `order`, `turn`, `apply`, `sequencer`: how commits are checked,
-//    ordered, synced and applied. `compression`: when dictionaries change.
-// 3. `snapshot`, `iter`, `feed`: reads. `write_key`, `buffer`, `transaction`, `retry`, `write`: writes.
-//    `keyspace`: both, by name.
+// 2. `recent`, `key_set`, `reservations`, `order`, `waiters`, `turn`, `apply`, `sequencer`: how commits are
+//    checked, ordered, synced and applied. `compression`: when dictionaries change.
+// 3. `snapshot`, `iter`, `history`, `feed`: reads. `write_key`, `buffer`, `transaction`, `retry`, `write`:
+//    writes. `keyspace`: both, by name.
 // 4. `threads`, `open`: background threads, and opening a store. `space`: automatic compaction, and shrinking
 //    when idle.
 //
@@ -177,6 +177,7 @@ mod compression;
 mod effects;
 mod feed;
 mod format;
+mod history;
 mod iter;
 mod key_set;
 mod keyspace;
@@ -194,6 +195,7 @@ mod tests;
 mod threads;
 mod transaction;
 mod turn;
+mod waiters;
 mod write;
 mod write_key;
 
@@ -212,6 +214,7 @@ use crate::engine::{Options, Stats, Work};
 use crate::error::{Error, Result};
 use crate::table::KeyRange;
 pub use feed::{Change, Changes, Feed, FeedCanceller};
+pub use history::{History, KeyVersion};
 pub use iter::{Iter, Keys};
 pub use keyspace::Keyspace;
 pub use open::OpenOptions;
@@ -306,7 +309,8 @@ impl Db {
     /// Opens the store in the directory `path`, and creates both if they are missing. The directory is locked
     /// until the store is closed. [`OpenOptions`] has other modes.
     ///
-    /// Opening replays the log since the last flush: at most 256 MiB by default.
+    /// Opening replays the log since the last flush: with default options at most 256 MiB after a crash, and
+    /// about 1 MiB after [`Db::close`].
     ///
     /// The store's files get mode 0600 and the directory 0700, even if they already exist. A directory that
     /// is shared or that another user owns keeps its mode, and a warning is logged through the `log` crate. A
@@ -392,6 +396,13 @@ impl Db {
         self.range(range).keys()
     }
 
+    /// Iterates over the puts and deletions of a key that are not compacted, oldest first. It reads the index
+    /// and the values that it returns, and does not search the log.
+    #[must_use]
+    pub fn history(&self, key: impl AsRef<[u8]>) -> History {
+        self.snapshot().history(key)
+    }
+
     /// Sets the value of a key. Returns the new revision once it is durable, unless the handle is
     /// [unsynced](Db::unsynced).
     ///
@@ -415,7 +426,9 @@ impl Db {
 
     /// Removes all keys of `range` atomically. Returns the revision as [`Db::delete`] does.
     ///
-    /// Time and memory grow with the number of keys, and writers to the range wait meanwhile.
+    /// The keys form one log entry, which stays in memory until it is flushed. It has each key, with the name
+    /// of its keyspace and about four more bytes. Writers to the range wait while it is built.
+    /// [`Transaction::delete_range`] takes several times as much memory.
     ///
     /// # Errors
     /// As [`Db::delete`]; [`Error::TooLarge`] from about 1 GiB of keys on: delete smaller ranges.
@@ -517,12 +530,6 @@ impl Db {
     /// # Errors
     /// [`Error::Io`] or [`Error::Full`] if writing the log failed.
     pub fn wait_for(&self, revision: i64, most: Duration) -> Result<bool> {
-        self.wait_unless(revision, most, || false)
-    }
-
-    /// Waits for `revision` like [`Db::wait_for`], but also stops if `is_cancelled` returns `true` after a
-    /// wakeup.
-    fn wait_unless(&self, revision: i64, most: Duration, is_cancelled: impl Fn() -> bool) -> Result<bool> {
         let sequencer = self.sequencer();
         if sequencer.submitted() >= revision {
             sequencer.sync()?;
@@ -530,7 +537,7 @@ impl Db {
         }
         let poisoned = || sequencer.engine.log().poisoned();
         let is_there = || sequencer.engine.revision() >= revision;
-        sequencer.turns.wait_until(most, || is_there() || is_cancelled() || poisoned().is_some());
+        sequencer.turns.wait_until(most, || is_there() || poisoned().is_some());
         if is_there() { Ok(true) } else { poisoned().map_or(Ok(false), Err) }
     }
 
@@ -686,8 +693,9 @@ impl Db {
     /// Syncs all submitted commits, stops the background threads and unlocks the directory. Dropping the last
     /// handle does the same, but can only log an error.
     ///
-    /// It also does maintenance that is due, so that short runs reclaim space too. It starts no further merge
-    /// once it has written 32 MiB.
+    /// It flushes the index, so that the next start is fast, unless little was written. It also does
+    /// maintenance that is due, so that short runs reclaim space too, but starts no further merge once that
+    /// has written 32 MiB. A failure of either loses no data, and is only logged.
     ///
     /// # Errors
     /// [`Error::Io`] or [`Error::Full`] if writing the log failed, now or earlier. Synced commits are safe

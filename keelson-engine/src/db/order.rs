@@ -8,8 +8,10 @@ use bytes::Bytes;
 
 use super::effects::{self, Latest, Writes};
 use super::recent::Recent;
+use crate::batch::Deletions;
 use crate::error::Result;
 use crate::log::{Entry, Log, Ticket};
+use crate::types::Space;
 
 #[derive(Debug)]
 pub(super) struct Order {
@@ -52,17 +54,29 @@ impl Order {
         writes: &Writes,
         latest: &[Latest],
     ) -> Result<()> {
-        log.admit(body.len(), writes.values().all(Option::is_none))?;
-        let revision = self.revision + 1;
-        let (ticket, entry) = log.append_entry(effects::record(revision, body))?;
-        (self.ticket, self.revision) = (ticket, revision);
-        self.in_flight.push_back((self.ticket, entry));
+        let revision = self.append_body(log, body, writes.values().all(Option::is_none))?;
         for ((space, key, value), latest) in writes.iter().zip(latest) {
             if latest.is_changed_by(value) {
                 self.recent.add(space, key, latest.after(revision, value.is_some()));
             }
         }
         Ok(())
+    }
+
+    /// As [`Order::append`], for a range deletion.
+    pub(super) fn append_deletions(&mut self, log: &Log, space: Space, deletions: &Deletions) -> Result<()> {
+        let revision = self.append_body(log, deletions.batch().clone(), true)?;
+        self.recent.add_deletions(space, deletions, revision);
+        Ok(())
+    }
+
+    fn append_body(&mut self, log: &Log, body: Bytes, frees_space: bool) -> Result<i64> {
+        log.admit(body.len(), frees_space)?;
+        let revision = self.revision + 1;
+        let (ticket, entry) = log.append_entry(effects::record(revision, body))?;
+        (self.ticket, self.revision) = (ticket, revision);
+        self.in_flight.push_back((self.ticket, entry));
+        Ok(revision)
     }
 
     /// Appends a compaction of the revisions below `revision`, unless they are already compacted.

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::effects::Writes;
 use super::key_set::KeySet;
 use super::threads::now;
 
@@ -84,13 +83,11 @@ impl Reservations {
         Reservation { reservations: self, id }
     }
 
-    /// Whether this thread must wait before it commits `writes`, because another thread's granted reservation
-    /// covers one of the keys. Reservations queued after this thread's first one do not count.
-    pub(super) fn blocks(&self, writes: &Writes) -> bool {
+    /// Whether this thread must wait before it commits, because `is_written` holds for the keys of another
+    /// thread's granted reservation. Reservations queued after this thread's first one do not count.
+    pub(super) fn blocks(&self, is_written: impl Fn(&KeySet) -> bool) -> bool {
         let queue = self.queue.lock();
-        let blocks = |entry: &Entry| {
-            entry.is_granted && writes.keys().any(|(space, key)| entry.keys[space].contains(key))
-        };
+        let blocks = |entry: &Entry| entry.is_granted && is_written(&entry.keys);
         !queue.entries.is_empty() && queue.earlier().any(blocks)
     }
 

@@ -79,6 +79,7 @@ pub(super) fn prefixes(engine: &Engine, view: &View, main: i64) -> Result<Vec<By
             range: KeyRange { start, end: None },
             main,
             direction: Direction::Forward,
+            fills_cache: true,
         };
         let mut keys = engine.live_keys(view, question)?;
         if engine.noted(keys.next(view))?.is_none() {

@@ -17,7 +17,7 @@
 //!   also waits for the log. So no file depends on a commit that a crash can lose.
 //!
 //! LOCKS, in the order in which they nest: `reclaiming`; the right to write the log (see `turn`); `applier`;
-//! `order`; and last either the lock of the key reservations or the lock of the log.
+//! `order`; and last the lock of the key reservations, of the waiting feeds or of the log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,11 +35,13 @@ use super::order::Order;
 use super::reservations::{Reservation, Reservations};
 use super::scope::{NAMED, SPACES};
 use super::turn::{Turn, Turns};
+use crate::batch::Deletions;
 use crate::compression::CompressionOptions;
 use crate::disk::Disk;
 use crate::engine::{Engine, Opened, Work};
 use crate::error::{Error, Result};
 use crate::log::{BULK_BYTES, Ticket};
+use crate::types::Space;
 
 /// Maximum number of entries in a table block: about 4 KiB with short keys. Blocks are small because most
 /// gets in a large store read one.
@@ -164,18 +166,67 @@ impl Sequencer {
     ) -> Result<Submitted> {
         self.check_writable()?;
         self.retry_stalled()?;
-        self.make_room(writes)?;
+        self.make_room(|| writes.values().any(Option::is_some))?;
         if writes[NAMED].values().any(Option::is_some) {
             self.format.allow_keyspaces(&self.engine)?;
         }
-        let mut reservation = None;
-        let submitted = loop {
-            if let Some(submitted) = self.try_submit(writes, basis).transpose() {
-                break submitted;
-            }
+        let keys = || {
             let mut keys = KeySet::default();
             keys.add_writes(writes);
-            reservation = Some(self.reservations.reserve(&Arc::new(keys)));
+            Arc::new(keys)
+        };
+        self.submit_in_turn(|| self.try_submit(writes, basis), keys, durability)
+    }
+
+    /// As [`Sequencer::submit`], for the `deletions` of all keys that `range` had at `revision`. The caller must
+    /// hold tombstones as for a [`Basis`].
+    pub(super) fn submit_deletions(
+        &self,
+        deletions: Option<(Space, Deletions)>,
+        (range, revision): (&Arc<KeySet>, i64),
+        durability: Durability,
+    ) -> Result<Submitted> {
+        self.retry_stalled()?;
+        self.make_room(|| false)?;
+        let basis = Basis { revision, reads: Some(range) };
+        let attempt = || {
+            let checked = self.pin_recent(Some(&basis));
+            let in_index = self.check_index(Some(&basis), checked);
+            let mut order = self.order.lock();
+            order.recent.unpin(checked);
+            in_index?;
+            if order.recent.has_changed(checked, range) {
+                return Err(Error::Conflict);
+            }
+            if self.reservations.blocks(|reserved| reserved.overlaps(range)) {
+                return Ok(None);
+            }
+            if let Some((space, deletions)) = &deletions {
+                order.append_deletions(self.engine.log(), *space, deletions)?;
+            }
+            Ok(Some(Submitted { revision: order.revision, ticket: order.ticket }))
+        };
+        self.submit_in_turn(attempt, || Arc::clone(range), durability)
+    }
+
+    /// Frees the memory of the applied changes that no conflict check needs.
+    pub(super) fn forget_applied(&self) {
+        self.order.lock().recent.forget(self.engine.revision());
+    }
+
+    /// Repeats `attempt` while it returns `None`, each time after queueing for a reservation of `keys`.
+    fn submit_in_turn(
+        &self,
+        attempt: impl Fn() -> Result<Option<Submitted>>,
+        keys: impl Fn() -> Arc<KeySet>,
+        durability: Durability,
+    ) -> Result<Submitted> {
+        let mut reservation = None;
+        let submitted = loop {
+            if let Some(submitted) = attempt().transpose() {
+                break submitted;
+            }
+            reservation = Some(self.reservations.reserve(&keys()));
         };
         drop(reservation);
         if matches!(submitted, Err(Error::Conflict)) {
@@ -244,7 +295,15 @@ impl Sequencer {
 
     /// Fails all later writes and all waiting feeds if the store's files were deleted.
     fn check_not_deleted(&self) -> Result<()> {
-        self.engine.log().check_not_deleted().inspect_err(|_| self.turns.wake_waiters())
+        self.engine.log().check_not_deleted().inspect_err(|_| self.wake_if_poisoned())
+    }
+
+    /// Lets all threads that wait for a revision return the error that has poisoned the log, if there is one.
+    fn wake_if_poisoned(&self) {
+        if self.engine.log().poisoned().is_some() {
+            self.turns.wake_waiters();
+            self.turns.feeds.stop();
+        }
     }
 
     /// Writes the commits that a shortage of descriptors has held up, if there are any.
@@ -260,14 +319,7 @@ impl Sequencer {
 
     /// One attempt to submit a transaction; `None` if another thread has reserved one of its keys.
     fn try_submit(&self, writes: &Writes, basis: Option<&Basis<'_>>) -> Result<Option<Submitted>> {
-        // Changes up to this revision are looked up in the index, later ones among the recent changes.
-        let checked = {
-            let recent = &mut self.order.lock().recent;
-            let revision = basis.map(|basis| basis.revision).filter(|revision| recent.since() <= *revision);
-            let checked = revision.unwrap_or_else(|| self.engine.revision());
-            recent.pin(checked);
-            checked
-        };
+        let checked = self.pin_recent(basis);
         let Dictionaries { compressor, changes, .. } = &self.dictionaries;
         let changes_before = changes.load(Ordering::Acquire);
         let evaluated = self.check_index(basis, checked).and_then(|()| {
@@ -285,7 +337,10 @@ impl Sequencer {
             return Err(Error::Conflict);
         }
         // Under the lock, so that `reserve` waits for every commit that passes.
-        if self.reservations.blocks(writes) {
+        if self
+            .reservations
+            .blocks(|reserved| writes.keys().any(|(space, key)| reserved[space].contains(key)))
+        {
             return Ok(None);
         }
         if is_outdated || changes.load(Ordering::Acquire) != changes_before {
@@ -296,6 +351,16 @@ impl Sequencer {
             order.recent.forget(self.engine.revision());
         }
         Ok(Some(Submitted { revision: order.revision, ticket: order.ticket }))
+    }
+
+    /// Pins and returns the revision up to which a commit looks changes up in the index. It finds later ones
+    /// among the recent changes.
+    fn pin_recent(&self, basis: Option<&Basis<'_>>) -> i64 {
+        let recent = &mut self.order.lock().recent;
+        let revision = basis.map(|basis| basis.revision).filter(|revision| recent.since() <= *revision);
+        let checked = revision.unwrap_or_else(|| self.engine.revision());
+        recent.pin(checked);
+        checked
     }
 
     /// Looks up the latest state of each written key in the index, in the order of `writes`.
@@ -338,11 +403,11 @@ impl Sequencer {
 
     /// Applies backpressure: runs a maintenance step if the memtables are too large, and rejects puts if disk
     /// space is low.
-    fn make_room(&self, writes: &Writes) -> Result<()> {
+    fn make_room(&self, has_puts: impl Fn() -> bool) -> Result<()> {
         if self.engine.memtable_bytes() > MEMTABLES_MAX * self.memtable_bytes_max {
             self.upkeep_step(STEP_BYTES)?;
         }
-        if self.engine.is_short_of_space() && writes.values().any(Option::is_some) {
+        if self.engine.is_short_of_space() && has_puts() {
             return Err(Error::Full(
                 "only deletes and compaction are accepted until space is freed".to_owned(),
             ));
@@ -468,7 +533,7 @@ impl Sequencer {
     /// # Errors
     /// [`Error::Io`] and [`Error::Full`]: the log is poisoned, or stalled for lack of descriptors.
     pub(super) fn write_frame(&self, turn: &Turn<'_>) -> Result<bool> {
-        let committed = self.engine.log().commit_step();
+        let committed = self.engine.log().commit_step().inspect_err(|_| self.wake_if_poisoned());
         turn.set_stalled(committed.is_err() && self.engine.log().poisoned().is_none());
         let Some(durable) = committed? else { return Ok(false) };
         self.publish(durable);
@@ -487,8 +552,8 @@ impl Sequencer {
             order.take_compaction(ticket.min(self.engine.log().durable()))
         };
         self.published.store(ticket.0.max(self.published.load(Ordering::Relaxed)), Ordering::Release);
-        applier.apply(&self.engine).expect("what was encoded here decodes");
-
+        let applied = applier.apply(&self.engine, |entries| self.turns.feeds.notify(entries));
+        applied.expect("what was encoded here decodes");
         if let Some(revision) = compacted {
             compact(&self.engine, revision);
         }
@@ -529,7 +594,7 @@ impl Sequencer {
         if !self.applier.is_locked() {
             self.publish(Ticket::default());
         }
-        let work = self.engine.maintain_step(budget_bytes)?;
+        let work = self.engine.maintain_step(budget_bytes).inspect_err(|_| self.wake_if_poisoned())?;
         if let Work::Damaged(error) = &work {
             let _ = self.engine.noted::<()>(Err(error.clone()));
         }
@@ -548,15 +613,15 @@ impl Sequencer {
         troubles
     }
 
-    /// Shuts the store down: syncs the pending commits, reclaims space, and records the end of the log.
+    /// Shuts the store down: syncs the pending commits, flushes, reclaims space, and records the end of the log.
     ///
     /// # Errors
     /// [`Error::Io`], and the error that poisoned the log.
     pub(super) fn end(&self) -> Result<()> {
         self.sync()?;
-        self.reclaim_before_close();
+        self.maintain_before_close();
         self.check_not_deleted()?;
-        let released = self.release_preallocated();
+        let released = self.seal_before_close().and_then(|()| self.release_preallocated());
         self.engine.note_end()?;
         self.engine.log().poisoned().map_or(released, Err)
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::iter::{Iter, Keys};
 use super::scope::{self, Scope};
-use super::{Db, Keyspace};
+use super::{Db, History, Keyspace};
 use crate::engine::{Engine, Reader};
 use crate::error::{Error, Result};
 use crate::mvcc::view::View;
@@ -32,7 +32,7 @@ use crate::types::Value;
 pub struct Snapshot {
     pub(super) db: Db,
     pub(super) revision: i64,
-    reader: Arc<Reader>,
+    pub(super) reader: Arc<Reader>,
 }
 
 impl std::fmt::Debug for Snapshot {
@@ -103,6 +103,13 @@ impl Snapshot {
         self.range(range).keys()
     }
 
+    /// As [`Db::history`], up to the snapshot's revision. A snapshot does not hold back the compaction of
+    /// earlier versions: only the value that it sees is always listed.
+    #[must_use]
+    pub fn history(&self, key: impl AsRef<[u8]>) -> History {
+        History::new(self, Scope::DEFAULT, key.as_ref())
+    }
+
     /// As [`Snapshot::get`], in a named keyspace.
     ///
     /// # Errors
@@ -150,6 +157,12 @@ impl Snapshot {
     #[must_use]
     pub fn keys_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Keys<'static> {
         self.range_in(keyspace, range).keys()
+    }
+
+    /// As [`Snapshot::history`], in a named keyspace.
+    #[must_use]
+    pub fn history_in(&self, keyspace: &Keyspace, key: impl AsRef<[u8]>) -> History {
+        History::new(self, keyspace.scope(), key.as_ref())
     }
 
     /// Returns the sorted names of the keyspaces that have keys.

@@ -3,6 +3,9 @@
 //! Space is reclaimed when the store is idle, when it is closed, and on request. An interrupted table merge
 //! restarts from the beginning, so if merges are due, closing the store completes at least one. Otherwise a
 //! program that only runs briefly would never free anything.
+//!
+//! Closing also spares the next start most of its work: it flushes the memtables and seals the newest segment,
+//! unless they are small. Each costs a file, so a run that writes little does neither.
 
 use super::effects::GROUP;
 use super::sequencer::{Durability, STEP_BYTES, Sequencer};
@@ -23,6 +26,10 @@ const COMPACT_BYTES_MIN: u64 = 4 << 20;
 /// Write budget for maintenance while the store closes, bytes. Once it is spent, no further flush or merge
 /// starts.
 const CLOSE_BYTES: u64 = 32 << 20;
+/// Closing flushes the memtables if, with their values, they have at least this fraction of a full one.
+const CLOSE_FLUSH_SHARE: u64 = 64;
+/// Closing seals the newest segment, which a start must otherwise scan, from this fraction of a full one on.
+const CLOSE_SEAL_SHARE: u64 = 4;
 
 /// The engine's default options, but with smaller segments, because a single retained revision keeps its
 /// whole segment on disk.
@@ -73,23 +80,56 @@ impl Sequencer {
         self.release_preallocated()
     }
 
-    /// Reclaims space as an idle store would, but starts no further flush or merge once it has written
-    /// `CLOSE_BYTES`. Skips a store that fits into one segment. A failure loses no data, and is logged.
-    pub(super) fn reclaim_before_close(&self) {
-        let reclaim = || {
+    /// Flushes the memtables unless they are small, and reclaims space as an idle store would. After that
+    /// flush, it starts no further flush or merge once it has written `CLOSE_BYTES`. Skips a store that needs
+    /// no flush and fits into one segment. A failure loses no data, and is logged.
+    pub(super) fn maintain_before_close(&self) {
+        let maintain = || {
             let mut budget_bytes = CLOSE_BYTES;
             self.compact_and_shrink()?;
+            if self.is_replay_long() {
+                self.flush()?;
+            }
             // First, because only flushed versions are sampled.
             self.maintain(&mut budget_bytes)?;
             self.merge_dead_versions()?;
             self.maintain(&mut budget_bytes)?;
             self.engine.stop_maintenance()
         };
-        if self.engine.db_size_bytes() > self.engine.log().segment_bytes()
-            && let Err(error) = reclaim()
+        if (self.engine.db_size_bytes() > self.engine.log().segment_bytes() || self.is_replay_long())
+            && let Err(error) = maintain()
         {
-            ::log::warn!("failed to reclaim space before closing the store: {error}");
+            ::log::warn!("failed to complete maintenance before closing the store: {error}");
         }
+    }
+
+    /// Seals the newest segment unless it is short, or disk space is.
+    pub(super) fn seal_before_close(&self) -> Result<()> {
+        // First, so that the next segment does not start in a preallocated file.
+        self.shrink()?;
+        let log = self.engine.log();
+        let is_long = log.newest_usage()?.0 >= log.segment_bytes() / CLOSE_SEAL_SHARE;
+        if is_long && !self.engine.is_short_of_space() && log.has_room_for_segment()? {
+            self.end_segment()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a flush would spare the next start enough work, and the disk has space for it.
+    fn is_replay_long(&self) -> bool {
+        let view = self.engine.view();
+        let bytes: u64 = view.memtables().map(|memtable| memtable.bytes() + memtable.log_bytes()).sum();
+        bytes > self.engine.options().memtable_bytes_max / CLOSE_FLUSH_SHARE
+            && !self.engine.is_short_of_space()
+    }
+
+    /// Flushes all memtables. No other thread may write meanwhile.
+    fn flush(&self) -> Result<()> {
+        self.engine.request_flush();
+        while self.engine.memtable_bytes() > 0 && !matches!(self.upkeep_step(STEP_BYTES)?, Work::Idle) {
+            self.engine.log().poisoned().map_or(Ok(()), Err)?;
+        }
+        Ok(())
     }
 
     /// Runs maintenance until it is idle, or completed flushes and merges have used the budget up.

@@ -3,11 +3,15 @@
 mod bulk;
 mod cache;
 mod checkpoints;
+mod closing;
 mod commits;
 mod compression;
 mod costs;
+mod counting;
 mod damage;
+mod deletions;
 mod directories;
+mod feeds;
 mod handles;
 mod histories;
 mod history;
@@ -23,6 +27,7 @@ mod tombstones;
 mod transactions;
 mod unsynced;
 mod upkeep;
+mod versions;
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
 //! Optimistic transactions: each reads a snapshot, buffers its writes, and is checked for conflicts when it
 //! commits.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -41,7 +43,7 @@ pub struct Transaction {
     snapshot: Snapshot,
     buffer: WriteBuffer,
     /// The read set, if the transaction is serializable.
-    reads: Option<Mutex<KeySet>>,
+    reads: Option<Arc<Mutex<KeySet>>>,
     _tombstones: TombstoneHold,
 }
 
@@ -80,7 +82,7 @@ impl std::fmt::Debug for Commit {
 
 impl Transaction {
     pub(super) fn begin(db: &Db, is_serializable: bool) -> Self {
-        let reads = is_serializable.then(Mutex::default);
+        let reads = is_serializable.then(Arc::default);
         Transaction {
             // Before the snapshot, so that it covers every later change.
             _tombstones: db.sequencer().engine.hold_tombstones(),
@@ -112,15 +114,34 @@ impl Transaction {
         self.scoped_get_with(Scope::DEFAULT, key.as_ref(), read)
     }
 
-    /// Iterates over the keys and values in `range`, including the transaction's own writes.
+    /// Iterates over the keys and values in `range`, including the transaction's earlier writes.
+    ///
+    /// The transaction can write while the iterator exists. The iterator sees none of those writes, in any
+    /// keyspace. Rows that it returns after the commit are not checked for conflicts.
+    ///
+    /// ```
+    /// # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
+    /// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+    /// let (users, by_name) = (db.keyspace("users")?, db.keyspace("by name")?);
+    /// users.put("7", "Ann")?;
+    /// db.transact(|transaction| {
+    ///     for row in transaction.range_in(&users, ..) {
+    ///         let (id, name) = row?;
+    ///         transaction.put_in(&by_name, name, id);
+    ///     }
+    ///     Ok::<_, Error>(())
+    /// })?;
+    /// assert_eq!(by_name.get("Ann")?.unwrap(), "7");
+    /// # Ok::<_, Error>(())
+    /// ```
     #[must_use]
-    pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
+    pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'static> {
         self.scoped_range(Scope::DEFAULT, range.into())
     }
 
     /// As [`Transaction::range`], without reading the values.
     #[must_use]
-    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys<'_> {
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys<'static> {
         self.range(range).keys()
     }
 
@@ -209,13 +230,13 @@ impl Transaction {
 
     /// As [`Transaction::range`], in a named keyspace.
     #[must_use]
-    pub fn range_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Iter<'_> {
+    pub fn range_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Iter<'static> {
         self.scoped_range(keyspace.scope(), range.into())
     }
 
     /// As [`Transaction::keys`], in a named keyspace.
     #[must_use]
-    pub fn keys_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Keys<'_> {
+    pub fn keys_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Keys<'static> {
         self.range_in(keyspace, range).keys()
     }
 
@@ -305,13 +326,15 @@ impl Transaction {
     /// be used again after a success.
     pub(super) fn place(&mut self) -> Result<Commit> {
         let (db, revision) = (self.snapshot.db.clone(), self.revision());
-        let reads = self.reads.as_mut().map(|reads| &*reads.get_mut());
-        let submitted = match self.buffer.writes().len() {
+        // An iterator on another thread takes one of these locks at a time, and waits for the commit. If that
+        // thread has reserved one of the keys, its reservation expires.
+        let (reads, writes) = (self.reads.as_ref().map(|reads| reads.lock()), self.buffer.writes());
+        let submitted = match writes.len() {
             // The caller may rely on the values that it has read, as after "put unless present".
             0 => Submitted { revision, ticket: db.sequencer().unsynced_ticket().unwrap_or_default() },
             _ => db.sequencer().submit(
-                self.buffer.writes(),
-                Some(&Basis { revision, reads }),
+                &writes,
+                Some(&Basis { revision, reads: reads.as_deref() }),
                 db.durability,
             )?,
         };
@@ -326,11 +349,13 @@ impl Transaction {
 
     /// Adds the keys that the transaction has read or written to `keys`.
     pub(super) fn add_used_keys(self, keys: &mut KeySet) {
-        let reads = self.reads.map(Mutex::into_inner).unwrap_or_default();
-        for space in SPACES {
-            reads[space].ranges().for_each(|range| keys[space].add(range));
+        if let Some(reads) = &self.reads {
+            let reads = reads.lock();
+            for space in SPACES {
+                reads[space].ranges().for_each(|range| keys[space].add(range));
+            }
         }
-        keys.add_writes(self.buffer.writes());
+        keys.add_writes(&self.buffer.writes());
     }
 
     pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
@@ -353,17 +378,17 @@ impl Transaction {
     }
 
     /// The transaction's buffered write of a key. If there is none, the key is added to the read set.
-    fn own_write(&self, scope: Scope<'_>, key: &[u8]) -> Option<&Option<Bytes>> {
+    fn own_write(&self, scope: Scope<'_>, key: &[u8]) -> Option<Option<Bytes>> {
         let index_key = scope.key(key);
-        let write = self.buffer.writes()[scope.space()].get(&*index_key);
-        if let (None, Some(reads)) = (write, &self.reads) {
+        let write = self.buffer.writes()[scope.space()].get(&*index_key).cloned();
+        if let (None, Some(reads)) = (&write, &self.reads) {
             reads.lock()[scope.space()].add(KeyRange::single(&index_key));
         }
         write
     }
 
-    fn scoped_range(&self, scope: Scope<'_>, range: KeyRange) -> Iter<'_> {
-        Iter::new(self.snapshot.clone(), scope, range, Some(&self.buffer), self.reads.as_ref())
+    fn scoped_range(&self, scope: Scope<'_>, range: KeyRange) -> Iter<'static> {
+        Iter::new(self.snapshot.clone(), scope, range, Some(&self.buffer), self.reads.clone())
     }
 
     /// Buffers a put, or with `None` a deletion.

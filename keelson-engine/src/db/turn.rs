@@ -8,11 +8,13 @@
 //!
 //! INVARIANT: only the thread that holds the turn writes the log.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::waiters::Waiters;
 use crate::log::Ticket;
 
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub(super) struct Turns {
     /// Whether the last frame write failed and can be retried. The log thread would spin on it, so waiting
     /// threads retry instead and receive the error themselves.
     is_stalled: AtomicBool,
+    /// The waiting feeds, which a frame does not wake by itself. They are stopped if the store breaks.
+    pub(super) feeds: Arc<Waiters>,
 }
 
 #[derive(Debug, Default)]
@@ -63,8 +67,14 @@ impl Turns {
     /// # Panics
     /// If the store is already broken.
     pub(super) fn guard(&self) -> PanicGuard<'_> {
-        drop(self.lock());
+        self.check();
         PanicGuard { turns: self, was_panicking: std::thread::panicking() }
+    }
+
+    /// # Panics
+    /// If the store is broken.
+    pub(super) fn check(&self) {
+        drop(self.lock());
     }
 
     /// Waits until the records up to `ticket` are durable and applied, and returns `None`. If no thread is
@@ -99,7 +109,7 @@ impl Turns {
         is_met()
     }
 
-    /// Makes all waiting threads check their conditions again.
+    /// Makes all waiting threads, except feeds, check their conditions again.
     pub(super) fn wake_waiters(&self) {
         let _state = self.state.lock();
         self.done.notify_all();
@@ -214,6 +224,9 @@ impl Drop for Turn<'_> {
             // A waiting thread takes the next turn.
             self.turns.done.notify_all();
         }
+        if state.is_broken {
+            self.turns.feeds.stop();
+        }
     }
 }
 
@@ -222,6 +235,7 @@ impl Drop for PanicGuard<'_> {
         if std::thread::panicking() && !self.was_panicking {
             self.turns.state.lock().is_broken = true;
             self.turns.done.notify_all();
+            self.turns.feeds.stop();
         }
     }
 }

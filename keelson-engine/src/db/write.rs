@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::effects::{Writes, deletions};
+use super::effects::{Writes, encode_deletions};
 use super::key_set::KeySet;
 use super::scope::Scope;
-use super::sequencer::Basis;
 use super::write_key::WriteKey;
 use super::{Db, Iter, Mismatch, retry};
 use crate::error::{Error, Result};
@@ -35,17 +34,18 @@ pub(super) fn delete_range(db: &Db, scope: Scope<'_>, range: KeyRange) -> Result
     let reservation = sequencer.reserve(&keys, db.durability)?;
     let submitted = loop {
         let _tombstones = sequencer.engine.hold_tombstones();
-        let (snapshot, mut writes) = (db.snapshot(), Writes::default());
-        let basis = Basis { revision: snapshot.revision(), reads: Some(&keys) };
-        writes[scope.space()] =
-            deletions(Iter::new(snapshot, scope, range.clone(), None, None).index_keys())?;
-        match sequencer.submit(&writes, Some(&basis), db.durability) {
+        let (snapshot, space) = (db.snapshot(), scope.space());
+        let basis = (&keys, snapshot.revision());
+        let found = Iter::new(snapshot, scope, range.clone(), None, None).index_keys();
+        let deletions = encode_deletions(space, found)?.map(|deletions| (space, deletions));
+        match sequencer.submit_deletions(deletions, basis, db.durability) {
             Err(Error::Conflict) => {}
             submitted => break submitted?,
         }
     };
     drop(reservation);
     sequencer.complete(submitted.ticket, db.durability)?;
+    sequencer.forget_applied();
     Ok(submitted.revision)
 }
 

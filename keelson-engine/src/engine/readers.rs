@@ -33,6 +33,8 @@ const KEPT_FACTOR: u64 = 4;
 pub(crate) struct Reader {
     pub(crate) view: Arc<View>,
     revision: i64,
+    /// Whether the values of the view's earlier revisions stay readable too.
+    reads_history: bool,
     _dictionaries: DictionaryHold,
     /// The released value files that this reader keeps alive. Only maintenance locks it.
     kept: Mutex<Option<Box<Kept>>>,
@@ -58,8 +60,9 @@ enum Scan {
     /// The scan has yet to visit this range and all later key spaces.
     At(Space, KeyRange),
     Complete,
-    /// The scan could not read the index, so the reader keeps all its files.
-    Failed,
+    /// The reader keeps all its files, because it also reads older versions, or the scan could not read the
+    /// index.
+    Skipped,
 }
 
 /// Weak references to all open readers. Some may already be dropped.
@@ -75,6 +78,15 @@ impl Readers {
 impl Engine {
     /// Opens a reader at `revision`. It fails and panics in the same cases as [`Engine::view_at`].
     pub(crate) fn reader(&self, revision: i64) -> Result<Arc<Reader>> {
+        self.register_reader(revision, false)
+    }
+
+    /// As [`Engine::reader`], but the reader keeps the values of all versions in its view.
+    pub(crate) fn history_reader(&self, revision: i64) -> Result<Arc<Reader>> {
+        self.register_reader(revision, true)
+    }
+
+    fn register_reader(&self, revision: i64, reads_history: bool) -> Result<Arc<Reader>> {
         let dictionaries = self.values.dictionaries.hold();
         let mut readers = self.readers.0.lock();
         readers.pop_if(|last| last.strong_count() == 0);
@@ -84,7 +96,13 @@ impl Engine {
             readers.reserve(live);
         }
         let view = self.view_at(revision)?;
-        let reader = Arc::new(Reader { view, revision, _dictionaries: dictionaries, kept: Mutex::default() });
+        let reader = Arc::new(Reader {
+            view,
+            revision,
+            reads_history,
+            _dictionaries: dictionaries,
+            kept: Mutex::default(),
+        });
         readers.push(Arc::downgrade(&reader));
         Ok(reader)
     }
@@ -126,13 +144,13 @@ impl Reader {
         let kept = kept.get_or_insert_with(|| {
             Box::new(Kept {
                 files: BTreeMap::new(),
-                scan: Scan::At(Space::Kv, KeyRange::all()),
+                scan: if self.reads_history { Scan::Skipped } else { Scan::At(Space::Kv, KeyRange::all()) },
                 needed: BTreeSet::new(),
             })
         });
         let may_need = |file: &FileId| match kept.scan {
             Scan::Complete => kept.needed.contains(file),
-            Scan::At(..) | Scan::Failed => {
+            Scan::At(..) | Scan::Skipped => {
                 in_memtables.contains(file)
                     || self.view.tables.iter().any(|table| table.footer().files.contains_key(file))
             }
@@ -156,9 +174,10 @@ impl Reader {
             range: rest.clone(),
             main: self.revision,
             direction: Direction::Forward,
+            fills_cache: true,
         };
         if let Err(error) = self.view.scan(question, STEP_KEYS, false, &mut keys) {
-            *scan = Scan::Failed;
+            *scan = Scan::Skipped;
             return Err(error);
         }
         needed.extend(keys.iter().filter_map(|key| match &key.value {

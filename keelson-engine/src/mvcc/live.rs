@@ -68,7 +68,7 @@ impl LiveKeys {
     /// Seeks to shortly before the first live key after the current one.
     #[cold]
     fn skip(&mut self, view: &View) -> Result<()> {
-        let Question { space, direction, main, .. } = *self.question();
+        let Question { space, direction, .. } = *self.question();
         let rest = self.question().range.after(self.key(), direction);
         let mut search = Bisection { view, question: self.question(), window: rest.clone() };
         for row in view.tables.meeting(space, &rest) {
@@ -87,7 +87,7 @@ impl LiveKeys {
             Direction::Forward => KeyRange { start: search.window.start, ..rest },
             Direction::Backward => KeyRange { end: search.window.end, ..rest },
         };
-        self.merged = view.visible(Question { space, range, main, direction }, usize::MAX)?;
+        self.merged = view.visible(Question { range, ..*self.question() }, usize::MAX)?;
         Ok(())
     }
 }

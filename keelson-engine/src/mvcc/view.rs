@@ -126,7 +126,8 @@ impl View {
         limit: usize,
     ) -> Result<Vec<KeyMeta>> {
         let (space, direction, mut found) = (Space::Kv, Direction::Forward, Vec::new());
-        let mut merged = self.visible(Question { space, range: range.clone(), main, direction }, limit)?;
+        let mut merged = self
+            .visible(Question { space, range: range.clone(), main, direction, fills_cache: true }, limit)?;
         while found.len() < limit
             && let Some(mut next) = merged.next()?
         {

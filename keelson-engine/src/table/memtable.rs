@@ -9,11 +9,13 @@
 //! A transaction that comes in parts has a memtable of its own, filled before anybody knows its revision: its versions
 //! have main revision 0, and once it is known, all of them get it at once, by [`Memtable::set_revision`].
 //!
-//! It does not hold the buffers it is given: keys and inline values are copied.
+//! It does not hold the buffers it is given: keys and inline values are copied. The exception is a large deletion, which has a
+//! memtable of its own that shares the log entry ([`tombstones`]).
 
 mod chunk;
 mod leaves;
 mod node;
+mod tombstones;
 mod totals;
 
 use std::collections::BTreeSet;
@@ -24,10 +26,12 @@ use parking_lot::RwLock;
 
 pub(crate) use self::chunk::Chunk;
 use self::leaves::{Leaves, Slot};
+use self::tombstones::Tombstones;
 use self::totals::Totals;
 use super::filter::MutableFilter;
 use super::key::Key;
 use super::{Direction, KeyRange, Version, Write};
+use crate::batch::Deletions;
 use crate::types::{FileId, Revision, Space, Value};
 
 /// Maximum keys that a reader visits per acquisition of the memtable's lock.
@@ -43,6 +47,8 @@ pub(crate) struct Memtable {
     bytes: AtomicU64,
     /// The offset added to the main revisions in `content`: 0, except in the memtable of a staged transaction.
     origin: AtomicI64,
+    /// If set, these are all the versions, and `content` has none.
+    tombstones: Option<Box<Tombstones>>,
 }
 
 impl std::fmt::Debug for Memtable {
@@ -79,6 +85,16 @@ impl Memtable {
     pub(crate) fn with_filter(bytes: u64) -> Self {
         let filter = MutableFilter::new(bytes.min(FILTERED_BYTES_MAX) / size_of::<Slot>() as u64);
         Memtable { content: RwLock::new(Content { filter, ..Content::default() }), ..Memtable::default() }
+    }
+
+    /// Creates the memtable of a transaction that deletes existing keys. It must get no writes.
+    pub(crate) fn of_deletions(space: Space, revision: i64, deletions: Deletions) -> Self {
+        Memtable {
+            content: RwLock::new(Content { keys: deletions.len() as u64, ..Content::default() }),
+            bytes: AtomicU64::new(deletions.batch().len() as u64),
+            origin: AtomicI64::new(0),
+            tombstones: Some(Box::new(Tombstones { space, revision, deletions })),
+        }
     }
 
     /// Inserts `writes` under one acquisition of the lock.
@@ -148,6 +164,9 @@ impl Memtable {
 
     /// The newest version of `key` at or below revision `main`.
     pub(crate) fn version(&self, space: Space, key: &[u8], main: i64) -> Option<Version> {
+        if let Some(tombstones) = &self.tombstones {
+            return tombstones.version(space, key, main);
+        }
         let content = self.content.read();
         if !content.filter.may_contain(space, key) {
             return None;
@@ -157,6 +176,9 @@ impl Memtable {
 
     /// The net change in the key count of `range` (the sum of weights) from this memtable's versions at or below revision `main`.
     pub(crate) fn weight(&self, space: Space, range: &KeyRange, main: i64) -> i64 {
+        if let Some(tombstones) = &self.tombstones {
+            return tombstones.weight(space, range, main);
+        }
         let Some(main) = self.inside(main).filter(|_| !range.is_empty()) else { return 0 };
         let content = self.content.read();
         content.leaves(space).weight(range, main)
@@ -164,6 +186,9 @@ impl Memtable {
 
     /// Whether `range` has a version with a revision in the inclusive `window`. Transfers between stores do not count.
     pub(crate) fn has_changed(&self, space: Space, range: &KeyRange, window: (i64, i64)) -> bool {
+        if let Some(tombstones) = &self.tombstones {
+            return tombstones.has_changed(space, range, window);
+        }
         let origin = self.origin.load(Ordering::Acquire);
         let window = (window.0.saturating_sub(origin), window.1.saturating_sub(origin));
         self.content.read().leaves(space).has_changed(range, window)
@@ -171,6 +196,9 @@ impl Memtable {
 
     /// A key that splits the keys of `range` about evenly; `None` if they are in one leaf.
     pub(crate) fn middle(&self, space: Space, range: &KeyRange) -> Option<Bytes> {
+        if let Some(tombstones) = &self.tombstones {
+            return tombstones.middle(space, range);
+        }
         self.content.read().leaves(space).middle(range)
     }
 
@@ -185,6 +213,9 @@ impl Memtable {
         limit: usize,
         out: &mut Chunk,
     ) -> Option<KeyRange> {
+        if let Some(tombstones) = &self.tombstones {
+            return tombstones.visible(space, range, main, direction, limit, out);
+        }
         let main = self.inside(main).filter(|_| !range.is_empty())?;
         let content = self.content.read();
         let leaves = content.leaves(space);
@@ -237,6 +268,9 @@ impl Memtable {
         resume: Option<&Resume>,
         out: &mut Chunk,
     ) -> Option<Resume> {
+        if let Some(tombstones) = &self.tombstones {
+            return tombstones.versions(space, range, window, resume, out);
+        }
         let origin = self.origin.load(Ordering::Acquire);
         let window = (window.0.saturating_sub(origin), window.1.saturating_sub(origin));
         out.restart(0, 0);

@@ -172,12 +172,17 @@ impl Table {
     /// # Errors
     /// [`Error::Corrupt`] if it fails its checksum, [`Error::Io`] if it cannot be read.
     pub(crate) fn block(&self, at: usize) -> Result<Block> {
+        self.block_filling(at, true)
+    }
+
+    /// As [`Table::block`], but a block that misses the cache is added to it only if `fills_cache`.
+    pub(super) fn block_filling(&self, at: usize, fills_cache: bool) -> Result<Block> {
         let place = (self.record.uid, self.index.blocks[at].offset);
         if let Some(Cached::Block(block)) = self.cache.get(&place) {
             return Ok(block);
         }
         let block = self.read_block(at)?;
-        if self.admits(&block) {
+        if fills_cache && self.admits(&block) {
             self.cache.insert(place, Cached::Block(block.clone()));
         }
         Ok(block)

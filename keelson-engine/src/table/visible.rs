@@ -37,6 +37,8 @@ pub(crate) struct Question {
     /// The read revision: versions with a higher main revision are invisible.
     pub(crate) main: i64,
     pub(crate) direction: Direction,
+    /// Whether a forward scan adds the blocks that it passes to the cache. The first of each table is always added.
+    pub(crate) fills_cache: bool,
 }
 
 /// An iterator over a memtable or a sequence of tables that yields each key's newest version at the read revision.
@@ -105,7 +107,7 @@ impl Visible {
     /// Creates an iterator over a memtable. `expected_keys` estimates how many keys the scan will read, and sizes the first chunk.
     pub(crate) fn of_memtable(memtable: Arc<Memtable>, question: &Question, expected_keys: usize) -> Self {
         let chunk_keys = expected_keys.saturating_add(1).clamp(COPIED_MIN, COPIED);
-        let (Question { space, range, main, direction }, mut chunk) = (question, Chunk::default());
+        let (Question { space, range, main, direction, .. }, mut chunk) = (question, Chunk::default());
         let rest = memtable.visible(*space, range, *main, *direction, chunk_keys, &mut chunk);
         Visible::Memory(MemoryVisible { memtable, rest, chunk, chunk_keys })
     }
@@ -273,7 +275,10 @@ impl ForwardVisible {
         let wanted = wanted_revision(key, given, main);
         let from = index.seek(space, key, wanted).max(self.block_at + 1);
         match (from..index.of(space).end).find(|at| index.blocks[*at].revisions.min <= main) {
-            Some(at) => (self.block_at, self.cursor) = (at, Some(Cursor::new(self.table.block(at)?))),
+            Some(at) => {
+                let block = self.table.block_filling(at, question.fills_cache)?;
+                (self.block_at, self.cursor) = (at, Some(Cursor::new(block)));
+            }
             None => self.cursor = None,
         }
         Ok(())

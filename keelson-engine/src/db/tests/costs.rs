@@ -15,6 +15,13 @@ use crate::disk::MemoryDisk;
 thread_local! {
     static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
     static FREED_BYTES: Cell<usize> = const { Cell::new(0) };
+    /// The bytes that this thread has allocated and not freed since the last reset, and their maximum.
+    static HELD_BYTES: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+}
+
+fn hold(bytes: isize) {
+    let (held, peak) = HELD_BYTES.get();
+    HELD_BYTES.set((held + bytes, peak.max(held + bytes)));
 }
 
 struct Counting;
@@ -26,17 +33,20 @@ static ALLOCATOR: Counting = Counting;
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        hold(layout.size().cast_signed());
         // SAFETY: the caller's contract is the same.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         FREED_BYTES.set(FREED_BYTES.get() + layout.size());
+        hold(-layout.size().cast_signed());
         // SAFETY: the caller's contract is the same.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        hold(size.cast_signed() - layout.size().cast_signed());
         // SAFETY: the caller's contract is the same.
         unsafe { System.realloc(pointer, layout, size) }
     }
@@ -46,6 +56,12 @@ fn allocations(work: impl FnOnce()) -> usize {
     let before = ALLOCATIONS.get();
     work();
     ALLOCATIONS.get() - before
+}
+
+fn peak_bytes(work: impl FnOnce()) -> usize {
+    HELD_BYTES.set((0, 0));
+    work();
+    HELD_BYTES.get().1.cast_unsigned()
 }
 
 fn open(tail_bytes: usize) -> Db {
@@ -161,4 +177,58 @@ fn lending_cached_rows_allocates_nothing_per_row() {
     scan();
     let work = allocations(scan);
     assert!(work < 100, "{work}");
+}
+
+#[test]
+fn deleting_a_keyspace_takes_little_more_memory_than_its_log_entry() {
+    const ROWS: usize = 60_000;
+    // On files, because a `MemoryDisk` would count too.
+    let (directory, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut options = DbOptions { threads: false, recent_changes_max: 1000, ..DbOptions::default() };
+    (options.engine.memtable_bytes_max, options.engine.table_bytes) = (1 << 20, 256 << 10);
+    let db = Db::open(directory.path(), options.clone()).unwrap();
+    let (rows, mut transaction) = (db.keyspace("rows").unwrap(), db.begin());
+    (0..ROWS as u64).for_each(|row| transaction.put_in(&rows, row.to_be_bytes(), [1; 40]));
+    transaction.commit().unwrap();
+    // Once maintenance has written the segment's footer, a start does not read the load's frame.
+    db.sequencer().end_segment().unwrap();
+    flush(&db);
+    let deleting = peak_bytes(|| {
+        rows.delete_range(..).unwrap();
+        for file in directory.path().read_dir().unwrap().map(Result::unwrap) {
+            std::fs::copy(file.path(), crashed.path().join(file.file_name())).unwrap();
+        }
+        flush(&db);
+    });
+    let recovering = peak_bytes(|| {
+        let db = Db::open(crashed.path(), options).unwrap();
+        assert!(db.stats().memtable_bytes > 0 && db.keyspace_names().unwrap().is_empty());
+        flush(&db);
+    });
+    // 50 bytes a row are 143 MiB for three million.
+    assert!(deleting.max(recovering) < 50 * ROWS, "{deleting} and {recovering} bytes");
+}
+
+#[test]
+fn a_transaction_writes_while_it_scans_without_copying_its_buffer() {
+    let db = open(0);
+    let (from, to) = (db.keyspace("from").unwrap(), db.keyspace("to").unwrap());
+    let mut transaction = db.begin_serializable();
+    (0..10_000u32).for_each(|key| transaction.put_in(&from, key.to_be_bytes(), "old"));
+    let bytes = peak_bytes(|| {
+        for (at, row) in (0..10u32).zip(transaction.range_in(&from, ..)) {
+            let (key, value) = row.unwrap();
+            assert_eq!(
+                (&key[..], &value[..]),
+                (&at.to_be_bytes()[..], &b"old"[..]),
+                "later writes are hidden"
+            );
+            transaction.put_in(&to, &key, value);
+            transaction.put_in(&from, [&key[..], b"+"].concat(), "new");
+            transaction.delete_in(&from, (at + 1).to_be_bytes());
+        }
+    });
+    assert!(bytes < 32 << 10, "{bytes} bytes");
+    transaction.commit().unwrap();
+    assert_eq!((from.keys(..).count(), to.keys(..).count()), (10_000, 10));
 }

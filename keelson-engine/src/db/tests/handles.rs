@@ -108,9 +108,21 @@ fn close_syncs_and_returns_errors() {
         let disk = disk.crash(0);
         let db = open(&disk);
         assert_eq!(if is_pending { submit(&db) } else { db.put("key", "") }.unwrap(), 3);
+        if !is_pending {
+            // So that the next sync is that of the log's end, and not of a table.
+            db.sequencer().engine.request_flush();
+            super::settle(&db);
+        }
         disk.fail_next_sync();
         assert!(matches!(db.close(), Err(Error::Io { .. })));
     }
+    let db = open(&disk);
+    db.put("key", "not flushed").unwrap();
+    disk.fail_next_sync();
+    db.close().expect("a failed flush is only logged");
+    let db = open(&disk.crash(0));
+    assert!(db.stats().memtable_bytes > 0);
+    assert_eq!(db.get("key").unwrap().unwrap(), "not flushed");
 }
 
 #[test]

@@ -1,20 +1,24 @@
 //! Random histories of overlapping transactions, checked against a model with one map per revision. Power
 //! cuts can hit any disk operation. The recovered store must equal one of the maps, no older than the last
-//! acknowledged commit.
+//! acknowledged commit. Range deletions and clean restarts come in between.
 //!
 //! A few dozen histories run by default. `KEELSON_DB_HISTORIES=1000` sets the number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{open, open_on};
-use crate::db::{Commit, Db, Transaction};
+use super::{open, small};
+use crate::db::effects::encode_deletions;
+use crate::db::key_set::KeySet;
+use crate::db::sequencer::Durability;
+use crate::db::{Commit, Db, DbOptions, KeyVersion, Snapshot, Transaction};
 use crate::disk::MemoryDisk;
 use crate::disk::cut::{CutDisk, Dice};
 use crate::error::Error;
 use crate::table::KeyRange;
+use crate::types::Space;
 
 /// The default for `KEELSON_DB_HISTORIES`.
 const HISTORIES: u64 = 40;
@@ -44,6 +48,10 @@ struct Coverage {
     commits: u64,
     conflicts: u64,
     compactions: u64,
+    /// Range deletions with more keys than the recent changes hold.
+    large_deletions: u64,
+    /// Crash images from while the store was closing.
+    closing: u64,
     images: u64,
     /// Crash images in which unacknowledged commits survived.
     ahead: u64,
@@ -57,6 +65,11 @@ fn key(dice: &mut Dice) -> String {
 
 fn keys() -> impl Iterator<Item = String> {
     (0..30).map(|number| format!("{number:02}"))
+}
+
+fn range(dice: &mut Dice) -> KeyRange {
+    let (start, end) = (key(dice), key(dice));
+    if dice.below(4) == 0 { KeyRange::all() } else { KeyRange::from(start..end) }
 }
 
 fn copied(row: crate::error::Result<(&[u8], &[u8])>) -> crate::error::Result<(Bytes, Bytes)> {
@@ -111,15 +124,18 @@ impl Open {
         }
     }
 
-    /// Scans a random range from both ends, and sometimes stops early.
+    /// Scans a random range from both ends, and sometimes stops early. Other reads, writes and scans of the
+    /// transaction come in between, and must not affect it.
     fn walk(&mut self, model: &Model, dice: &mut Dice) {
-        let (start, end) = (key(dice), key(dice));
-        let range = if dice.below(4) == 0 { KeyRange::all() } else { KeyRange::from(start..end) };
+        let range = range(dice);
         let mut want = self.content(model);
         want.retain(|key, _| range.contains(key.as_bytes()));
         let mut untold: BTreeSet<String> = keys().filter(|key| range.contains(key.as_bytes())).collect();
         let mut walk = self.transaction.range(range);
         for _ in 0..dice.below(40) {
+            if !want.is_empty() && dice.below(6) == 0 {
+                self.step(model, dice);
+            }
             let is_forward = dice.below(3) > 0;
             let want = if is_forward { want.pop_first() } else { want.pop_last() };
             let got = match (is_forward, dice.below(2) == 0) {
@@ -175,6 +191,58 @@ impl Open {
     }
 }
 
+/// Deletes a random range, and returns the number of its keys. Half of the time the deletion is not applied
+/// yet, as other threads find it while it is being synced.
+fn delete_range(db: &Db, model: &mut Model, dice: &mut Dice) -> usize {
+    let range = if dice.below(2) == 0 { KeyRange::all() } else { range(dice) };
+    let revision = if dice.below(2) == 0 {
+        db.delete_range(range.clone()).unwrap()
+    } else {
+        let (basis, mut keys) = (db.sync().unwrap(), KeySet::default());
+        keys[Space::Kv].add(range.clone());
+        let deletions = encode_deletions(Space::Kv, db.keys(range.clone())).unwrap();
+        let deletions = deletions.map(|deletions| (Space::Kv, deletions));
+        let submitted =
+            db.sequencer().submit_deletions(deletions, (&Arc::new(keys), basis), Durability::Synced);
+        submitted.unwrap().revision
+    };
+    let mut content = model.contents.last().unwrap().clone();
+    let deleted = content.extract_if(.., |key, _| range.contains(key.as_bytes()));
+    let changed: BTreeSet<String> = deleted.map(|(key, _)| key).collect();
+    let count = changed.len();
+    if count > 0 {
+        model.contents.push(content);
+        model.changes.push(changed);
+    }
+    assert_eq!(revision as usize, model.contents.len() - 1);
+    count
+}
+
+/// Compares the history of `key` with the model, from random ends.
+fn check_history(snapshot: &Snapshot, oldest: i64, key: &str, model: &Model, dice: &mut Dice) {
+    let (mut want, mut version) = (VecDeque::new(), 0);
+    for revision in 1..=snapshot.revision() {
+        if model.changes[revision as usize].contains(key) {
+            let value = model.contents[revision as usize].get(key).cloned().map(Bytes::from);
+            version = if value.is_some() { version + 1 } else { 0 };
+            if revision <= oldest {
+                want.clear();
+            }
+            if revision > oldest || value.is_some() {
+                want.push_back(KeyVersion { revision, value, version });
+            }
+        }
+    }
+    let mut history = snapshot.history(key);
+    for _ in 0..=want.len() {
+        let (got, want) = match dice.below(3) {
+            0 => (history.next_back(), want.pop_back()),
+            _ => (history.next(), want.pop_front()),
+        };
+        assert_eq!(got.transpose().unwrap(), want, "{key} from {oldest} to {}", snapshot.revision());
+    }
+}
+
 /// Compares the whole store with the model, at the latest revision or a random retained one.
 fn check(db: &Db, model: &Model, dice: &mut Dice) {
     let (oldest, latest) = (db.compacted(), db.revision());
@@ -191,18 +259,29 @@ fn check(db: &Db, model: &Model, dice: &mut Dice) {
     let value = snapshot.get_with(&key, |value| String::from_utf8(value.into()).unwrap()).unwrap();
     assert_eq!(value.as_ref(), want.get(&key), "{key} at {revision}");
     assert_eq!(snapshot.count(..).unwrap(), want.len() as u64);
+    check_history(&snapshot, oldest, &key, model, dice);
 }
 
 fn history(seed: u64, coverage: &mut Coverage) {
     let mut dice = Dice(seed);
     let disk = CutDisk::new(MemoryDisk::new(), !seed);
-    let db = open_on(Arc::new(disk.clone()));
+    let recent_changes_max = if seed.is_multiple_of(2) { 4 } else { small().recent_changes_max };
+    let start = || Db::open_on(Arc::new(disk.clone()), DbOptions { recent_changes_max, ..small() }).unwrap();
+    let mut db = start();
     let mut model = Model { contents: vec![Content::new()], changes: vec![BTreeSet::new()] };
     let mut under_way: Vec<Open> = Vec::new();
     let mut unsettled = Vec::new();
-    for _ in 0..700 {
-        let compacted = db.compacted();
+    for step in 1..=700 {
+        let (compacted, restarts) = (db.compacted(), step % 350 == 0);
         match dice.below(12) {
+            _ if restarts => {
+                under_way.clear();
+                unsettled.clear();
+                db.close().unwrap();
+                disk.acknowledge(model.contents.len() as u64 - 1);
+                db = start();
+                assert_eq!(db.revision() as usize, model.contents.len() - 1);
+            }
             0 if under_way.len() < 6 => under_way.push(Open::begin(&db, &mut dice)),
             0 | 1 if !under_way.is_empty() => {
                 let at = dice.below(under_way.len() as u64) as usize;
@@ -220,6 +299,10 @@ fn history(seed: u64, coverage: &mut Coverage) {
                 coverage.compactions += u64::from(db.compacted() > oldest);
             }
             3 => drop(db.upkeep_step(1 + dice.below(40_000)).unwrap()),
+            4 if dice.below(16) == 0 => {
+                coverage.large_deletions +=
+                    u64::from(delete_range(&db, &mut model, &mut dice) > recent_changes_max);
+            }
             _ => {
                 let count = under_way.len().max(1) as u64;
                 if let Some(open) = under_way.get_mut(dice.below(count) as usize) {
@@ -238,6 +321,7 @@ fn history(seed: u64, coverage: &mut Coverage) {
             assert!(found.compacted() >= compacted, "{}: what was compacted is back", image.operation);
             check(&found, &model, &mut dice);
             coverage.images += 1;
+            coverage.closing += u64::from(restarts);
             coverage.ahead += u64::from(latest > image.acked.cast_signed());
             coverage.flushed += u64::from(found.stats().tables > 0);
         }
@@ -256,7 +340,9 @@ fn overlapping_transactions_do_what_a_plain_map_does_and_a_power_cut_leaves_whol
             std::panic::resume_unwind(panic);
         }
     }
-    let Coverage { commits, conflicts, compactions, images, ahead, flushed } = coverage;
+    let Coverage { commits, conflicts, compactions, large_deletions, closing, images, ahead, flushed } =
+        coverage;
+    assert!(large_deletions * 4 > histories && closing > histories, "{coverage:?}");
     assert!(commits > 8 * histories && conflicts > 2 * histories && compactions > histories, "{coverage:?}");
     assert!(images > 3 * histories && ahead * 10 > images && flushed * 20 > images, "{coverage:?}");
     println!("{coverage:?}");

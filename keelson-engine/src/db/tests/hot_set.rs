@@ -1,61 +1,11 @@
 //! The file reads that repeated gets and scans make, counted by the disk.
 
-use std::io::{self, IoSlice};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
+use super::counting::counted;
 use super::settle;
 use crate::db::{Db, DbOptions};
-use crate::disk::{Disk, File, MemoryDisk};
+use crate::disk::MemoryDisk;
 
 const KEYS: u32 = 8000;
-
-/// A disk or a file that counts its reads.
-#[derive(Debug)]
-struct Counting<T>(T, Arc<AtomicU64>);
-
-impl Disk for Counting<MemoryDisk> {
-    fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(Counting(self.0.create(name)?, Arc::clone(&self.1))))
-    }
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(Counting(self.0.open(name)?, Arc::clone(&self.1))))
-    }
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.remove(name)
-    }
-    fn list(&self) -> io::Result<Vec<String>> {
-        self.0.list()
-    }
-    fn sync_dir(&self) -> io::Result<()> {
-        self.0.sync_dir()
-    }
-    fn free_bytes(&self) -> io::Result<u64> {
-        self.0.free_bytes()
-    }
-}
-
-impl File for Counting<Arc<dyn File>> {
-    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.read_at(offset, buf)
-    }
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        self.0.write_at(offset, parts)
-    }
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync()
-    }
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-}
 
 fn value(key: u32) -> Vec<u8> {
     key.to_be_bytes().repeat(100)
@@ -66,19 +16,14 @@ fn value(key: u32) -> Vec<u8> {
 fn store() -> (Db, impl Fn(&dyn Fn()) -> u64) {
     let mut options = DbOptions { threads: false, ..DbOptions::default() };
     (options.engine.block_cache_bytes, options.engine.log.tail_bytes) = (1 << 20, 0);
-    let reads = Arc::new(AtomicU64::new(0));
-    let db = Db::open_on(Arc::new(Counting(MemoryDisk::new(), Arc::clone(&reads))), options).unwrap();
+    let (disk, reads) = counted(&MemoryDisk::new());
+    let db = Db::open_on(disk, options).unwrap();
     let mut transaction = db.begin();
     (0..KEYS).for_each(|key| transaction.put(key.to_be_bytes(), value(key)));
     transaction.commit().unwrap();
     db.sequencer().engine.request_flush();
     settle(&db);
-    let count = move |work: &dyn Fn()| {
-        reads.store(0, Ordering::Relaxed);
-        work();
-        reads.load(Ordering::Relaxed)
-    };
-    (db, count)
+    (db, move |work: &dyn Fn()| reads.during(work).calls)
 }
 
 #[test]

@@ -48,6 +48,8 @@ fn untrimmed_segments_shrink_once_no_other_store_shares_them() {
     let disk = MemoryDisk::new();
     let db = open(&disk);
     (0..5).for_each(|_| back_up(&db, &disk));
+    // Closing would otherwise add a table.
+    db.sequencer().engine.request_flush();
     settle(&db);
     let trimmed = db.directory_bytes().unwrap();
     drop(db);

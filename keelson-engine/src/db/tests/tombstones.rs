@@ -40,8 +40,13 @@ fn the_ends_of_a_queue_are_found_without_walking_its_tombstones() {
         assert_eq!(db.stats().tables > 0, has_tables);
         let snapshot = db.snapshot();
         for direction in [Direction::Forward, Direction::Backward] {
-            let question =
-                Question { space: Space::Kv, range: KeyRange::all(), main: db.revision(), direction };
+            let question = Question {
+                space: Space::Kv,
+                range: KeyRange::all(),
+                main: db.revision(),
+                direction,
+                fills_cache: true,
+            };
             let mut keys = db.sequencer().engine.live_keys(snapshot.view(), question).unwrap();
             keys.next(snapshot.view()).unwrap().unwrap();
             assert_eq!(keys.key(), &key(20_000)[..]);

@@ -173,3 +173,22 @@ fn submitted_transactions_share_a_sync_and_a_conflict_waits_for_what_caused_it()
     drop(db);
     assert_eq!(open(&disk).get("late").unwrap().unwrap(), "late", "a clean end waits for it");
 }
+
+#[test]
+fn a_scan_on_another_thread_goes_on_through_the_writes_and_the_commit() {
+    fn shareable<T: Send + Sync + Unpin + 'static>(value: T) -> T {
+        value
+    }
+    let db = open(&MemoryDisk::new());
+    shareable((db.history("a"), db.changes_after(0).unwrap()));
+    for round in 0..20u8 {
+        let mut transaction = shareable(db.begin_serializable());
+        (0..200).for_each(|key| transaction.put([key], [round]));
+        let rows = shareable(transaction.range(..));
+        std::thread::scope(|scope| {
+            scope.spawn(move || assert!(rows.map(|row| row.unwrap().1).eq(vec![vec![round]; 200])));
+            (0..200).step_by(9).for_each(|key| transaction.delete([key]));
+            transaction.commit().unwrap();
+        });
+    }
+}

@@ -140,7 +140,8 @@ fn scan_all(view: &View, range: &KeyRange, main: i64, direction: Direction, limi
     let (mut all, mut rest): (Vec<KeyMeta>, _) = (Vec::new(), range.clone());
     loop {
         let before = all.len();
-        let question = super::Question { space: Space::Kv, range: rest.clone(), main, direction };
+        let question =
+            super::Question { space: Space::Kv, range: rest.clone(), main, direction, fills_cache: true };
         view.scan(question, limit, true, &mut all).unwrap();
         assert!(all.len() - before <= limit);
         if all.len() - before < limit {

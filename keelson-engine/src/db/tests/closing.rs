@@ -1,0 +1,58 @@
+//! What closing a store spares its next start, and what that costs in files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::counting::counted;
+use crate::db::{Db, DbOptions};
+use crate::disk::{Disk, MemoryDisk};
+
+/// The default options, with memtables and segments of a sixteenth.
+fn scaled() -> DbOptions {
+    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    options.engine.memtable_bytes_max /= 16;
+    options.engine.log.segment_bytes /= 16;
+    options
+}
+
+/// Opens the store, commits `rows`, and closes it.
+fn run(disk: &MemoryDisk, rows: std::ops::Range<u32>) {
+    let db = Db::open_on(Arc::new(disk.clone()), scaled()).unwrap();
+    for some in Vec::from_iter(rows).chunks(500) {
+        let mut transaction = db.begin();
+        some.iter().for_each(|row| transaction.put(row.to_be_bytes(), [1; 200]));
+        transaction.commit().unwrap();
+    }
+    db.close().unwrap();
+}
+
+#[test]
+fn a_closed_store_opens_without_replay_and_keeps_its_history() {
+    let memory = MemoryDisk::new();
+    run(&memory, 0..36_000);
+    let ((disk, counter), mut db) = (counted(&memory), None);
+    let reads = counter.during(|| db = Some(Db::open_on(disk, scaled()).unwrap()));
+    let db = db.unwrap();
+    assert_eq!((db.stats().memtable_bytes, db.compacted()), (0, 0));
+    // Besides footers and indexes, it reads the newest segment's file of 1 MiB twice: for its frames, and for
+    // traces of lost ones.
+    assert!(reads.bytes < (2 << 20) + (128 << 10), "{reads:?} of a log of 8 MB");
+    assert_eq!(db.snapshot_at(1).unwrap().count(..).unwrap(), 500);
+    let first = db.changes_after(0).unwrap().next_within(Duration::ZERO).unwrap().unwrap();
+    assert_eq!((first.revision, first.keys.len()), (1, 500));
+}
+
+#[test]
+fn many_short_runs_leave_few_files() {
+    for (runs, rows, why) in [(60, 1, "too little for a flush"), (60, 250, "each run flushes")] {
+        let disk = MemoryDisk::new();
+        (0..runs).for_each(|at| run(&disk, at * rows..(at + 1) * rows));
+        let db = Db::open_on(Arc::new(disk.clone()), scaled()).unwrap();
+        assert_eq!(db.snapshot().count(..).unwrap(), u64::from(runs * rows));
+        assert_eq!(db.stats().memtable_bytes == 0, rows > 1, "{why}");
+        // A sealed segment is at least a quarter full.
+        let segments_max = 4 * runs * rows * 220 / scaled().engine.log.segment_bytes;
+        let files = disk.list().unwrap();
+        assert!(files.len() <= 10 + segments_max as usize, "{why}: {files:?}");
+    }
+}
