@@ -37,7 +37,7 @@ pub struct Source<'a>(Kind<'a>);
 
 #[derive(Debug)]
 enum Kind<'a> {
-    Cluster(Failover),
+    Cluster(Box<Failover>),
     Backups(&'a Catalogue),
 }
 
@@ -45,7 +45,7 @@ impl<'a> Source<'a> {
     /// The revisions that the cluster has not compacted.
     #[must_use]
     pub fn cluster(client: &Client) -> Source<'a> {
-        Source(Kind::Cluster(Failover::starting_with(client)))
+        Source(Kind::Cluster(Box::new(Failover::starting_with(client))))
     }
 
     /// The revisions in any of these backups.
