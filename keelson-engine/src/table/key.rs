@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 pub(crate) type Key = SmallVec<[u8; 32]>;
 
 /// Number of 8-byte key prefixes (heads) in one CPU cache line.
-const LINE_HEADS: usize = 8;
+pub(crate) const LINE_HEADS: usize = 8;
 /// Maximum number of 8-byte key prefixes to search linearly, by cache line. More are binary-searched.
 const SCANNED_HEADS_MAX: usize = 17 * LINE_HEADS;
 

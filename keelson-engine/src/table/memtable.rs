@@ -25,7 +25,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 pub(crate) use self::chunk::Chunk;
-use self::leaves::{Leaves, Slot};
+use self::leaves::{Leaves, PREFETCHED_KEYS, Slot};
 use self::tombstones::Tombstones;
 use self::totals::Totals;
 use super::filter::MutableFilter;
@@ -117,8 +117,13 @@ impl Memtable {
     fn insert(&self, writes: &[Write], version_of: impl Fn(&Write) -> Version) {
         let mut content = self.content.write();
         let mut added = 0;
-        for write in writes {
-            added += content.insert(write, version_of(write));
+        for writes in writes.chunks(PREFETCHED_KEYS) {
+            // The keys of a lease are adjacent.
+            let keys = writes.iter().filter(|write| write.space == Space::Kv);
+            content.kv.prefetch(keys.map(|write| &write.key[..]));
+            for write in writes {
+                added += content.insert(write, version_of(write));
+            }
         }
         self.bytes.fetch_add(added as u64, Ordering::Relaxed);
     }

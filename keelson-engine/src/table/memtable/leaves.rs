@@ -8,6 +8,8 @@
 //!   leaves.
 //! * No version in a leaf is above its `newest`.
 
+use std::hint::black_box;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -19,6 +21,9 @@ use crate::table::{KeyRange, Version};
 /// Maximum number of a key's versions that a leaf split examines. A key that is constantly created and deleted may be part of every split,
 /// so beyond this limit its leaf discards its key counts for past revisions instead.
 const VERSIONS_MAX: usize = if cfg!(test) { 2 } else { 256 };
+
+/// Number of keys for one [`Leaves::prefetch`]. Their leaves fit into the CPU's first-level cache.
+pub(super) const PREFETCHED_KEYS: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Leaves {
@@ -103,6 +108,30 @@ impl Leaves {
         true
     }
 
+    /// Loads the memory that inserting `keys` will touch into the CPU's cache, unless the tree is small or the keys are adjacent.
+    ///
+    /// An insert follows up to five pointers, and each misses the cache. Here each step is taken for all keys before the next, so that
+    /// their misses overlap.
+    pub(super) fn prefetch<'k>(&self, keys: impl DoubleEndedIterator<Item = &'k [u8]> + Clone) {
+        if self.branches.len() < 2 {
+            return;
+        }
+        let mut ends = keys.clone().map(|key| std::ptr::from_ref(self.leaf_of(key)));
+        if ends.next().zip(ends.next_back()).is_none_or(|(first, last)| first == last) {
+            return;
+        }
+        let leaves: SmallVec<[_; PREFETCHED_KEYS]> = keys.map(|key| (self.leaf_of(key), key)).collect();
+        leaves.iter().for_each(|(leaf, _)| _ = black_box((leaf.newest, leaf.slots.items().len())));
+        for (leaf, _) in &leaves {
+            leaf.slots.prefetch_heads();
+            leaf.totals.prefetch();
+        }
+        let slots: SmallVec<[_; PREFETCHED_KEYS]> =
+            leaves.iter().filter_map(|(leaf, key)| leaf.slots.prefetch_items(key)).collect();
+        slots.iter().for_each(|slot| _ = black_box((slot.key.len(), slot.versions.len(), slot.weight)));
+        slots.iter().for_each(|slot| _ = black_box((slot.key.first().copied(), slot.newest())));
+    }
+
     pub(super) fn slot(&self, key: &[u8]) -> Option<&Slot> {
         let branch = &self.branches.get(self.branch_of(key))?.leaves;
         let slots = &branch.items()[branch.holder(key)].slots;
@@ -179,6 +208,12 @@ impl Leaves {
         self.branches[at..].iter().flat_map(|branch| branch.leaves.items()).skip(skip)
     }
 
+    /// The leaf that would contain `key`. The tree must not be empty.
+    fn leaf_of(&self, key: &[u8]) -> &Leaf {
+        let branch = &self.branches[self.branch_of(key)].leaves;
+        &branch.items()[branch.holder(key)]
+    }
+
     /// The branch that would contain `key`.
     fn branch_of(&self, key: &[u8]) -> usize {
         let key = (head(key), key);
@@ -246,7 +281,7 @@ impl Leaf {
         }
         let mut lower = self.slots.take();
         // The slots are scattered in memory. Their cache misses overlap in this loop.
-        std::hint::black_box(
+        black_box(
             lower
                 .iter()
                 .fold(0, |sum, slot| sum ^ slot.newest() ^ slot.newest_weight ^ slot.key.len() as i64),

@@ -6,7 +6,10 @@
 //!
 //! INVARIANT: a node is not empty, and its keys ascend.
 
-use crate::table::key::{Key, candidates, common, head};
+use std::hint::black_box;
+use std::ops::Deref;
+
+use crate::table::key::{Key, LINE_HEADS, candidates, common, head};
 
 /// Maximum number of keys in a leaf, and of leaves in a branch; a node with more is split. Small in tests, to
 /// produce many nodes.
@@ -60,6 +63,25 @@ impl<T: Keyed> Node<T> {
             Ok(position) => Ok(from + position),
             Err(position) => Err(from + position),
         }
+    }
+
+    /// Loads the memory that [`Node::search`] reads first into the CPU's cache.
+    pub(super) fn prefetch_heads(&self) {
+        let lines = self.heads.iter().step_by(LINE_HEADS).fold(0, |sum, head| sum ^ head);
+        black_box((lines, self.first.first().copied(), self.first.last().copied()));
+    }
+
+    /// Returns the item that probably has `key`. If there is none, loads the items that an insert would move into the CPU's cache.
+    pub(super) fn prefetch_items<U>(&self, key: &[u8]) -> Option<&U>
+    where
+        T: Deref<Target = U>,
+    {
+        let same = candidates(&self.first[..self.shared], &self.heads, key);
+        if same.is_empty() {
+            let moved = self.items[same.start..].iter().step_by(LINE_HEADS);
+            black_box(moved.fold(0, |sum, item| sum ^ std::ptr::from_ref::<U>(item).addr()));
+        }
+        self.items[same].first().map(|item| &**item)
     }
 
     /// Position of the first item with a key at or above `key`.

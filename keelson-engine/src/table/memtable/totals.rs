@@ -38,6 +38,11 @@ impl Totals {
         Totals::of(parts.flat_map(Totals::weights).collect(), known_from)
     }
 
+    /// Loads the memory that [`Totals::add`] reads into the CPU's cache.
+    pub(super) fn prefetch(&self) {
+        std::hint::black_box(self.steps.last().copied());
+    }
+
     pub(super) fn add(&mut self, main: i64, weight: i64) {
         match self.steps.last_mut() {
             _ if weight == 0 => {}
