@@ -22,8 +22,12 @@ pub(super) const BODY_BYTES_MAX: usize = 1 << 30;
 const HELLO_BYTES_MAX: usize = 16 * 1024;
 /// Chunks up to this size are copied into one buffer, which is cheaper than writing them separately.
 const COPIED_BYTES_MAX: usize = 2048;
-/// Minimum buffer space that is reserved for a read.
+/// Minimum size of a read buffer.
 const READ_BYTES: usize = 64 * 1024;
+/// Maximum size of a read buffer that several frames share. Each of them keeps all of it in memory.
+const SHARED_BYTES_MAX: usize = 256 * 1024;
+/// Number of frames like the last one for which a new read buffer has room.
+const SHARING_FRAMES: usize = 4;
 /// Maximum buffer space that is reserved for a frame whose bytes have not arrived yet. Beyond it the buffer
 /// doubles, which copies it.
 const RESERVED_BYTES_MAX: usize = 8 << 20;
@@ -121,12 +125,14 @@ impl Buf for Outgoing {
 pub(super) struct Incoming<R> {
     source: R,
     buffer: BytesMut,
+    /// The size of the last frame, by which the next one's is estimated.
+    last_bytes: usize,
     body_bytes_max: usize,
 }
 
 impl<R: AsyncRead + Unpin> Incoming<R> {
     pub(super) fn new(source: R) -> Self {
-        Incoming { source, buffer: BytesMut::new(), body_bytes_max: BODY_BYTES_MAX }
+        Incoming { source, buffer: BytesMut::new(), last_bytes: 0, body_bytes_max: BODY_BYTES_MAX }
     }
 
     /// A reader with the handshake's size limit, for a peer that is not identified yet.
@@ -163,20 +169,37 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
     /// The connection's errors; [`io::ErrorKind::UnexpectedEof`] at its end; [`io::ErrorKind::InvalidData`]
     /// for an invalid frame.
     pub(super) async fn more(&mut self) -> io::Result<Option<Frame>> {
-        let missing = match take(&mut self.buffer, self.body_bytes_max)? {
+        let missing = match self.take()? {
             Ok(frame) => return Ok(Some(frame)),
             Err(missing) => missing,
         };
-        let is_whole_frame_reserved =
-            self.buffer.len() >= HEADER_BYTES && missing <= self.buffer.capacity() - self.buffer.len();
-        if !is_whole_frame_reserved {
-            self.buffer.reserve(missing.clamp(READ_BYTES, RESERVED_BYTES_MAX.max(self.buffer.len())));
-        }
+        self.reserve(missing);
         match self.source.read_buf(&mut self.buffer).await {
-            Ok(1..) => Ok(take(&mut self.buffer, self.body_bytes_max)?.ok()),
+            Ok(1..) => Ok(self.take()?.ok()),
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
             // Frames have a length, so the lack of TLS's `close_notify` hides no truncation.
             _ => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
+        }
+    }
+
+    fn take(&mut self) -> io::Result<Result<Frame, usize>> {
+        Ok(take(&mut self.buffer, self.body_bytes_max)?
+            .inspect(|frame| self.last_bytes = HEADER_BYTES + frame.body.len()))
+    }
+
+    /// Makes room for the `missing` bytes of a frame or of its header. Frames lie one after the other in a buffer
+    /// while they fit: the log keeps entries in memory, and with each its whole buffer.
+    fn reserve(&mut self, missing: usize) {
+        let has_header = self.buffer.len() >= HEADER_BYTES;
+        // Reusing the start of the buffer, which is in the CPU's cache, needs no copy now.
+        if !has_header && self.buffer.try_reclaim(READ_BYTES) {
+            return;
+        }
+        let expected =
+            if has_header { missing } else { self.last_bytes.clamp(COPIED_BYTES_MAX, SHARED_BYTES_MAX / 2) };
+        if self.buffer.capacity() - self.buffer.len() < expected {
+            let shared = (SHARING_FRAMES * self.last_bytes).clamp(READ_BYTES, SHARED_BYTES_MAX);
+            self.buffer.reserve(missing.clamp(shared, RESERVED_BYTES_MAX.max(self.buffer.len())));
         }
     }
 }
@@ -259,6 +282,22 @@ mod tests {
             }
             let end = incoming.next().await.expect_err("the end");
             assert_eq!(end.kind(), io::ErrorKind::UnexpectedEof);
+        }
+    }
+
+    #[tokio::test]
+    async fn frames_that_arrive_one_by_one_share_their_buffers() {
+        for (len, buffers_max) in [(3_000, 6), (40_000, 28)] {
+            let (mut near, far) = tokio::io::duplex(1 << 20);
+            let (mut incoming, mut bodies) = (Incoming::new(far), Vec::new());
+            for id in 0..100 {
+                near.write_all(&written(&[Frame { id, kind: 3, body: vec![7; len].into() }])).await.unwrap();
+                bodies.push(incoming.next().await.unwrap().body);
+            }
+            let is_adjacent =
+                |a: &Bytes, b: &Bytes| a.as_ptr().addr() + len + HEADER_BYTES == b.as_ptr().addr();
+            let buffers = bodies.chunk_by(is_adjacent).count();
+            assert!(buffers <= buffers_max, "{buffers} buffers for frames of {len} bytes");
         }
     }
 
