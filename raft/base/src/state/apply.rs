@@ -19,6 +19,8 @@ use super::note::Note;
 
 /// Bytes of log between two points of the sparse index from revisions to the log.
 pub(super) const HISTORY_STEP_BYTES: u64 = 256 * 1024;
+/// Maximum number of writes for which space is reserved before a batch is decoded.
+const RESERVED_WRITES_MAX: usize = 1024;
 
 impl HomeState {
     /// Applies the batch at `index`. Returns its header if it is valid under the fence rule. Appends to `effects`, and
@@ -57,6 +59,8 @@ impl HomeState {
         self.history_bytes += bytes;
         self.lease_time_ms = self.lease_time_ms.max(header.lease_time_ms);
         self.wall_time_ms = self.wall_time_ms.max(header.wall_time_ms);
+        // Most items are single writes.
+        effects.writes.reserve((decoder.items_left() as usize).min(RESERVED_WRITES_MAX));
         let (mut ops, mut slice, mut renewed) = (Vec::new(), None, Vec::new());
         while let Some(item) = decoder.next_stored(&mut ops)? {
             if effects.parts.is_some() || effects.numbering.is_some() {

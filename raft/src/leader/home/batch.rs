@@ -35,6 +35,12 @@ pub(super) struct Building {
 }
 
 impl Building {
+    /// Makes room for the results of this many single puts.
+    pub(super) fn reserve(&mut self, requests: usize) {
+        self.originals.reserve(requests);
+        self.replies.reserve(requests);
+    }
+
     pub(super) fn add_notes(&mut self, notes: &[Note]) {
         for note in notes {
             self.encoder.note(&note.encode());

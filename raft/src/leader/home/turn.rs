@@ -30,6 +30,7 @@ impl HomeEvaluator {
         // No more than is needed: the log keeps the batch in memory for a while.
         let capacity = expected_stored_bytes(requests).min(BATCH_BYTES);
         let mut batch = self.new_batch(capacity);
+        batch.reserve(requests.len());
         let mut requests = requests.drain(..);
         while let Some(((request, reply), preloaded)) = self.cold.next(&mut requests) {
             match request {
