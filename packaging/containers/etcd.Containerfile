@@ -5,5 +5,6 @@
 ARG ETCD_IMAGE
 FROM ${ETCD_IMAGE}
 COPY --chmod=755 keelson /usr/local/bin/etcd
-COPY --chmod=644 LICENSES.txt /LICENSES-keelson.txt
+# As a pattern, so that Docker also builds an image for private use without it.
+COPY --chmod=644 LICENSES.tx[t] /LICENSES-keelson.txt
 ENV ETCD_IMPORT_ETCD_DATA=true
