@@ -14,6 +14,7 @@
 //! * The clock never takes it above `TARGET_MAX`, however wrong it is.
 
 use crate::state::HomeState;
+use crate::types::{Error, Result};
 
 /// Covers the lost writes where no line does.
 const BUMP_MIN: i64 = 1_000_000_000;
@@ -28,6 +29,8 @@ const END_MS: u64 = EPOCH_MS + (TARGET_MAX / REVISIONS_PER_MS).cast_unsigned();
 const WEEK_MS: u64 = 7 * 24 * 3600 * 1000;
 /// A clock that is more than this behind the last write counts as wrong.
 const SKEW_MS: u64 = 60_000;
+/// A time that the operator gives may be rounded down to the second.
+const ROUNDING_MS: u64 = 1000;
 
 /// How far the revision of a new store is raised. Unless that is by 0, the store is compacted there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +48,27 @@ impl Bump {
     pub const TIMES_MS: std::ops::Range<u64> = EPOCH_MS..END_MS;
 
     /// What to add to `revision`, which is at most the highest of `past`.
-    pub(super) fn amount(self, revision: i64, past: Past) -> u64 {
-        match self {
-            Bump::By(amount) => amount,
-            Bump::ToTime(time_ms) => past.target(time_ms).bump + past.highest.abs_diff(revision),
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] for a time before the last write, if the first line is then too low. The bump would leave
+    /// that line, and a later one that follows it would be lower.
+    pub(super) fn amount(self, revision: i64, past: Past) -> Result<u64> {
+        let mut time_ms = match self {
+            Bump::By(amount) => return Ok(amount),
+            Bump::ToTime(time_ms) => time_ms,
+        };
+        let line = Past { highest: 0, recovery: None, ..past }.target(time_ms).bump;
+        if time_ms <= past.last_write_ms && past.highest.saturating_add(BUMP_MIN) > line.cast_signed() {
+            if past.last_write_ms - time_ms >= ROUNDING_MS {
+                return Err(Error::Malformed(format!(
+                    "--bump-to-time is {} s before the last write of the source; pass the current time, or --bump-revision if that \
+                     write's clock was wrong",
+                    (past.last_write_ms - time_ms) / 1000
+                )));
+            }
+            time_ms = past.last_write_ms + 1;
         }
+        Ok(past.target(time_ms).bump + past.highest.abs_diff(revision))
     }
 }
 
@@ -144,13 +163,32 @@ mod tests {
             let mut last = backup;
             for generation in 0..6 {
                 let (now_ms, is_recovery) = (NOW_MS + 10_000 * generation, chain >> generation & 1 == 1);
-                let restored = 3 + Bump::ToTime(now_ms).amount(3, backup).cast_signed();
+                let restored = 3 + Bump::ToTime(now_ms).amount(3, backup).unwrap().cast_signed();
                 let first = if is_recovery { revision(last, now_ms) } else { restored };
                 // After its last known write, it went on for 5 s at 99,000 writes a second.
                 assert!(first > last.highest + 495_000, "{chain:b}, generation {generation}");
                 let recovery = is_recovery.then_some((first, now_ms));
                 last = Past { highest: first + 495_000, last_write_ms: now_ms + 5000, recovery };
             }
+        }
+    }
+
+    #[test]
+    fn a_time_before_the_last_write_never_leads_above_a_later_bump() {
+        let new = Past { highest: 5, last_write_ms: NOW_MS, recovery: None };
+        let line = revision(Past { last_write_ms: 0, ..new }, NOW_MS - 100);
+        let recovered = Past { highest: line + 7, recovery: Some((line, NOW_MS - 100)), ..new };
+        for (past, early_ms, is_accepted) in [
+            (recovered, 0, true),
+            (recovered, 999, true),
+            (recovered, 1000, false),
+            (recovered, WEEK_MS, false),
+            (new, WEEK_MS, true),
+        ] {
+            let amount = |time_ms| Bump::ToTime(time_ms).amount(past.highest, past).ok();
+            let (early, later) = (amount(NOW_MS - early_ms), amount(NOW_MS + 10));
+            assert_eq!(early.is_some(), is_accepted, "{early_ms} ms before revision {}", past.highest);
+            assert!(early != Some(0) && early < later, "{early_ms} ms: {early:?}, then {later:?}");
         }
     }
 

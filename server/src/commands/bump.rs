@@ -9,7 +9,7 @@ use server::serve::Settings;
 
 use super::Failure;
 
-/// A `--bump-to-time` that differs from the clock by more than this gets a warning.
+/// A `--bump-to-time` is rejected if it is more than this ahead of the clock, and gets a warning if it is that far behind.
 const TIME_SKEW_MS: u64 = 600_000;
 /// Maximum value of `--bump-revision`: about 30 years at a million writes per second.
 const BUMP_MAX: u64 = 1_000_000_000_000_000;
@@ -111,12 +111,17 @@ impl BumpTimeFlag {
                 text(time_ms)
             )));
         }
-        if time_ms.abs_diff(now_ms) > TIME_SKEW_MS {
+        let (time, now) = (text(time_ms), text(now_ms));
+        if time_ms > now_ms + TIME_SKEW_MS {
+            return Err(Failure::usage(&format!(
+                "--bump-to-time is {time}, but this host's clock shows {now}. A later restore would get a lower revision; pass the \
+                 current time, or correct the clock"
+            )));
+        }
+        if time_ms + TIME_SKEW_MS < now_ms {
             super::output::warn(&format!(
-                "--bump-to-time is {}, but this host's clock shows {}. It must be the time at which the first member of the new \
-                 cluster was written, or a resumed watch can skip events",
-                text(time_ms),
-                text(now_ms)
+                "--bump-to-time is {time}, but this host's clock shows {now}. If the old cluster still ran at {time}, a resumed \
+                 watch can skip events; then repeat this for every member with the current time"
             ));
         }
         Ok((Some(time_ms), BumpFlags { bump_revision: None, mark_compacted: None }))

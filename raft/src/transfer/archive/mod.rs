@@ -312,6 +312,7 @@ impl Archive {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
+        let bump = bump.amount(revision, Past::of(&self.stored.home))?;
         let compacted = self.stored.home.compacted.max(0);
         let (leases, accounts) = (self.leases(revision)?, self.stored.home.auth.accounts());
         let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)?
@@ -322,7 +323,7 @@ impl Archive {
             told();
             import.add(change)
         })?;
-        import.finish_bumped(bump.amount(revision, Past::of(&self.stored.home)))
+        import.finish_bumped(bump)
     }
 
     /// Up to `limit` keys from the start of `range`, as of `revision`.

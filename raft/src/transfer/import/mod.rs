@@ -323,7 +323,7 @@ impl Import {
         if bump != Bump::By(0) {
             self.end_changes()?;
             let home = &mut self.stored.home;
-            home.compacted = bumped(home.revision, bump.amount(home.revision, Past::of(home)))?;
+            home.compacted = bumped(home.revision, bump.amount(home.revision, Past::of(home))?)?;
             // Revisions are counted along the log, so the history starts again after the gap.
             home.history.clear();
             self.begin_history()?;

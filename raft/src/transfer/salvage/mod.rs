@@ -209,7 +209,7 @@ impl Salvage {
             progress(report.keys);
         }
         let past = Past { highest: revision, ..Past::of(&home) };
-        report.revision = import.finish_bumped(bump.amount(revision, past))?;
+        report.revision = import.finish_bumped(bump.amount(revision, past)?)?;
         report.lost_values.sort();
         report.possibly_stale.sort();
         Ok(report)

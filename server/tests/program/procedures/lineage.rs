@@ -145,6 +145,7 @@ async fn members_that_are_bumped_to_one_time_form_a_cluster() {
     };
     for (words, want) in [
         ("--bump-to-time=2020-01-01T00:00:00Z", "between 2025 and"),
+        ("--bump-to-time=2053-01-01T00:00:00Z", "A later restore would get a lower revision"),
         ("--bump-to-time=5", "expected now, or the current time"),
         ("--bump-to-time=now --bump-revision=5", "cannot be used with"),
         ("--bump-to-time=now --mark-compacted=false", "always compacts"),
