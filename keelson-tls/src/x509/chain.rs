@@ -236,7 +236,7 @@ fn wrong_host(leaf: &Parsed, host: &ServerName<'_>) -> Rejection {
 /// Converts a webpki error to a rejection with Go's error message.
 fn explain(error: &webpki::Error) -> Rejection {
     use webpki::Error::*;
-    const TRUST: &str = "add its CA to the trusted CA file, and any intermediate CAs to the certificate file";
+    const TRUST: &str = "add its CA to the trusted CA file, or without one to the system's CAs, and any intermediate CAs to the certificate file";
     let at = |time: &UnixTime| date(time.as_secs().try_into().unwrap_or(i64::MAX));
     match error {
         UnknownIssuer => Rejection::unknown_authority(None, TRUST),

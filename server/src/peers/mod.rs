@@ -60,7 +60,7 @@ const PASS_UPGRADE: &str = "forward TCP, or pass the upgrade to keelson-raft on;
 const MEMBERS_BYTES_MAX: usize = 1024 * 1024;
 /// Advice for a member whose peer is an etcd.
 const NO_MIXED_CLUSTER: &str = "Keelson and etcd cannot be members of one cluster. Move the data with `keelson migrate`, and if this member was added to etcd, \
-     undo that with `etcdctl member remove`";
+     undo that with `etcdctl member remove`. After `etcdutl snapshot restore`, restore again, and start the same server on every host";
 
 /// A dialer for peers over TCP and Unix sockets. It uses `tls` for URLs that require it.
 pub(crate) fn dialer(tls: Option<Arc<Tls>>) -> Dialer {

@@ -213,7 +213,6 @@ fn fill(
     told: &mut dyn FnMut(u64),
 ) -> Result<Imported, String> {
     let Keys { import, changes, leases, .. } = keys(&source.database, disk, identity, settings, told)?;
-    let text = |error: raft::Error| error.to_string();
     let Some(tail) = &source.tail else {
         return Ok(Imported {
             changes,
@@ -250,7 +249,6 @@ pub(crate) fn keys(
     told: &mut dyn FnMut(u64),
 ) -> Result<Keys, String> {
     let damaged = |error: ReadError| error.to_string();
-    let text = |error: raft::Error| error.to_string();
     let compacted = database.compacted().map_err(damaged)?;
     let leases = database.leases().map_err(damaged)?;
     let accounts = database.accounts().map_err(damaged)?;
@@ -274,4 +272,14 @@ pub(crate) fn keys(
         }
     }
     Ok(Keys { import, changes, leases: leases.len() as u64, bump_marker: marker })
+}
+
+/// Describes an error of the new store. `NoSpace` means a full disk here, although its own text is etcd's for the quota.
+fn text(error: raft::Error) -> String {
+    match error {
+        raft::Error::NoSpace => {
+            "the disk is full; free about as much space as etcd's data takes, and retry".to_owned()
+        }
+        error => error.to_string(),
+    }
 }
