@@ -8,7 +8,8 @@
 # It asks no network, and makes the same bytes each time from the same commit with the same compiler. --url is where the folder
 # will be served: the charts' index names it. Without names, both are made. --target is x86_64-unknown-linux-gnu or
 # aarch64-unknown-linux-gnu, by default this machine's; docs/operate/install.md says what cross-compiling needs.
-# --profile turns on profile-guided optimization with a file from scripts/release/profile.sh. The same bytes then need the same file too.
+# --profile turns on profile-guided optimization with a file from scripts/release/profile.sh. The same bytes then need the same file too,
+# so it is copied to the folder. Releases are built with one.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/lib.sh"
@@ -58,7 +59,10 @@ digest() { sha256sum "$1" | cut -d' ' -f1; }
 
 declare -A PACKAGE=([keelson]=server [keelson-operator]=operator)
 packages=() BUILT=()
-for name in "${NAMES[@]}"; do packages+=(-p "${PACKAGE[$name]}") BUILT+=("${PACKAGE[$name]}"); done
+for name in "${NAMES[@]}"; do packages+=(--bin "$name") BUILT+=("${PACKAGE[$name]}"); done
+# A profile names functions by a hash of their crates' features, so cargo must select the same packages as in profile.sh.
+[ -z "$PROFILE" ] || BUILT=(server operator)
+for package in "${BUILT[@]}"; do packages+=(-p "$package"); done
 GUIDED=''
 if [ -n "$PROFILE" ]; then
   need "install xz-utils" xz
@@ -70,6 +74,7 @@ if [ -n "$PROFILE" ]; then
   fixed=/tmp/keelson.profdata
   cmp -s "$WORK/profdata" "$fixed" || cp "$WORK/profdata" "$fixed"
   GUIDED=" -Cprofile-use=$fixed"
+  xz -T1 -c "$WORK/profdata" >"$OUT/keelson-$VERSION.profdata.xz"
 fi
 # Packed relocations take a fiftieth of the room; they need glibc 2.36 where this runs.
 STATIC=-Ctarget-feature=+crt-static

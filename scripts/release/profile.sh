@@ -5,7 +5,7 @@
 #   scripts/release/profile.sh [FILE, default target/keelson.profdata.xz]
 #
 # `scripts/release.sh --profile FILE` builds with it. Make it from the commit to release: it applies neither to changed code nor to a crate
-# whose dependencies have changed. Two runs give different profiles, so publish the file with the release.
+# whose dependencies have changed. Two runs give different profiles, so release.sh publishes the file.
 # Needs `rustup component add llvm-tools`, and the programs of scripts/tests/kube/figures.sh.
 # env: LOAD (target/release/keelson-load), PORT=25390.
 set -euo pipefail
@@ -20,8 +20,9 @@ need "cargo build --release" "$LOAD"
 mkdir -p "$(dirname "$FILE")"
 DIR=$(mktemp -d -t keelson-profile.XXXXXX) SERVER=
 trap '[ -z "$SERVER" ] || kill "$SERVER" 2>/dev/null || true; rm -rf "$DIR"' EXIT
+# The same packages as in release.sh, or the dependencies would get other features, and their functions other names.
 RUSTFLAGS="-Ctarget-feature=+crt-static -Cprofile-generate=/tmp/pgo-raw" \
-  cargo build --profile dist --locked --target "$TARGET" --target-dir target/pgo -p server
+  cargo build --profile dist --locked --target "$TARGET" --target-dir target/pgo -p server -p operator --bin keelson
 # In place of the folder that the build names.
 export LLVM_PROFILE_FILE=$DIR/%p.profraw
 url=http://127.0.0.1:$PORT instrumented=target/pgo/$TARGET/dist/keelson
@@ -46,6 +47,7 @@ restart
 put --seconds 8
 put --connections 8 --calls 8 --seconds 8
 put --connections 10 --calls 100 --seconds 4
+put --connections 30 --calls 10 --keys 1000000000 --key-size 70 --value-size 512 --prefix /inserts/ --seconds 4
 txn-update --connections 8 --calls 8 --seconds 4
 get --seconds 3
 get --connections 8 --calls 8 --seconds 3

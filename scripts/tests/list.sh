@@ -13,7 +13,7 @@ seeds() { echo "$FIRST_SEED..$((FIRST_SEED + $1))"; }
 # First, since other tests need its files.
 # shellcheck disable=SC2016 # the inner shell expands it
 define release 'build cargo jq dpkg-deb dpkg-shlibdeps readelf' 'The files that ship are built, and their images start' \
-  bash -c 'cargo fetch --locked && scripts/release.sh --out "$0"' "$RELEASE_FILES"
+  bash -c 'cargo fetch --locked && scripts/release.sh --out "$0" ${RELEASE_PROFILE:+--profile "$RELEASE_PROFILE"}' "$RELEASE_FILES"
 define release-files 'release-files etcd helm jq root ip dpkg-deb' 'Those files have the same binaries, the charts lint, and the package installs'
 arguments "$RELEASE_FILES"
 
