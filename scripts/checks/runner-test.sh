@@ -89,13 +89,12 @@ table_has '| only-quick |  | only-quick (short form) |'
 table_has '| in-part |  | in-part (type check only) |'
 table_has '| hangs |  |  |  | hangs (not run) |'
 table_has 'Version 1.2.3; seed 1, 7;'
-table_has '2 passed, 2 partial, 0 outdated, 0 failed, 1 skipped, 4 not run.'
+table_has '2 passed, 2 partial, 0 failed, 1 skipped, 4 not run.'
 echo '// A fix.' >"$work/crate/src/lib.rs"
 expect 0 '1 passed' run --seed 7 seeded
 table_has '| seeded | seeded |'
 table_has '| a | passes† |'
-table_has '† Outdated'
-table_has '1 passed, 0 partial, 3 outdated, 0 failed, 1 skipped, 4 not run.'
+table_has $'2 passed, 2 partial, 0 failed, 1 skipped, 4 not run.\nResults of an earlier commit, marked †: 4, of'
 for changed in charts/a/values.yaml deploy/a.yaml crate/proto/a.proto scripts/other.sh; do
   expect 0 '1 passed' run a/passes
   install -D "$work/Cargo.toml" "$work/$changed"
@@ -150,6 +149,30 @@ expect 0 '' diff <(sed '1,/^<!-- results/d; /^<!-- end of results/,$d' "$page") 
 without_results() { sed '/^<!-- results/,/^<!-- end of results/d' "$1"; }
 expect 0 '' diff <(without_results "$page") <(without_results docs/develop/testing.md)
 expect 2 'has no results' run --logs "$work/none" --publish
+
+# Another machine goes on from the published records: with their seed, and only with the tests that lack a success on these files.
+cat >"$work/scripts/tests/list.sh" <<'LIST'
+define first bash '' test 7 =
+arguments "$FIRST_SEED"
+define serves keelson '' "$SERVER"
+define fails-once bash '' bash -c 'test "$0" = 7 && ! mkdir once'
+arguments "$FIRST_SEED"
+LIST
+ship() {
+  for name in keelson keelson-operator; do echo "$1" | gzip >"$work/files/$name-1.2.3-linux-$(release_architecture).gz"; done
+  (cd "$work/files" && sha256sum ./*.gz >SHA256SUMS)
+}
+resume_elsewhere() { rm -r "$work/logs" && run --bin "$work/built" --shipped "$work/files" --resume "$@"; }
+ship true
+expect 1 $'0 had succeeded before\n2 passed, 1 failed' resume_elsewhere --seed 7
+expect 0 $'2 had succeeded before\n1 passed, 0 failed' resume_elsewhere
+expect 0 $'3 had succeeded before\n0 passed' resume_elsewhere
+expect 0 '3 passed, 0 partial, 0 failed' cat "$page"
+ship :
+expect 0 $'2 had succeeded before\n1 passed' resume_elsewhere
+echo '// Another fix.' >"$work/crate/src/lib.rs"
+expect 0 $'0 had succeeded before\n3 passed' resume_elsewhere --seed 7
+
 echo 'no markers' >"$page"
 expect 2 'must have the line' run --publish
 
