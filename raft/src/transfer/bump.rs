@@ -117,7 +117,10 @@ impl Past {
         let is_ordered = is_clock_right && target <= TARGET_MAX;
         let least = if is_ordered && last_write_ms < time_ms { 1 } else { BUMP_MIN };
         let bump = target.min(TARGET_MAX).saturating_sub(highest).max(least);
-        Target { bump: bump.cast_unsigned(), time_ms, is_ordered }
+        // Even a small skew can lead above the line that a correct clock follows.
+        let may_overshoot =
+            last_write_ms > time_ms && (followed.is_none() || target.saturating_sub(highest) < BUMP_MIN);
+        Target { bump: bump.cast_unsigned(), time_ms, is_ordered: is_ordered && !may_overshoot }
     }
 }
 
@@ -190,6 +193,18 @@ mod tests {
             assert_eq!(early.is_some(), is_accepted, "{early_ms} ms before revision {}", past.highest);
             assert!(early != Some(0) && early < later, "{early_ms} ms: {early:?}, then {later:?}");
         }
+    }
+
+    #[test]
+    fn a_small_skew_is_reported_if_a_later_recovery_is_lower() {
+        let new = Past { highest: 5, last_write_ms: NOW_MS, recovery: None };
+        for (age_ms, want) in [(100, false), (600_000, false), (WEEK_MS, true)] {
+            let line = revision(Past { last_write_ms: 0, ..new }, NOW_MS - age_ms);
+            let past = Past { highest: line + 7, recovery: Some((line, NOW_MS - age_ms)), ..new };
+            let is_lower = revision(past, NOW_MS - 5000) < revision(past, NOW_MS + 5000);
+            assert_eq!((past.target(NOW_MS - 5000).is_ordered, is_lower), (want, want), "{age_ms} ms");
+        }
+        assert!(new.target(NOW_MS - 5000).is_ordered);
     }
 
     #[test]
