@@ -77,3 +77,16 @@ pub use watch::{
 pub mod sealed_json {
     pub use crate::local::sealed_json::{BYTES_MAX, decode, encode, load, store};
 }
+
+/// Public only for the workspace's other crates. This module is no interface: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::consensus::EntryKind;
+    pub use crate::state::Note;
+
+    /// The raft groups whose leadership this member is transferring.
+    #[must_use]
+    pub fn transferring_groups(store: &crate::Store) -> Vec<u32> {
+        store.transferring_groups()
+    }
+}

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use server::config::{self, Invocation};
 
 /// mimalloc replaces glibc's allocator, which grows the heaps of all threads but the first page by page,
-/// which costs a system call per put. Set only in the binary, so that the simulator keeps the system
-/// allocator.
+/// which costs a system call per put. Set only in the binary, so that users of the library choose
+/// their own.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -10,6 +10,9 @@ use std::process::ExitCode;
 
 use simtest::cli::{Command, Invocation};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let Invocation { arguments, repair, .. } =
         Invocation::from_command_line(std::env::args_os()).unwrap_or_else(|error| error.exit());

@@ -98,6 +98,12 @@ fn check_floors(summary: &mut Summary, arguments: &SeedsArguments) {
     } else {
         summary.coverage.below_floor(summary.seeds, arguments.members, arguments.groups)
     };
+    let has_groups = arguments.groups > 1 || arguments.sets > 1;
+    summary.below_floor.extend(summary.coverage.below_aim_floor(
+        summary.seeds,
+        arguments.members,
+        has_groups,
+    ));
     if arguments.compression {
         summary.below_floor.extend(summary.coverage.below_compression_floor(summary.seeds));
     }

@@ -150,6 +150,60 @@ fn a_copy_ends_although_its_source_or_its_link_fails() {
     }
 }
 
+/// Runs a world that has next to nothing but `rounds`. Returns its coverage.
+fn rounds_world(shape: Plan, rounds: Value) -> Value {
+    let mut scenario = json!(without_clients(shape));
+    scenario["rounds"] = rounds;
+    replay(&scenario)["coverage"].clone()
+}
+
+#[test]
+fn the_others_serve_while_a_fault_that_was_aimed_at_an_event_lasts() {
+    let transfer = json!({ "move_leader": 1 });
+    let cases = [
+        ("vote", transfer.clone(), json!({ "power_loss": 1 }), "aimed_at_a_vote"),
+        ("election", json!("kill_leader"), json!("pause"), "aimed_at_an_election"),
+        ("first_commit", json!("kill_all"), json!("stalled_disk"), "aimed_at_a_first_commit"),
+        (
+            "transfer",
+            transfer,
+            json!({ "cut_links": { "deaf": true, "mute": false } }),
+            "aimed_at_a_transfer",
+        ),
+        ("membership", json!({ "replace": 1 }), json!({ "kill": 0 }), "aimed_at_a_membership_change"),
+        ("cut", Value::Null, json!("full_disk"), "aimed_at_a_cut"),
+        ("lock", Value::Null, json!({ "kill": 1 }), "aimed_at_a_lock"),
+        ("flush", Value::Null, json!("stalled_disk"), "aimed_at_a_flush"),
+        ("purge", Value::Null, json!({ "power_loss": 0 }), "aimed_at_a_purge"),
+        ("compaction", Value::Null, json!("pause"), "aimed_at_a_compaction"),
+    ];
+    let rounds = cases.iter().map(|(event, cause, strike, _)| {
+        let first = json!({ "event": event, "strike": strike, "after_ms": 1, "ms": 100 });
+        json!({ "cause": cause, "pair": { "first": first }, "is_lasting": true })
+    });
+    let coverage = rounds_world(Plan { groups: 3, ..Plan::calm(1, 3) }, rounds.collect());
+    for (event, .., counter) in cases {
+        assert_eq!(coverage[counter], 1, "{event}: {coverage}");
+    }
+}
+
+#[test]
+fn a_member_returns_after_a_long_stall_and_a_second_fault() {
+    let first = json!({ "event": "compaction", "strike": "stalled_disk", "ms": 60_000 });
+    let second = json!({ "strike": { "power_loss": 2 }, "after_ms": 5, "victim": 1, "ms": 500 });
+    let coverage = rounds_world(Plan::calm(1, 3), json!([{ "pair": { "first": first, "second": second } }]));
+    assert_eq!((&coverage["second_faults"], &coverage["power_cuts"]), (&json!(1), &json!(1)), "{coverage}");
+}
+
+#[test]
+fn the_version_rises_under_load_although_the_leader_loses_power() {
+    let first = json!({ "event": "version_rise", "strike": { "power_loss": 1 }, "ms": 200 });
+    let mut scenario = json!(Plan { calm_ms: 5_000, duration_ms: 5_000, ..Plan::calm(1, 3) });
+    scenario["aims"] = json!([{ "at_ms": 2_000, "upgrades_from": 8, "pair": { "first": first } }]);
+    let coverage = &replay(&scenario)["coverage"];
+    assert_eq!((&coverage["aimed_at_a_version_rise"], &coverage["power_cuts"]), (&json!(1), &json!(1)));
+}
+
 #[test]
 fn a_lease_expires_across_sets_whose_locks_outlast_a_request() {
     let mut scenario = json!(without_clients(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }));

@@ -123,6 +123,10 @@ impl Store {
         self.parts.groups.all().iter().map(|group| (group.id(), group.status().committed)).collect()
     }
 
+    pub(crate) fn transferring_groups(&self) -> Vec<u32> {
+        self.parts.groups.all().iter().filter(|it| it.is_handing_over()).map(|it| it.id()).collect()
+    }
+
     /// Returns the current metrics. Counts the live keys.
     #[must_use]
     pub fn metrics(&self) -> Metrics {

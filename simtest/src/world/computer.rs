@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raft::Origin;
+use raft::{Build, Origin, Store};
 use server::serve::{End, Settings};
 
 use super::availability::Layout;
@@ -285,6 +285,21 @@ impl Computer {
         self.start_ms = Some(start_ms);
     }
 
+    /// Starts the member now, if it is waiting for a later start.
+    pub(super) fn end_downtime(&mut self, now_ms: u64) {
+        self.start_ms = self.start_ms.map(|at| at.min(now_ms));
+    }
+
+    /// Sets the build that later processes announce.
+    pub(super) fn set_build(&mut self, build: Build) {
+        self.settings.dialer = self.settings.dialer.clone().announcing(build);
+    }
+
+    /// The store of the running process, once it is open.
+    pub(super) fn store(&self) -> Option<Store> {
+        self.running.as_ref()?.wire.store.lock().clone()
+    }
+
     pub(super) fn set_corrupt_identity(&mut self, is_corrupt: bool) {
         (self.has_corrupt_identity, self.refusal) = (is_corrupt, None);
     }
@@ -432,11 +447,8 @@ impl Computer {
 
     /// Flips bits in a value that a peer can repair, if the process runs and has such a value.
     pub(super) fn rot_value(&mut self, bits: u64, coverage: &mut Coverage) {
-        let Some(engine) = self.running.as_ref().and_then(|running| running.wire.engine.lock().upgrade())
-        else {
-            return;
-        };
-        let values = repairable::values(&engine, &*self.disk.contents());
+        let Some(store) = self.store() else { return };
+        let values = repairable::values(store.engine(), &*self.disk.contents());
         let rots = self.disk.rot_in(values, bits, &mut self.dice);
         self.note_rot(rots, coverage);
     }

@@ -152,6 +152,28 @@ const COPY_FLOORS: [(&str, u64); 4] = [
     ("copies_with_a_silent_link", 30),
 ];
 
+/// Minimum counts of aimed faults, in all worlds but repair worlds.
+const AIM_FLOORS: [(&str, u64); 6] = [
+    ("aimed_at_a_flush", 300),
+    ("aimed_at_a_purge", 300),
+    ("aimed_at_a_compaction", 200),
+    ("aimed_at_a_version_rise", 50),
+    ("second_faults", 300),
+    ("faults_of_an_hour", 5),
+];
+
+/// Additional minimum counts of aimed faults, with three or more members.
+const CLUSTER_AIM_FLOORS: [(&str, u64); 5] = [
+    ("aimed_at_a_vote", 500),
+    ("aimed_at_an_election", 1_000),
+    ("aimed_at_a_first_commit", 1_000),
+    ("aimed_at_a_transfer", 300),
+    ("aimed_at_a_membership_change", 50),
+];
+
+/// Additional minimum counts of aimed faults, with several raft groups or replica sets.
+const GROUP_AIM_FLOORS: [(&str, u64); 2] = [("aimed_at_a_cut", 200), ("aimed_at_a_lock", 200)];
+
 /// Minimum counts for repair worlds, of any shape.
 const REPAIR_FLOORS: [(&str, u64); 24] = [
     ("rounds_files", 800),
@@ -236,6 +258,14 @@ impl Coverage {
     pub fn below_availability_floor(&self, seeds: u64, members: usize) -> Vec<String> {
         let of_faults = if members >= 3 { &LASTING_FAULT_FLOORS[..] } else { &[] };
         self.below(seeds, AVAILABILITY_FLOORS.iter().chain(of_faults))
+    }
+
+    /// The counters of aimed faults that stayed below their required minimum for `seeds` worlds.
+    #[must_use]
+    pub fn below_aim_floor(&self, seeds: u64, members: usize, has_groups: bool) -> Vec<String> {
+        let of_cluster = if members >= 3 { &CLUSTER_AIM_FLOORS[..] } else { &[] };
+        let of_groups = if has_groups { &GROUP_AIM_FLOORS[..] } else { &[] };
+        self.below(seeds, AIM_FLOORS.iter().chain(of_cluster).chain(of_groups))
     }
 
     fn below<'a>(&self, seeds: u64, floors: impl Iterator<Item = &'a (&'a str, u64)>) -> Vec<String> {

@@ -5,10 +5,9 @@
 //! network.
 
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use engine::Engine;
 use engine::disk::Disk;
 use parking_lot::Mutex;
 use raft::{Connection, Dialer, Spawner, Store};
@@ -76,8 +75,8 @@ pub(super) struct Wire {
     pub(super) stop: FlagPole,
     /// Whether the member has started to accept client connections.
     pub(super) served: Mutex<bool>,
-    /// The member's engine, while it is open.
-    pub(super) engine: Mutex<Weak<Engine>>,
+    /// The member's store, once it is open.
+    pub(super) store: Mutex<Option<Store>>,
     /// Whether [`Told::leads_a_group`] is reported.
     reports_groups: Mutex<bool>,
     /// The member's latest status report.
@@ -93,7 +92,7 @@ impl Wire {
             is_disk_stalled: watch::Sender::new(false),
             stop: FlagPole::new(),
             served: Mutex::default(),
-            engine: Mutex::default(),
+            store: Mutex::default(),
             reports_groups: Mutex::default(),
             told: Mutex::default(),
             ended: Mutex::default(),
@@ -189,6 +188,7 @@ pub(super) async fn run(start: Start) {
         serve(member, &network, host, &wire, noise, policy_dice(), sets.is_some())
     })
     .await;
+    *wire.store.lock() = None;
     *wire.ended.lock() = Some(ended);
 }
 
@@ -203,7 +203,7 @@ async fn serve(
     policy_dice: Option<Dice>,
     has_sets: bool,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
-    *wire.engine.lock() = Arc::downgrade(member.store().engine());
+    *wire.store.lock() = Some(member.store().clone());
     // Peers must reach this member before it can serve.
     tokio::spawn(accept(network.listen(host, Port::Peer), member.peer_port(), member.stopping()));
     tokio::spawn(tell(member.store().clone(), Arc::clone(wire)));

@@ -8,8 +8,8 @@
 //! 4. [`run`]: the main loop. `trace` logs its events, and `coverage` counts them.
 //! 5. `remains`: recovery after ignored syncs. `installs`: what a new store must keep. `repairable`: targets
 //!    for lasting bit rot. `wiped`: members that lost their disks.
-//! 6. `noise`: overload. `sets`: several replica sets. `availability`: the last phase, in which requests are
-//!    timed. `repair`: worlds with lasting corruption.
+//! 6. `aim`: faults that are tied to events. `noise`: overload. `sets`: several replica sets. `availability`:
+//!    the last phases, in which requests are timed. `repair`: worlds with lasting corruption.
 //!
 //! INVARIANTS
 //! * A run depends only on its [`Scenario`]. In a binary that takes its clocks and random bytes from
@@ -17,6 +17,7 @@
 //! * One thread runs everything, and each OS process runs one world. Otherwise the thread-local and global
 //!   state of libraries would carry over.
 
+mod aim;
 mod availability;
 mod compression;
 mod computer;
@@ -64,6 +65,7 @@ use crate::settings;
 use crate::tally::Tally;
 use crate::workload::noise::{Setup, Stage};
 use crate::workload::{self, Operations, REQUEST_BYTES_MAX, Session, recovery};
+use aim::Aims;
 pub use availability::Scenario;
 use computer::Computer;
 pub use coverage::Coverage;
@@ -155,12 +157,11 @@ impl Report {
 /// Runs `plan`. The calling thread must be new, and the process must have run no other world.
 #[must_use]
 pub fn run(plan: &Plan, trace: &Trace) -> Report {
-    let (retention, copy, lease_time, availability, repair) = Default::default();
-    run_phases(&Scenario { plan: plan.clone(), retention, copy, lease_time, availability, repair }, trace)
+    run_phases(&Scenario::bare(plan.clone()), trace)
 }
 
-/// Runs the scenario's plan and, if that passes, its retention, copy, lease time and availability phases. A
-/// repair world runs its rounds instead, and then its copy phase.
+/// Runs the scenario's plan and, if that passes, its phases: retention, copy, lease time, aimed rounds and
+/// availability. A repair world runs its own rounds instead, and then its copy phase.
 #[must_use]
 pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
     match &scenario.repair {
@@ -181,10 +182,11 @@ fn run_repair(Scenario { plan, copy, .. }: &Scenario, rounds: &[repair::Round], 
 }
 
 fn run_phases(scenario: &Scenario, trace: &Trace) -> Report {
-    let Scenario { plan, retention, copy, lease_time, availability, .. } = scenario;
+    let Scenario { plan, retention, copy, lease_time, availability, aims, rounds, .. } = scenario;
     system::begin(plan.seed);
     panics::watch();
     let mut world = World::new(plan, trace.clone());
+    world.schedule_aims(plan.set_size(), aims);
     let (history, remains, mut failure) = match world.run() {
         Ok((history, remains)) => (history, remains, None),
         Err(failure) => (History::default(), None, Some(failure)),
@@ -193,7 +195,7 @@ fn run_phases(scenario: &Scenario, trace: &Trace) -> Report {
     let options = checkers::Options {
         faults_end: Duration::from_millis(plan.calm_ms.max(world.replaced_ms)),
         several_members: plan.members > 1,
-        full: plan.full(),
+        full: [plan.full(), world.aims.full.clone()].concat(),
         has_quota: plan.quota_bytes.is_some(),
         members_change: plan.changes_members(),
         request_bytes_max: Some(plan.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX)),
@@ -237,6 +239,10 @@ fn run_phases(scenario: &Scenario, trace: &Trace) -> Report {
     }
     if let Some(phase) = lease_time.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
         failure = world.check_lease_time(plan, phase).err();
+        failure = panicked().or(failure);
+    }
+    if !rounds.is_empty() && violations.is_empty() && failure.is_none() {
+        failure = world.check_rounds(plan, rounds).err();
         failure = panicked().or(failure);
     }
     if let Some(phase) = availability.as_ref().filter(|_| violations.is_empty() && failure.is_none()) {
@@ -307,6 +313,7 @@ struct World {
     faults: Vec<Timed>,
     /// Ends of faults, by when they are due.
     ends: BTreeMap<(u64, usize), End>,
+    aims: Aims,
     calm_ms: u64,
     lies_from_ms: Option<u64>,
     /// The network and disk latencies to restore after a fault.
@@ -413,6 +420,7 @@ impl World {
             replaced_ms: 0,
             faults,
             ends: BTreeMap::new(),
+            aims: Aims::default(),
             calm_ms: plan.calm_ms,
             lies_from_ms: plan.lies_from_ms,
             usual: (plan.network, plan.disk),
@@ -490,6 +498,7 @@ impl World {
         for member in &mut self.members {
             member.tick(self.now_ms, &mut self.coverage)?;
         }
+        self.follow_aims();
         if self.now_ms.is_multiple_of(member::TELL_MS) {
             self.leaders.sample(&self.members, &mut self.coverage);
             wiped::check(&self.members)?;

@@ -558,6 +558,11 @@ impl Plan {
         self.joiners > 0 || self.shrinks_at_ms.is_some() || self.faults.iter().any(replaces)
     }
 
+    /// Number of members in each replica set.
+    pub(super) fn set_size(&self) -> usize {
+        self.members / self.sets as usize
+    }
+
     /// Whether ranges are split, merged and moved between groups.
     pub(super) fn has_mover(&self) -> bool {
         self.moves_ranges && (self.groups > 1 || self.sets > 1)

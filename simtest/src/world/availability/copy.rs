@@ -28,7 +28,7 @@ const BYTES_PER_SECOND: u64 = 384 << 10;
 const ABSENCE_MS: u64 = 7_000;
 /// A survey and a request for the state that each wait for a silent peer (11 s), two periods that measure the source
 /// and one that measures the leader (8 s), the copy (4 s), and an election or a transfer (3 s).
-const COPY_MS: u64 = 26_000;
+pub(super) const COPY_MS: u64 = 26_000;
 /// Time for which the load goes on afterwards, so that a leader that abandons the member would purge its log.
 const AFTERMATH_MS: u64 = 3_000;
 /// A downtime that only [`Computer::start_at`] ends.
@@ -96,7 +96,7 @@ impl World {
     /// Runs the phase. All members are stopped before and after it.
     pub(in crate::world) fn check_copy(&mut self, plan: &Plan, phase: &CopyPhase) -> Result<(), String> {
         self.trace.event("world", format_args!("copy: {phase:?}"));
-        let leader = self.restart_with_short_logs()?;
+        let leader = self.restart_on_fast_hardware()?;
         let (copier, source, signals) = ((leader + 1) % 3, (leader + 2) % 3, Arc::new(Signals::default()));
         self.members[copier].stop(FOREVER_MS);
         let load = Load::new(self, leader, &signals).with_live_values(LIVE_VALUES);

@@ -3,8 +3,8 @@
 //! The members restart on what the faults have left, with default limits and policies: the tiny ones of the
 //! plan reject and serialize requests on purpose. Once all serve, the `faults` begin, and an `administrator`
 //! may act. The `topology` says which members must still serve. When all that has settled, the `clients` are
-//! timed. With replica sets, the `layout` decides which set has which of their keys. `retention`, `copy` and
-//! `lease_time` are phases of their own, before this one.
+//! timed. With replica sets, the `layout` decides which set has which of their keys. `retention`, `copy`,
+//! `lease_time` and `rounds` are phases of their own, before this one.
 //!
 //! The seed draws the delays of the network and the disks, and a burst: small or large puts, revocations,
 //! logins, or leases that expire together. It may also draw one of these faults:
@@ -31,7 +31,9 @@ mod faults;
 mod layout;
 mod lease_time;
 mod plan;
+mod probes;
 mod retention;
+mod rounds;
 mod topology;
 
 use std::sync::Arc;

@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::copy::CopyPhase;
 use super::lease_time::LeasePhase;
 use super::retention::RetentionPhase;
+use super::rounds;
 use super::topology::Topology;
+use crate::world::aim::Aimed;
 use crate::world::dice::Dice;
 use crate::world::plan::Times;
 use crate::world::repair::{Round, check_rounds};
@@ -20,12 +22,17 @@ pub struct Scenario {
     /// The part of the run before the availability phase.
     #[serde(flatten)]
     pub plan: Plan,
+    /// The aimed faults among those of the plan.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::world) aims: Vec<Aimed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) retention: Option<RetentionPhase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) copy: Option<CopyPhase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) lease_time: Option<LeasePhase>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::world) rounds: Vec<rounds::Round>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) availability: Option<Phase>,
     /// The rounds of a repair world, which replace the plan's clients.
@@ -38,7 +45,10 @@ impl Scenario {
     #[must_use]
     pub fn new(plan: Plan) -> Scenario {
         let lease_time = LeasePhase::draw(&plan).filter(|_| allows_phase(&plan));
+        let has_rounds = allows_phase(&plan) && !plan.faults.is_empty();
         Scenario {
+            aims: Aimed::draw(&plan),
+            rounds: if has_rounds { rounds::Round::draw(&plan) } else { Vec::new() },
             retention: RetentionPhase::draw(&plan).filter(|_| allows_phase(&plan)),
             copy: CopyPhase::draw(&plan).filter(|_| allows_phase(&plan) && !plan.faults.is_empty()),
             lease_time,
@@ -46,6 +56,12 @@ impl Scenario {
             repair: None,
             plan,
         }
+    }
+
+    /// `plan` without aims or phases.
+    pub(in crate::world) fn bare(plan: Plan) -> Scenario {
+        let (aims, retention, copy, lease_time, rounds, availability, repair) = Default::default();
+        Scenario { plan, aims, retention, copy, lease_time, rounds, availability, repair }
     }
 
     /// Validates the scenario.
@@ -58,6 +74,16 @@ impl Scenario {
                 "invalid `copy`: it needs three members, times of at most 26 s, and no `lies_from_ms`"
                     .to_owned(),
             );
+        }
+        let has_aims = !self.aims.is_empty() || !self.rounds.is_empty();
+        if has_aims && self.repair.is_some()
+            || !self.aims.iter().all(|aimed| aimed.is_valid(&self.plan))
+            || !self.rounds.iter().all(|round| round.is_valid(&self.plan) && allows_phase(&self.plan))
+        {
+            return Err("invalid `aims` or `rounds`: a first aim needs an `event`, and times are at most a day. `at_ms` \
+                        must precede `calm_ms`, and a `cause` must fit the cluster. Neither combines with `repair`, \
+                        nor `rounds` with `lies_from_ms`"
+                .to_owned());
         }
         if let Some(rounds) = &self.repair {
             return check_rounds(self, rounds);

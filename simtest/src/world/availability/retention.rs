@@ -103,7 +103,7 @@ impl World {
         phase: &RetentionPhase,
     ) -> Result<(), String> {
         self.trace.event("world", format_args!("retention: {phase:?}"));
-        let leader = self.restart_with_short_logs()?;
+        let leader = self.restart_on_fast_hardware()?;
         let (members, signals) = (self.members.len(), Arc::new(Signals::default()));
         let prefixes = phase.prefix.map_or(&PREFIXES[..], |prefix| &PREFIXES[prefix..=prefix]).to_vec();
         let load = Load::new(self, leader, &signals);
@@ -147,18 +147,30 @@ impl World {
     }
 
     /// Starts the members on a fast network and fast disks, and returns the home leader once all serve.
-    pub(super) fn restart_with_short_logs(&mut self) -> Result<usize, String> {
+    pub(super) fn restart_on_fast_hardware(&mut self) -> Result<usize, String> {
+        let network = Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 };
+        self.restart_with_short_logs(network, Times { min_ms: 0, max_ms: 0 }, |_| {})
+    }
+
+    /// Like [`World::restart_on_fast_hardware`], with these latencies, and the engine options that `adjust` sets.
+    pub(super) fn restart_with_short_logs(
+        &mut self,
+        network: Delays,
+        disk: Times,
+        adjust: impl Fn(&mut engine::Options),
+    ) -> Result<usize, String> {
         let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
         self.forget_removed_set();
         self.limit_ms = self.now_ms + END_MS;
-        self.network.set_delays(Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 });
+        self.network.set_delays(network);
         for member in &mut self.members {
-            member.set_disk_times(Times { min_ms: 0, max_ms: 0 });
+            member.set_disk_times(disk);
             member.restart_with_defaults(self.now_ms, None, |settings| {
                 reset_limits(settings, &defaults);
                 settings.engine.log.segment_bytes = SEGMENT_BYTES;
                 settings.engine.log.prepare_after_bytes = u64::from(SEGMENT_BYTES) / 2;
                 settings.kept_log_bytes = BOUNDS.kept_bytes;
+                adjust(&mut settings.engine);
             });
         }
         self.until("the members restart with the default policies", |world| {

@@ -134,7 +134,7 @@ impl Scenario {
         let rounds: Vec<Round> =
             (1..=count).map(|number| Round::draw(&plan, number == count, &mut dice)).collect();
         let copy = CopyPhase::draw(&plan).filter(|_| rounds.iter().all(|it| it.shape != Shape::Destroyed));
-        Scenario { plan, retention: None, copy, lease_time: None, availability: None, repair: Some(rounds) }
+        Scenario { copy, repair: Some(rounds), ..Scenario::bare(plan) }
     }
 }
 
