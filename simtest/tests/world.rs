@@ -196,6 +196,16 @@ fn a_member_returns_after_a_long_stall_and_a_second_fault() {
 }
 
 #[test]
+fn a_member_stays_cut_off_when_the_partition_of_another_ends() {
+    let cut = json!({ "cut_links": { "deaf": false, "mute": true } });
+    let first = json!({ "event": "first_commit", "strike": cut, "victim": 1, "ms": 1_500 });
+    let second = json!({ "event": "first_commit", "strike": cut, "after_ms": 25, "ms": 400 });
+    let round =
+        json!({ "cause": "kill_all", "pair": { "first": first, "second": second }, "is_lasting": true });
+    assert_eq!(rounds_world(Plan { groups: 3, ..Plan::calm(1, 3) }, json!([round]))["second_faults"], 1);
+}
+
+#[test]
 fn the_version_rises_under_load_although_the_leader_loses_power() {
     let first = json!({ "event": "version_rise", "strike": { "power_loss": 1 }, "ms": 200 });
     let mut scenario = json!(Plan { calm_ms: 5_000, duration_ms: 5_000, ..Plan::calm(1, 3) });

@@ -38,6 +38,7 @@ pub(super) struct Computer {
     start_ms: Option<u64>,
     /// How long a step of the disk takes.
     disk_times: Times,
+    is_disk_stalled: bool,
     /// The injected bit flips that the world has not undone yet.
     rots: Vec<Rot>,
     /// Whether the disk has lost data that it had reported as synced.
@@ -96,6 +97,7 @@ impl Computer {
             running: None,
             start_ms: founds.then_some(0),
             disk_times,
+            is_disk_stalled: false,
             rots: Vec::new(),
             forgot: false,
             is_wiped: false,
@@ -195,6 +197,7 @@ impl Computer {
         self.trace.event("member", format_args!("{} start {}", self.host - 1, self.starts));
         self.network.light(self.host);
         let wire = Wire::new(self.disk_times);
+        wire.is_disk_stalled.send_replace(self.is_disk_stalled);
         let start = member::Start {
             settings: self.settings.clone(),
             disk: self.disk.mount(),
@@ -256,6 +259,19 @@ impl Computer {
     pub(super) fn order_power_cut(&mut self, after: u64, in_table: bool, down_ms: u64) {
         let in_frame = !in_table && self.dice.apart(after).one_in(2);
         self.disk.order(Ordered { after, in_table, in_frame, cut: Cut::Power, down_ms });
+    }
+
+    /// Crashes now, if the crash `end` still waits for its disk operation.
+    pub(super) fn force_crash(&mut self, end: Ordered, now_ms: u64, coverage: &mut Coverage) {
+        if !self.disk.withdraw(end) {
+            return;
+        }
+        if self.is_off() {
+            self.start_ms = self.start_ms.map(|at| at.max(now_ms + end.down_ms));
+        } else {
+            self.network.kill(self.host, end.cut == Cut::Power);
+            self.end(end, now_ms, coverage);
+        }
     }
 
     /// Requests a clean shutdown, followed by `down_ms` of downtime.
@@ -361,6 +377,8 @@ impl Computer {
         self.leave(now_ms + 1);
         self.take_new_disk();
         self.settings.bootstrap = Ok(origin);
+        // The cluster version may have risen since the old member was removed.
+        self.set_build(Build::default());
         self.leaves = false;
         self.is_wiped = false;
     }
@@ -432,8 +450,9 @@ impl Computer {
         }
     }
 
-    /// Stalls or resumes all disk work of the running process.
-    pub(super) fn set_disk_stalled(&self, is_stalled: bool) {
+    /// Stalls or resumes all disk work in the background, for the running process and later ones.
+    pub(super) fn set_disk_stalled(&mut self, is_stalled: bool) {
+        self.is_disk_stalled = is_stalled;
         if let Some(running) = &self.running {
             running.wire.is_disk_stalled.send_replace(is_stalled);
         }

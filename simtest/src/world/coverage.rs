@@ -163,7 +163,8 @@ const AIM_FLOORS: [(&str, u64); 6] = [
 ];
 
 /// Additional minimum counts of aimed faults, with three or more members.
-const CLUSTER_AIM_FLOORS: [(&str, u64); 5] = [
+const CLUSTER_AIM_FLOORS: [(&str, u64); 6] = [
+    ("transfers_in_an_hour", 5),
     ("aimed_at_a_vote", 500),
     ("aimed_at_an_election", 1_000),
     ("aimed_at_a_first_commit", 1_000),

@@ -200,6 +200,18 @@ impl Machine {
         self.control.lock().cuts.push_back(end);
     }
 
+    /// Schedules a crash ahead of the pending ones.
+    pub(super) fn order_first(&self, end: Ordered) {
+        self.control.lock().cuts.push_front(end);
+    }
+
+    /// Cancels the crash that was ordered as `end`, and returns whether it was still pending.
+    pub(super) fn withdraw(&self, end: Ordered) -> bool {
+        let cuts = &mut self.control.lock().cuts;
+        let place = cuts.iter().position(|it| Ordered { after: end.after, ..*it } == end);
+        place.and_then(|place| cuts.remove(place)).is_some()
+    }
+
     /// How the process ended at an operation of the disk, if it did.
     pub(super) fn ended(&self) -> Option<Ordered> {
         self.control.lock().ended

@@ -560,7 +560,7 @@ impl Plan {
 
     /// Number of members in each replica set.
     pub(super) fn set_size(&self) -> usize {
-        self.members / self.sets as usize
+        self.members / self.sets.max(1) as usize
     }
 
     /// Whether ranges are split, merged and moved between groups.

@@ -6,11 +6,13 @@
 //! recovers from the first. `plan` has the data, and draws it.
 //!
 //! Aims are used twice. Among a plan's other faults, the history's checkers test safety. In the rounds of
-//! `availability::rounds`, each has the cluster to itself, and the other members must serve.
+//! `availability::rounds`, each has the cluster to itself, and the other members must serve. As everywhere, the
+//! end of a fault also ends others of its kind on that member.
 
 mod events;
 mod plan;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -22,8 +24,10 @@ pub(super) use events::Event;
 use events::Observer;
 pub(super) use plan::{Aim, Aimed, Pair, Strike};
 
-/// How long a second aim waits for its event after the first fault has ended.
+/// How long a second aim waits for its event after the planned end of the first fault.
 const RECOVERY_MS: u64 = 3_000;
+/// How long a crash waits for its disk operation.
+const CRASH_MS: u64 = 10;
 /// A downtime or pause that only the end of its fault ends.
 const FOREVER_MS: u64 = u32::MAX as u64;
 
@@ -35,6 +39,8 @@ pub(super) struct Aims {
     shots: Vec<Shot>,
     /// An observer for each member, while an aim waits for an event.
     observers: Vec<Observer>,
+    /// The links that are cut, from the first member to the second.
+    cuts: BTreeSet<(usize, usize)>,
     /// The number of members in each replica set.
     set_size: usize,
     /// The time by which all faults must have ended. Without one, `is_held` may prolong them.
@@ -62,7 +68,7 @@ struct Shot {
 enum Stage {
     Waiting { until_ms: u64 },
     Due { at_ms: u64, victim: usize },
-    Active { until_ms: u64, victim: usize },
+    Active { since_ms: u64, victim: usize },
     Over,
 }
 
@@ -88,6 +94,17 @@ impl Aims {
             Stage::Active { victim, .. } => Some(victim),
             _ => None,
         })
+    }
+
+    /// The crash that `aim` orders, if any.
+    fn crash(&self, aim: &Aim) -> Option<Ordered> {
+        let (cut, after) = match aim.strike {
+            Strike::Kill(after) => (Cut::Kill, after),
+            Strike::PowerLoss(after) => (Cut::Power, after),
+            _ => return None,
+        };
+        let down_ms = if self.deadline_ms.is_some() { aim.ms } else { FOREVER_MS };
+        Some(Ordered { after, in_table: false, in_frame: false, cut, down_ms })
     }
 
     /// The member that is `aim.victim` places after `member` in its set.
@@ -126,6 +143,30 @@ impl World {
         }
         shots.retain(|shot| !matches!(shot.stage, Stage::Over));
         self.aims.shots.append(&mut shots);
+        if self.aims.changed_ms == self.now_ms {
+            self.update_links();
+        }
+    }
+
+    /// Cuts the links that an active fault needs, and restores those that none needs any more. Two victims share
+    /// a link, so neither's end may restore it.
+    fn update_links(&mut self) {
+        let mut cuts = BTreeSet::new();
+        for shot in &self.aims.shots {
+            if let (Stage::Active { victim, .. }, Strike::CutLinks { deaf, mute }) =
+                (shot.stage, shot.aim.strike)
+            {
+                for other in (0..self.members.len()).filter(|other| *other != victim) {
+                    cuts.extend(
+                        deaf.then_some((other, victim)).into_iter().chain(mute.then_some((victim, other))),
+                    );
+                }
+            }
+        }
+        for link @ (from, to) in cuts.symmetric_difference(&self.aims.cuts) {
+            self.network.set_cut(self.members[*from].host, self.members[*to].host, cuts.contains(link));
+        }
+        self.aims.cuts = cuts;
     }
 
     /// The awaited events that have begun in this tick, each with its member.
@@ -154,6 +195,11 @@ impl World {
                 aim.skips -= 1 + matching.count();
             }
         }
+        if let (Stage::Active { since_ms, victim }, Some(crash)) = (shot.stage, self.aims.crash(aim))
+            && now_ms == since_ms + CRASH_MS.min(aim.ms).max(1)
+        {
+            self.members[victim].force_crash(crash, now_ms, &mut self.coverage);
+        }
         match shot.stage {
             Stage::Due { at_ms, victim } if at_ms <= now_ms => {
                 let until_ms = now_ms + aim.ms;
@@ -162,14 +208,14 @@ impl World {
                     return;
                 }
                 self.strike(aim, victim);
-                shot.stage = Stage::Active { until_ms, victim };
+                shot.stage = Stage::Active { since_ms: now_ms, victim };
                 self.coverage.count_if("second_faults", shot.is_second);
                 if let Some(second) = shot.second.take_if(|second| second.event.is_some()) {
                     let stage = Stage::Waiting { until_ms: until_ms + RECOVERY_MS };
                     self.aims.shots.push(Shot { aim: second, second: None, is_second: true, stage });
                 }
             }
-            Stage::Active { until_ms, victim } if until_ms <= now_ms && !self.aims.is_held => {
+            Stage::Active { since_ms, victim } if since_ms + aim.ms <= now_ms && !self.aims.is_held => {
                 self.end_strike(aim.strike, victim);
                 shot.stage = Stage::Over;
                 if let Some(second) = shot.second.take() {
@@ -196,12 +242,11 @@ impl World {
                 self.aims.full.push(now..now + Duration::from_millis(aim.ms));
             }
             Strike::Pause => member.pause_until(self.now_ms + FOREVER_MS),
-            Strike::Kill(after) | Strike::PowerLoss(after) => {
-                let cut = if matches!(aim.strike, Strike::Kill(_)) { Cut::Kill } else { Cut::Power };
-                let down_ms = if self.aims.deadline_ms.is_some() { aim.ms } else { FOREVER_MS };
-                member.disk.order(Ordered { after, in_table: false, in_frame: false, cut, down_ms });
+            Strike::Kill(_) | Strike::PowerLoss(_) => {
+                member.disk.order_first(self.aims.crash(aim).expect("a crash"))
             }
-            Strike::CutLinks { deaf, mute } => self.set_apart(victim + 1, deaf, mute),
+            // See `update_links`.
+            Strike::CutLinks { .. } => {}
         }
     }
 
@@ -213,13 +258,10 @@ impl World {
             Strike::StalledDisk => member.set_disk_stalled(false),
             Strike::FullDisk => member.disk.set_room(None),
             Strike::Pause => member.pause_until(0),
-            // The downtime ends by itself, and the disk may have the crashes of other faults pending.
+            // The downtime ends by itself, unless another fault has prolonged it.
             Strike::Kill(_) | Strike::PowerLoss(_) if self.aims.deadline_ms.is_some() => {}
-            Strike::Kill(_) | Strike::PowerLoss(_) => {
-                member.disk.calm();
-                member.end_downtime(self.now_ms);
-            }
-            Strike::CutLinks { .. } => self.set_apart(victim + 1, false, false),
+            Strike::Kill(_) | Strike::PowerLoss(_) => member.end_downtime(self.now_ms),
+            Strike::CutLinks { .. } => {}
         }
     }
 }

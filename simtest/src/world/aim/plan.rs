@@ -44,7 +44,7 @@ pub(in crate::world) enum Strike {
     StalledDisk,
     FullDisk,
     Pause,
-    /// The process is killed after so many mutating disk operations.
+    /// The process is killed after so many mutating disk operations, or after a few milliseconds.
     Kill(u64),
     PowerLoss(u64),
     /// Traffic from the peers (`deaf`) or to them (`mute`) is blocked.
@@ -132,6 +132,11 @@ impl Pair {
         let recovery = [None, None, Some(Event::Vote), Some(Event::Election), Some(Event::FirstCommit)];
         let event = dice.pick(&recovery).filter(|_| plan.members > 1);
         Pair { first, second: dice.one_in(3).then(|| Aim::draw(plan, event, dice)) }
+    }
+
+    /// The sum of the delays and of the faults' lengths.
+    pub(in crate::world) fn total_ms(&self) -> u64 {
+        self.second.iter().chain([&self.first]).map(|aim| aim.after_ms + aim.ms).sum()
     }
 
     pub(in crate::world) fn is_valid(&self) -> bool {

@@ -13,9 +13,9 @@ use crate::world::member::peer_url;
 use crate::world::{Access, Trace};
 
 /// The host of a member that is added and never starts.
-const ABSENT_HOST: usize = 99;
+pub(super) const ABSENT_HOST: usize = 99;
 /// The request timeout, which is etcdctl's default.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client of every member.
 pub(super) struct Administrator {

@@ -80,10 +80,10 @@ impl Scenario {
             || !self.aims.iter().all(|aimed| aimed.is_valid(&self.plan))
             || !self.rounds.iter().all(|round| round.is_valid(&self.plan) && allows_phase(&self.plan))
         {
-            return Err("invalid `aims` or `rounds`: a first aim needs an `event`, and times are at most a day. `at_ms` \
-                        must precede `calm_ms`, and a `cause` must fit the cluster. Neither combines with `repair`, \
-                        nor `rounds` with `lies_from_ms`"
-                .to_owned());
+            return Err("invalid `aims` or `rounds`: a first aim needs an `event`, times are at most a day, and a `victim` is \
+                 below 9. `at_ms` must precede `calm_ms`, `upgrades_from` must be a cluster version, and a `cause` must \
+                 fit the cluster. Neither combines with `repair`, nor `rounds` with `lies_from_ms`"
+.to_owned());
         }
         if let Some(rounds) = &self.repair {
             return check_rounds(self, rounds);

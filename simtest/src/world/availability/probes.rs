@@ -1,21 +1,25 @@
 //! The clients of `rounds`. One stays at each member, and repeats a CYCLE of requests that needs every raft
-//! group: puts, a cross-group transaction, a linearizable read and a compaction. Each request is retried until
-//! it succeeds.
+//! group: puts, a cross-group transaction, a linearizable read, and in every fourth cycle a compaction. Each
+//! request is retried until it succeeds. An administrator executes the world's orders.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::administrator::{ABSENT_HOST, TIMEOUT};
 use super::layout::PREFIXES;
-use crate::client::Client;
+use crate::client::{Client, MemberRequest};
 use crate::model::refuse;
 use crate::op::{Answer, Put, Range, Request, Txn, TxnOp};
 use crate::world::Access;
+use crate::world::member::peer_url;
 use crate::world::system::now_ms;
 
 /// How long a client waits for a response.
@@ -31,9 +35,18 @@ pub(super) struct Probes {
     access: Access,
     cycles: Mutex<Vec<Cycles>>,
     pace: watch::Sender<Pace>,
-    /// A requested transfer: the leader, counted from 0, and its successor's ID.
-    transfer: (Mutex<(usize, u64)>, Notify),
+    /// The administrator's orders. The first is in progress.
+    orders: watch::Sender<VecDeque<Order>>,
+    transfers: AtomicU64,
     verdict: Mutex<Option<Result<(), String>>>,
+}
+
+/// A task for the administrator. `leader` is counted from 0, and `to` is a member's ID.
+#[derive(Clone, Copy)]
+pub(super) enum Order {
+    MoveLeader { leader: usize, to: u64 },
+    AddLearner { leader: usize },
+    RemoveLearner,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,7 +73,8 @@ impl Probes {
             access,
             cycles: Mutex::new(vec![Cycles::default(); members]),
             pace: watch::Sender::new(Pace::Busy),
-            transfer: Default::default(),
+            orders: watch::Sender::default(),
+            transfers: AtomicU64::new(0),
             verdict: Mutex::default(),
         })
     }
@@ -86,9 +100,18 @@ impl Probes {
         self.pace.send_if_modified(|old| std::mem::replace(old, pace) != pace);
     }
 
-    pub(super) fn move_leader(&self, leader: usize, to: u64) {
-        *self.transfer.0.lock() = (leader, to);
-        self.transfer.1.notify_one();
+    pub(super) fn order(&self, order: Order) {
+        self.orders.send_modify(|orders| orders.push_back(order));
+    }
+
+    /// Whether the administrator has finished all orders.
+    pub(super) fn is_idle(&self) -> bool {
+        self.orders.borrow().is_empty()
+    }
+
+    /// Number of leadership transfers that have succeeded.
+    pub(super) fn transfers(&self) -> u64 {
+        self.transfers.load(Relaxed)
     }
 
     /// Ends the load. The [`Probes::verdict`] follows.
@@ -96,25 +119,51 @@ impl Probes {
         self.pace.send_replace(Pace::Over);
     }
 
-    /// Whether every member has every acknowledged write, once that is known.
+    /// Whether every member has all keys, once that is known.
     pub(super) fn verdict(&self) -> Option<Result<(), String>> {
         self.verdict.lock().take()
     }
 
     pub(super) async fn run(self: Arc<Self>) {
         let members = self.cycles.lock().len();
-        tokio::spawn(Arc::clone(&self).transfer());
+        tokio::spawn(Arc::clone(&self).administer());
         join_all((0..members).map(|member| self.repeat(member))).await;
         let verdicts = join_all((0..members).map(|member| self.verify(member))).await;
         *self.verdict.lock() = Some(verdicts.into_iter().collect());
     }
 
-    async fn transfer(self: Arc<Self>) {
+    /// A fault may well make a transfer or an addition fail, so neither is retried.
+    async fn administer(self: Arc<Self>) {
+        let (mut orders, peer_url) = (self.orders.subscribe(), peer_url(ABSENT_HOST));
         loop {
-            self.transfer.1.notified().await;
-            let (leader, to) = *self.transfer.0.lock();
-            // A fault may well make it fail.
-            let _ = timeout(QUIET_PAUSE / 6, self.access.client(leader + 1).move_leader(to)).await;
+            let order = orders.wait_for(|orders| !orders.is_empty()).await.expect("`self` has the sender")[0];
+            match order {
+                Order::MoveLeader { leader, to } => {
+                    let moved = timeout(TIMEOUT, self.access.client(leader + 1).move_leader(to)).await;
+                    self.transfers.fetch_add(matches!(moved, Ok(Ok(()))).into(), Relaxed);
+                }
+                Order::AddLearner { leader } => {
+                    let add = MemberRequest::Add { peer_url: peer_url.clone(), is_learner: true };
+                    let _ = timeout(TIMEOUT, self.access.client(leader + 1).members(&add)).await;
+                }
+                Order::RemoveLearner => self.remove(&peer_url).await,
+            }
+            self.orders.send_modify(|orders| _ = orders.pop_front());
+        }
+    }
+
+    /// Retries until no member has `peer_url`.
+    async fn remove(&self, peer_url: &String) {
+        let mut client = self.access.client(1);
+        loop {
+            if let Ok(cluster) = client.members(&MemberRequest::List).await {
+                let Some(member) = cluster.members.iter().find(|it| it.peer_urls.contains(peer_url)) else {
+                    return;
+                };
+                // The next list shows the outcome.
+                let _ = client.members(&MemberRequest::Remove { id: member.id }).await;
+            }
+            sleep(PAUSE).await;
         }
     }
 
@@ -123,10 +172,13 @@ impl Probes {
         while *self.pace.borrow() != Pace::Over {
             let (began_ms, number) = (now_ms(), self.cycles.lock()[member].completed);
             self.cycles.lock()[member].pending_ms = Some(began_ms);
-            let put = |key| Put { key, value: vec![b'v'; VALUE_BYTES].into(), ..Put::default() };
-            let mut requests = Vec::from_iter(PREFIXES.map(|it| Request::Put(put(key(it, member, number)))));
-            let success =
-                PREFIXES.map(|prefix| TxnOp::Put(put(format!("{prefix}txn/{member}").into()))).into();
+            let put = |prefix, kind, len| Put {
+                key: key(prefix, member, number, kind),
+                value: vec![b'v'; len].into(),
+                ..Put::default()
+            };
+            let mut requests = Vec::from_iter(PREFIXES.map(|it| Request::Put(put(it, "put", VALUE_BYTES))));
+            let success = PREFIXES.map(|it| TxnOp::Put(put(it, "txn", 1))).into();
             requests.push(Request::Txn(Txn { success, ..Txn::default() }));
             let client = &client;
             join_all((0..).zip(&requests).map(|(place, request)| async move {
@@ -134,9 +186,10 @@ impl Probes {
                 self.send(member, client, request).await
             }))
             .await;
-            let read = Request::Range(Range { key: key(PREFIXES[0], member, number), ..Range::default() });
+            let read =
+                Request::Range(Range { key: key(PREFIXES[0], member, number, "put"), ..Range::default() });
             let revision = self.send(member, client, &read).await.revision();
-            if number % 4 == member as u64 {
+            if (number + member as u64).is_multiple_of(4) {
                 self.send(member, client, &Request::Compact { revision, physical: false }).await;
             }
             self.cycles.lock()[member] =
@@ -176,10 +229,10 @@ impl Probes {
         }
     }
 
-    /// Checks that `member` has the key of each put.
+    /// Checks that `member` has the keys of each put and transaction.
     async fn verify(&self, member: usize) -> Result<(), String> {
         let client = self.access.client(member + 1);
-        let want: u64 = self.cycles.lock().iter().map(|cycles| cycles.completed).sum();
+        let want: u64 = self.cycles.lock().iter().map(|cycles| 2 * cycles.completed).sum();
         for prefix in PREFIXES {
             let [key, range_end] = ["/", "0"].map(|end| Bytes::from(format!("{prefix}cycle{end}")));
             let request = Request::Range(Range { key, range_end, keys_only: true, ..Range::default() });
@@ -194,6 +247,6 @@ impl Probes {
     }
 }
 
-fn key(prefix: &str, member: usize, cycle: u64) -> Bytes {
-    format!("{prefix}cycle/{member}/{cycle}").into()
+fn key(prefix: &str, member: usize, cycle: u64, kind: &str) -> Bytes {
+    format!("{prefix}cycle/{member}/{cycle}/{kind}").into()
 }

@@ -185,7 +185,7 @@ impl World {
         for (_, member) in self.members.iter().enumerate().filter(|(at, _)| *at != victim) {
             member.disk.set_room(begins.then_some(BOUNDS.room_bytes));
         }
-        let victim = &self.members[victim];
+        let victim = &mut self.members[victim];
         match fault {
             Impairment::HungDisk => victim.set_disk_stalled(begins),
             Impairment::SlowLink | Impairment::Burst => {

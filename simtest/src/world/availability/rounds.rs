@@ -2,10 +2,11 @@
 //!
 //! INVARIANTS
 //! * While at most one member has a fault, every other completes a cycle of `probes` within [`FAILOVER_MS`]. A
-//!   lasting fault does not end before they all have.
+//!   lasting fault does not end before they all have. A replacement in progress suspends both rules, since the
+//!   quorum may then need the faulty member.
 //! * A member that has had a fault completes one within [`RETURN_MS`]. So do all after two faults, since the
 //!   quorum may need such a member.
-//! * In the end, every member has every acknowledged write.
+//! * In the end, every member has the keys of every acknowledged write.
 //!
 //! In some worlds the last fault is a stall or a partition of an hour, with few requests and some changes of
 //! the leader. A queue that fills slowly shows only then.
@@ -16,12 +17,12 @@ use serde::{Deserialize, Serialize};
 
 use super::PARTIAL_ELECTIONS;
 use super::copy::COPY_MS;
-use super::probes::{ATTEMPT_MS, Probes};
+use super::probes::{ATTEMPT_MS, Order, Probes};
 use crate::world::aim::{Aims, Event, Pair, Strike};
 use crate::world::dice::Dice;
 use crate::world::member::TELL_MS;
 use crate::world::operator::Replacement;
-use crate::world::plan::Outage;
+use crate::world::plan::{Outage, Times};
 use crate::world::process::Process;
 use crate::world::{END_MS, Plan, RESTART_MS, World};
 
@@ -64,18 +65,19 @@ enum Cause {
     KillLeader,
     KillAll,
     Replace(usize),
+    /// A learner is added, and never starts. It is removed after the round.
+    AddLearner,
 }
 
 impl Round {
     /// Draws the rounds of `plan`. One world in 25 has a fault of an hour.
     pub(super) fn draw(plan: &Plan) -> Vec<Round> {
         use Event::{Election, FirstCommit, Membership, Transfer, Vote};
-        let (mut dice, mut events) = (Dice::new(plan.seed).apart(27), Event::all_of(plan));
-        events.retain(|event| *event != Membership || Cause::Replace(0).fits(plan));
+        let (mut dice, events) = (Dice::new(plan.seed).apart(27), Event::all_of(plan));
         // The session of a recovery world's clients would expire.
         let has_hour = dice.one_in(25) && !plan.recovers;
         let count = if plan.members >= 3 { ROUNDS } else { usize::from(has_hour) };
-        let mut rounds = Vec::from_iter((0..count).map(|_| {
+        let mut rounds = Vec::from_iter((1..=count).map(|number| {
             let (event, member) = (dice.pick(&events), dice.between(0, 2) as usize);
             let transfer = Cause::MoveLeader(1 + member % 2);
             let cause = match event {
@@ -83,11 +85,23 @@ impl Round {
                     Some(dice.pick(&[transfer, transfer, Cause::KillLeader, Cause::KillAll]))
                 }
                 Transfer => Some(transfer),
-                Membership => Some(Cause::Replace(member)),
+                Membership => {
+                    let can_replace = Cause::Replace(member).fits(plan) && !(has_hour && number == count);
+                    Some(if can_replace && dice.one_in(2) {
+                        Cause::Replace(member)
+                    } else {
+                        Cause::AddLearner
+                    })
+                }
                 _ => None,
             };
             let (is_cold, is_lasting) = (dice.one_in(2), !dice.one_in(4));
-            Round { is_cold, cause, pair: Pair::draw(plan, event, &mut dice), is_lasting }
+            let mut pair = Pair::draw(plan, event, &mut dice);
+            if cause == Some(Cause::AddLearner) {
+                // It may take only one entry.
+                pair.first.skips = 0;
+            }
+            Round { is_cold, cause, pair, is_lasting }
         }));
         if let Some(Round { pair, .. }) = rounds.last_mut().filter(|_| has_hour) {
             let links = Strike::CutLinks { deaf: true, mute: dice.one_in(2) };
@@ -108,7 +122,7 @@ impl Cause {
         match self {
             Cause::MoveLeader(member) => member < plan.set_size(),
             Cause::Replace(member) => member < plan.members && plan.members >= 3 && plan.sets == 1,
-            Cause::KillLeader | Cause::KillAll => true,
+            Cause::KillLeader | Cause::KillAll | Cause::AddLearner => true,
         }
     }
 }
@@ -116,7 +130,9 @@ impl Cause {
 impl World {
     /// Runs the phase. All members are stopped before and after it.
     pub(in crate::world) fn check_rounds(&mut self, plan: &Plan, rounds: &[Round]) -> Result<(), String> {
-        self.restart_with_short_logs(plan.network, plan.disk, |engine| {
+        // A sync takes a tick at least, so that a fault can precede it.
+        let disk = Times { min_ms: plan.disk.min_ms.max(1), max_ms: plan.disk.max_ms.max(1) };
+        self.restart_with_short_logs(plan.network, disk, |engine| {
             // The load must cause a flush every few seconds, and few entries stay in memory.
             (engine.memtable_bytes_max, engine.log.tail_bytes) = (4 << 10, 4 << 10);
         })?;
@@ -125,8 +141,17 @@ impl World {
         for round in rounds {
             self.trace.event("world", format_args!("{round:?}"));
             self.aims = Aims::new(plan.set_size(), Vec::new(), None);
-            self.limit_ms = self.now_ms + END_MS + round.pair.first.ms;
+            self.limit_ms = self.now_ms + END_MS + round.pair.total_ms();
+            let transfers = probes.transfers();
             self.run_round(plan, round, &probes)?;
+            if round.pair.first.ms >= HOUR_MS && self.aims.strikes > 0 {
+                self.coverage.count("faults_of_an_hour");
+                self.coverage.count_many("transfers_in_an_hour", probes.transfers() - transfers);
+            }
+            if round.cause == Some(Cause::AddLearner) {
+                probes.order(Order::RemoveLearner);
+                self.until("the learner is removed", |_| probes.is_idle().then_some(()))?;
+            }
         }
         probes.finish();
         self.until("the acknowledged writes are read", |_| probes.verdict())??;
@@ -164,8 +189,6 @@ impl World {
             }
             if has_served && self.aims.is_idle() {
                 self.coverage.count_if("rounds_without_their_event", self.aims.strikes == 0);
-                self.coverage
-                    .count_if("faults_of_an_hour", self.aims.strikes > 0 && round.pair.first.ms >= HOUR_MS);
                 return Ok(());
             }
             self.aims.is_held = round.is_lasting && must_serve && !has_served;
@@ -191,7 +214,10 @@ impl World {
     fn provoke(&mut self, plan: &Plan, cause: Option<Cause>, leader: usize, probes: &Probes) {
         let (now_ms, after) = (self.now_ms, |places| (leader + places) % plan.set_size());
         match cause {
-            Some(Cause::MoveLeader(to)) => probes.move_leader(leader, self.members[after(to)].told().id),
+            Some(Cause::MoveLeader(to)) => {
+                probes.order(Order::MoveLeader { leader, to: self.members[after(to)].told().id })
+            }
+            Some(Cause::AddLearner) => probes.order(Order::AddLearner { leader }),
             Some(Cause::KillLeader) => {
                 self.members[leader].black_out(Outage::Kill, now_ms, RESTART_MS, &mut self.coverage);
             }
@@ -219,8 +245,8 @@ impl World {
     fn move_leader_among_others(&self, plan: &Plan, victim: usize, probes: &Probes) {
         let Some((leader, _)) = self.home_leader() else { return };
         if let Some(to) = (0..plan.set_size()).find(|member| ![victim, leader].contains(member)) {
-            self.trace.event("world", format_args!("the leader moves from member {leader} to {to}"));
-            probes.move_leader(leader, self.members[to].told().id);
+            self.trace.event("world", format_args!("move-leader from member {leader} to {to}"));
+            probes.order(Order::MoveLeader { leader, to: self.members[to].told().id });
         }
     }
 }
