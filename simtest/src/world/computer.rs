@@ -458,9 +458,11 @@ impl Computer {
         }
     }
 
-    /// Flips random bits in a random file.
-    pub(super) fn rot(&mut self, bits: u64, coverage: &mut Coverage) {
-        let rots = self.disk.rot(bits, &mut self.dice);
+    /// Flips random bits in a random file. A member without peers repairs or tolerates most corruption, so before
+    /// a third of its restarts (`restarts_alone`) the file is one that makes it reject the store.
+    pub(super) fn rot(&mut self, bits: u64, restarts_alone: bool, coverage: &mut Coverage) {
+        let is_fatal = restarts_alone && self.dice.one_in(3);
+        let rots = self.disk.rot(bits, is_fatal, &mut self.dice);
         self.note_rot(rots, coverage);
     }
 

@@ -304,8 +304,8 @@ impl Machine {
     /// indistinguishable from a torn write.
     ///
     /// Half the time it picks recently read bytes. Those are likely to be read again, and corruption that is
-    /// never read tests nothing.
-    pub(super) fn rot(&self, bits: u64, dice: &mut Dice) -> Vec<Rot> {
+    /// never read tests nothing. `is_fatal` picks a file without which a store does not open.
+    pub(super) fn rot(&self, bits: u64, is_fatal: bool, dice: &mut Dice) -> Vec<Rot> {
         let control = self.control.lock();
         let mut places: Vec<Extent> = Vec::new();
         for name in self.memory.list().unwrap_or_default() {
@@ -327,7 +327,11 @@ impl Machine {
             places.iter().any(|(name, _, end)| name == file && offset + len <= *end)
         };
         let read: Vec<_> = control.last_reads.iter().filter(is_there).cloned().collect();
-        if !read.is_empty() && dice.one_in(2) {
+        if is_fatal {
+            places.retain(|(name, ..)| {
+                ["IDENTITY", "CURRENT", "MANIFEST"].iter().any(|of| name.starts_with(of))
+            });
+        } else if !read.is_empty() && dice.one_in(2) {
             places = read.into_iter().map(|(file, offset, len)| (file, offset, offset + len)).collect();
         }
         drop(control);

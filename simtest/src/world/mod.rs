@@ -545,7 +545,7 @@ impl World {
     }
 
     fn begin(&mut self, timed: &Timed) {
-        let at = timed.member;
+        let (at, is_alone) = (timed.member, self.members.len() == 1);
         let Some(member) = self.members.get_mut(at) else { return };
         let host = member.host;
         self.trace.event("fault", format_args!("member {at}: {:?}", timed.fault));
@@ -578,7 +578,7 @@ impl World {
                 if ms >= LASTING_ROT_MS {
                     member.rot_value(bits, &mut self.coverage);
                 } else {
-                    member.rot(bits, &mut self.coverage);
+                    member.rot(bits, restart && is_alone, &mut self.coverage);
                 }
                 if restart {
                     member.stop(RESTART_MS);
