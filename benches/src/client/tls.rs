@@ -30,6 +30,12 @@ pub(crate) fn environment() -> impl Iterator<Item = (&'static str, &'static Path
     VARIABLES.into_iter().zip(FILES.get().into_iter().flatten())
 }
 
+/// The flags of etcdctl for the same files.
+pub(crate) fn flags() -> impl Iterator<Item = String> {
+    let files = ["cacert", "cert", "key"].into_iter().zip(FILES.get().into_iter().flatten());
+    files.map(|(name, file)| format!("--{name}={}", file.display()))
+}
+
 /// Speaks TLS on a connection to `authority`.
 ///
 /// # Errors

@@ -33,9 +33,16 @@ pub(crate) struct Process {
 impl Process {
     /// Starts `program` with this client's TLS files. Appends the command line to `log`, and then the output.
     pub(crate) fn start(program: &Path, arguments: &[String], log: &Path) -> io::Result<Process> {
-        let mut file = open_log(log)?;
-        writeln!(file, "$ {} {}", program.display(), arguments.join(" "))?;
+        let file = log_command(program, arguments, log)?;
         Process::spawn(Command::new(program).args(arguments).envs(tls::environment()), file, log)
+    }
+
+    /// Like [`Process::start`], with the TLS files as flags: `move-leader` of etcdctl 3.4 fails if any of
+    /// etcdctl's variables is set.
+    pub(crate) fn start_etcdctl(program: &Path, arguments: &[String], log: &Path) -> io::Result<Process> {
+        let arguments = Vec::from_iter(arguments.iter().cloned().chain(tls::flags()));
+        let file = log_command(program, &arguments, log)?;
+        Process::spawn(Command::new(program).args(arguments), file, log)
     }
 
     /// Starts `command` by `sh -c "exec COMMAND"`, its output appended to `log`.
@@ -157,6 +164,13 @@ impl Drop for Process {
 
 fn open_log(log: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(log)
+}
+
+/// Appends a command line to `log`, and returns that file.
+fn log_command(program: &Path, arguments: &[String], log: &Path) -> io::Result<File> {
+    let mut file = open_log(log)?;
+    writeln!(file, "$ {} {}", program.display(), arguments.join(" "))?;
+    Ok(file)
 }
 
 #[cfg(test)]

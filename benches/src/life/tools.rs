@@ -10,7 +10,7 @@ use super::checks::{self, MEMBER_BOUND};
 use super::cluster::State;
 use super::run::Life;
 use super::workload::VALUE_BYTES;
-use super::{Result, start_process};
+use super::{Result, setup_failed, start_process};
 use crate::clock;
 use crate::launch::Process;
 use crate::rounds::record::Finding;
@@ -53,7 +53,9 @@ impl Life {
         let mut line = Vec::from_iter(arguments.iter().map(|argument| (*argument).to_owned()));
         line.push(format!("--endpoints={}", endpoints.join(",")));
         line.extend(self.user.map(|user| format!("--user={user}")));
-        start_process(program, &line, &self.cluster.directory.join("commands.log"))
+        let start = if program == self.options.etcdctl { Process::start_etcdctl } else { Process::start };
+        start(program, &line, &self.cluster.directory.join("commands.log"))
+            .map_err(|error| setup_failed(program.display(), error))
     }
 
     /// Waits for the command `what`. Returns whether it succeeded, and its output.
