@@ -106,6 +106,8 @@ finish() {
   for n in $(seq "$MEMBERS"); do [ -n "$EXITED" ] || kill "$(cat "$DIR/m$n.pid")" 2>/dev/null || true; done
   for n in $(seq "$MEMBERS"); do [ -z "$APART" ] || kill "$(cat "$DIR/m$n.net")" 2>/dev/null || true; done
   wait || true
+  # The kernel removes a namespace's links in the background, and the next cluster needs their names.
+  for n in $(seq "$MEMBERS"); do [ -z "$APART" ] || ip link delete "member$n" 2>/dev/null || true; done
   [ -z "$APART" ] || ip link delete members
   [ -z "$REMOVE" ] || rm -rf "$REMOVE"
 }
