@@ -215,6 +215,18 @@ fn the_version_rises_under_load_although_the_leader_loses_power() {
 }
 
 #[test]
+fn a_member_that_is_replaced_before_its_upgrade_joins_the_newer_cluster() {
+    let first = json!({ "event": "version_rise", "strike": "pause", "ms": 10 });
+    let mut plan = Plan { calm_ms: 14_000, duration_ms: 14_000, watchers: 0, keepers: 0, ..Plan::calm(1, 3) };
+    plan.clients.truncate(1);
+    let mut scenario = json!(plan);
+    let replace = json!({ "replace": { "lost": false, "learner": true, "away_ms": 1_000 } });
+    scenario["faults"] = json!([{ "at_ms": 6_000, "member": 0, "fault": replace }]);
+    scenario["aims"] = json!([{ "at_ms": 13_000, "upgrades_from": 8, "pair": { "first": first } }]);
+    assert_eq!(replay(&scenario)["coverage"]["members_replaced"], 1);
+}
+
+#[test]
 fn a_lease_expires_across_sets_whose_locks_outlast_a_request() {
     let mut scenario = json!(without_clients(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }));
     scenario["lease_time"] = json!({ "disks": vec![json!({ "min_ms": 1_500, "max_ms": 1_500 }); 6] });

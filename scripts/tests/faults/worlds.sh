@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Simulated worlds of one member, three members, raft groups and replica sets, from more seeds than `cargo test` runs: the usual ones,
-# and those with repair, compression and noisy clients. A failure does not stop the other kinds.
+# and those with repair, compression and noisy clients. Then it replays simtest/long-cases/. A failure does not stop the others.
 #
 #   scripts/tests/faults/worlds.sh [--planted-build] [FIRST..END]
 #
@@ -31,4 +31,5 @@ for kind in '' --repair --compression --noisy; do
   worlds --members 3 --groups 3 ${kind:+"$kind"}
   [ "$kind" = --noisy ] || worlds --members 6 --sets 2 ${kind:+"$kind"}
 done
+for plan in simtest/long-cases/*.json; do step "$SIMTEST" replay "$plan" || failed+=("simtest replay $plan"); done
 [ ${#failed[@]} = 0 ] || { printf 'FAILED: %s\n' "${failed[@]}"; exit 1; }

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use raft::Store;
 use raft::request::RangeChange;
-use raft::sets::SetStatus;
+use raft::sets::{MovePace, SetStatus};
 use server::flag::Flag;
 
 use super::has_default_policies;
 use crate::world::member::TELL_MS;
 
-/// Prefixes that start out in different raft groups. No earlier phase writes below them.
+/// Prefixes that start out in different raft groups. Of the earlier phases, only the rounds write below them.
 pub(super) const PREFIXES: [&str; 4] = ["a~", "b~", "c~", "/registry/pods/~"];
 /// The start and the end of the watched keys, which are in the first priority class.
 pub(super) const HEARTBEATS: [&str; 2] = ["/registry/leases/~/", "/registry/leases/~0"];
@@ -28,8 +28,8 @@ pub(super) const LOST: &str = "z~";
 pub(in crate::world) struct Layout {
     pub(super) loses_set: bool,
     pub(super) is_arranged: AtomicBool,
-    /// Whether this phase has paused moves to queue its last one. Any earlier pause is left over from the
-    /// previous phase.
+    /// Whether this phase has paused moves to queue its last one. Any earlier pause or rate limit is left over
+    /// from a previous phase.
     pub(super) has_paused: AtomicBool,
     pub(super) has_lost_set: AtomicBool,
 }
@@ -53,8 +53,8 @@ impl Layout {
             }
             return Ok(());
         }
-        if status.pace.paused && !self.has_paused.load(Ordering::Relaxed) {
-            return store.pace_moves(Some(false), None).await;
+        if status.pace != MovePace::default() && !self.has_paused.load(Ordering::Relaxed) {
+            return store.pace_moves(Some(false), Some(MovePace::default().bytes_per_second)).await;
         }
         let group = |set: Option<&SetStatus>| set.and_then(|set| set.groups.last().copied());
         let Some((first, last)) = group(status.sets.first()).zip(group(status.sets.last())) else {
