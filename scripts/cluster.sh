@@ -101,7 +101,9 @@ mkdir -p "$DIR"
 [ "$SCHEME" = http ] || scripts/tls/certificates.sh "$DIR/tls"
 # shellcheck disable=SC2329 # The trap calls it.
 finish() {
-  trap - EXIT INT TERM
+  trap - EXIT
+  # A second signal may end the wait for a member.
+  [ -n "$EXITED" ] || trap - INT TERM
   # Once all have exited, a process id can only be reused, or that of a member which --start has just restarted.
   for n in $(seq "$MEMBERS"); do [ -n "$EXITED" ] || kill "$(cat "$DIR/m$n.pid")" 2>/dev/null || true; done
   for n in $(seq "$MEMBERS"); do [ -z "$APART" ] || kill "$(cat "$DIR/m$n.net")" 2>/dev/null || true; done
@@ -126,6 +128,8 @@ echo "endpoints: $endpoints"
 [ -z "$STATUS" ] || echo "status page: $(status_page 1)"
 wait "${CHILDREN[@]}" || true
 while is_any_running; do sleep 1; done
+# A caller that has stopped the members signals this script next, which must not interrupt the cleanup.
+trap '' INT TERM
 EXITED=1 REMOVE=''
 for n in $(seq "$MEMBERS"); do tail -n 5 "$DIR/m$n.log" | sed "s/^/m$n: /" >&2; done
 echo "all members have exited; their data and logs are in $DIR" >&2
