@@ -96,6 +96,9 @@ pub(crate) struct Story {
     leases: BTreeSet<i64>,
     /// Each watcher's start revision, by stream and watch id.
     watchers: BTreeMap<(u32, i64), i64>,
+    /// Whether a watcher of a compacted revision has been created since the last [`Step::Settle`]. etcd cancels it
+    /// up to 100 ms later, with the compaction revision of that time.
+    awaits_cancellation: bool,
     next_stream: u32,
     /// The active alarm, and the number of steps until it is cleared.
     alarm: Option<(pb::AlarmRequest, u32)>,
@@ -113,6 +116,7 @@ impl Story {
             removing: false,
             leases: BTreeSet::new(),
             watchers: BTreeMap::new(),
+            awaits_cancellation: false,
             next_stream: STREAMS,
             alarm: None,
             due: VecDeque::new(),
@@ -335,7 +339,7 @@ impl Story {
     }
 
     fn after_settling(&mut self, step: Step) -> Step {
-        if self.watchers.is_empty() {
+        if self.watchers.is_empty() && !self.awaits_cancellation {
             return step;
         }
         self.due.push_back(step);
@@ -516,7 +520,13 @@ impl Teller for Story {
                 // on request.
                 if !created.canceled && (start == 0 || start >= self.compacted) {
                     self.watchers.insert((on.stream, created.watch_id), on.request.start_revision);
+                } else {
+                    self.awaits_cancellation |= !created.canceled;
                 }
+                None
+            }
+            Step::Settle => {
+                self.awaits_cancellation = false;
                 None
             }
             Step::WatchCancel(on) => {
@@ -547,4 +557,17 @@ fn breaks_etcd(txn: &pb::TxnRequest) -> bool {
     let (mut puts, mut deletes) = (Vec::new(), Vec::new());
     collect(txn, &mut puts, &mut deletes);
     puts.iter().any(|put| deletes.iter().any(|start| put >= start))
+}
+
+#[test]
+fn a_compaction_waits_for_the_cancellation_of_a_compacted_watcher() {
+    let mut story = Story { revision: 9, compacted: 5, ..Story::new(1) };
+    assert!(matches!(story.compact(), Step::Compact(_)));
+    let request = pb::WatchCreateRequest { start_revision: 2, ..Default::default() };
+    let created = pb::WatchResponse { created: true, ..Default::default() };
+    let outcome = Outcome::Answered(vec![prost::Message::encode_to_vec(&created)]);
+    story.learn(&Step::WatchCreate(OnStream { stream: 9, request }), &outcome);
+    assert!(matches!(story.compact(), Step::Settle));
+    story.learn(&Step::Settle, &Outcome::Answered(Vec::new()));
+    assert!(matches!(story.compact(), Step::Compact(_)));
 }
