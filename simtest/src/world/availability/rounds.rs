@@ -170,7 +170,7 @@ impl World {
         // The aim first learns the members' state.
         self.tick()?;
         self.provoke(plan, round.cause, leader, probes);
-        // The last time at which a bound began anew.
+        // The time limits count from `since_ms`, which advances whenever a fault begins or ends.
         let (mut since_ms, mut returning) = (self.now_ms, Vec::new());
         loop {
             let mut victims = Vec::from_iter(self.aims.victims());
