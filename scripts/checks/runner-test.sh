@@ -172,6 +172,9 @@ ship :
 expect 0 $'2 had succeeded before\n1 passed' resume_elsewhere
 echo '// Another fix.' >"$work/crate/src/lib.rs"
 expect 0 $'0 had succeeded before\n3 passed' resume_elsewhere --seed 7
+# A long form counts for the usual one, but not the reverse.
+expect 0 $'0 had succeeded before\n1 passed' resume_elsewhere --long first
+expect 0 $'1 had succeeded before\n0 passed' resume_elsewhere first
 
 echo 'no markers' >"$page"
 expect 2 'must have the line' run --publish

@@ -63,11 +63,11 @@ resume_records() {
   export KEELSON_BUILD_COMMIT=${KEELSON_BUILD_COMMIT:-$commit}
 }
 
-# is_done NAME: whether the test has succeeded in the requested form, on these sources and on the same release files.
+# is_done NAME: whether the test has succeeded in the requested form or a longer one, on these sources and on the same release files.
 is_done() {
   local outcome sources form reason digest item
   IFS='|' read -r outcome _ sources _ form reason digest <<<"$(record_of "$1")"
-  [[ $outcome == pa@(ssed|rtial) && $sources == "${SOURCES[$1]}" && $form == "${LONG:+long}" ]] || return
+  [[ $outcome == pa@(ssed|rtial) && $sources == "${SOURCES[$1]}" && (-z $LONG || $form == long) ]] || return
   [[ -n $QUICK || $reason != *'short form' ]] || return
   # Another machine lacks the files.
   [[ $1 != release || -f $RELEASE_FILES/SHA256SUMS ]] || return
