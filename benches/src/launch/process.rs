@@ -42,7 +42,13 @@ impl Process {
     pub(crate) fn start_etcdctl(program: &Path, arguments: &[String], log: &Path) -> io::Result<Process> {
         let arguments = Vec::from_iter(arguments.iter().cloned().chain(tls::flags()));
         let file = log_command(program, &arguments, log)?;
-        Process::spawn(Command::new(program).args(arguments), file, log)
+        let mut command = Command::new(program);
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_"))
+        {
+            command.env_remove(name);
+        }
+        Process::spawn(command.args(arguments), file, log)
     }
 
     /// Starts `command` by `sh -c "exec COMMAND"`, its output appended to `log`.
