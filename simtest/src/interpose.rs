@@ -2,10 +2,11 @@
 //! the kernel otherwise.
 //!
 //! Some libraries call them directly: tokio and std to seed hash maps and random choices, hyper for the
-//! `Date` header, and metrics to measure durations. The binary defines these symbols itself, so the linker
-//! prefers them to libc's.
+//! `Date` header, and metrics to measure durations. ring, which draws the auth tokens, goes through `syscall`.
+//! The binary defines these symbols itself, so the linker prefers them to libc's.
 
 use std::ffi::{c_int, c_long, c_uint, c_void};
+use std::sync::atomic::{AtomicPtr, Ordering};
 
 use simtest::world::system;
 
@@ -53,4 +54,39 @@ pub(crate) unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, flags
         left -= part;
     }
     isize::try_from(len).unwrap_or(isize::MAX)
+}
+
+/// Replaces the C library's `syscall`, to intercept requests for random bytes. The original is variadic, but
+/// Linux's calling conventions pass integers alike to both kinds of function.
+///
+/// # Safety
+/// The arguments must be valid for the system call `number`.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn syscall(
+    number: c_long,
+    first: *mut c_void,
+    second: usize,
+    third: usize,
+    fourth: usize,
+    fifth: usize,
+    sixth: usize,
+) -> c_long {
+    // Not a `OnceLock`, which waits through this function.
+    static ORIGINAL: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
+    if number == libc::SYS_getrandom && system::is_running() {
+        // SAFETY: the first two arguments of this system call are a buffer and its length.
+        return unsafe { getrandom(first, second, 0) } as c_long;
+    }
+    let mut original = ORIGINAL.load(Ordering::Relaxed);
+    if original.is_null() {
+        // SAFETY: the name is a C string.
+        original = unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) };
+        assert!(!original.is_null(), "simtest must be linked dynamically");
+        ORIGINAL.store(original, Ordering::Relaxed);
+    }
+    // SAFETY: this is the type of the C library's `syscall`, whose contract the caller upholds.
+    unsafe {
+        let original: unsafe extern "C" fn(c_long, ...) -> c_long = std::mem::transmute(original);
+        original(number, first, second, third, fourth, fifth, sixth)
+    }
 }

@@ -335,6 +335,14 @@ fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
 }
 
 #[test]
+fn auth_tokens_are_the_same_in_each_run_of_a_seed() {
+    let mut scenario = json!(without_clients(Plan::calm(1, 1)));
+    let (network, disk) = (&scenario["network"], &scenario["disk"]);
+    scenario["availability"] = json!({ "burst": "logins", "network": network, "disk": disk });
+    assert_eq!(replay(&scenario)["digest"].as_str().expect("a digest"), replay(&scenario)["digest"]);
+}
+
+#[test]
 fn what_failed_once_does_not_fail_again() {
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/cases");
     let mut seen = 0;
