@@ -129,7 +129,7 @@ pub struct RunArguments {
     #[arg(long, default_value_t = 1, value_parser = members)]
     pub members: usize,
     /// Number of raft groups.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub groups: u32,
     /// Number of replica sets. Several need three members each.
     #[arg(long, default_value_t = 1, conflicts_with = "noisy")]
@@ -164,7 +164,7 @@ pub struct SeedsArguments {
     #[arg(long, default_value_t = 1, value_parser = members)]
     pub members: usize,
     /// Number of raft groups.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub groups: u32,
     /// Number of replica sets. Several need three members each.
     #[arg(long, default_value_t = 1, conflicts_with = "noisy")]
@@ -281,6 +281,7 @@ mod tests {
             "simtest --seed 7",
             "simtest run --seed 7 --members 5 --sets 2",
             "simtest seeds 1..2 --members 6 --sets 0",
+            "simtest run --seed 7 --groups 0",
             "simtest seeds 1..2 --members 6 --sets 2 --noisy",
             "simtest run --seed 7 --endpoint http://a:1",
         ] {

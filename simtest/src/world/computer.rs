@@ -8,7 +8,7 @@ use server::serve::{End, Settings};
 use super::availability::Layout;
 use super::coverage::Coverage;
 use super::dice::Dice;
-use super::disk::{Cut, Machine, Ordered, Rot};
+use super::disk::{Cut, Machine, Ordered, Rot, is_needed_to_open};
 use super::installs::OldStore;
 use super::member::{self, Told, Wire};
 use super::network::{Host, Network};
@@ -226,8 +226,9 @@ impl Computer {
         });
         coverage.count_if("ends_in_recovery", !served);
         coverage.count_if("ends_in_a_flush_or_merge", self.disk.is_making_table());
-        if cut == Cut::Power {
-            self.crash(coverage);
+        match cut {
+            Cut::Power => self.crash(coverage),
+            Cut::Kill => self.trace.event("member", format_args!("{} killed", self.host - 1)),
         }
     }
 
@@ -251,7 +252,9 @@ impl Computer {
     fn note_refusal(&mut self, reason: &str, coverage: &mut Coverage) {
         self.refusal = Some(reason.to_owned());
         coverage.count("ends_by_itself");
-        coverage.count_if("rot_refused_by_name", self.rots.iter().any(|rot| reason.contains(&rot.file)));
+        let named = self.rots.iter().find(|rot| reason.contains(&rot.file));
+        coverage.count_if("rot_refused_by_name", named.is_some());
+        coverage.count_if("data_rot_refused_by_name", named.is_some_and(|rot| !is_needed_to_open(&rot.file)));
     }
 
     /// Schedules a power cut after `after` disk operations. Most frames fit into a sector and cannot tear, so
@@ -340,7 +343,10 @@ impl Computer {
         match (&self.running, outage) {
             (None, _) => self.start_ms = self.start_ms.map(|at| at.max(now_ms + down_ms)),
             (Some(_), Outage::Stop) => self.stop(down_ms),
-            (Some(_), Outage::Kill) => self.leave(now_ms + down_ms),
+            (Some(_), Outage::Kill) => {
+                self.leave(now_ms + down_ms);
+                self.trace.event("member", format_args!("{} killed", self.host - 1));
+            }
             (Some(_), Outage::Power) => {
                 self.leave(now_ms + down_ms);
                 self.crash(coverage);

@@ -87,8 +87,10 @@ const SET_FLOORS: [(&str, u64); 27] = [
 ];
 
 /// Additional minimum counts for single-member clusters.
-const LONE_FLOORS: [(&str, u64); 4] = [
+const LONE_FLOORS: [(&str, u64); 5] = [
     ("rot_refused_by_name", 50),
+    // In a segment or a table.
+    ("data_rot_refused_by_name", 10),
     ("refused_for_space", 10_000),
     ("deletes_and_compactions_on_a_full_disk", 1_000),
     ("lies_refused_by_name", 30),

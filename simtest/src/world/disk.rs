@@ -158,6 +158,11 @@ pub(super) struct Rot {
     after: Vec<u8>,
 }
 
+/// Whether a store does not open without the file `name`.
+pub(super) fn is_needed_to_open(name: &str) -> bool {
+    ["IDENTITY", "CURRENT", "MANIFEST"].iter().any(|start| name.starts_with(start))
+}
+
 /// Number of random offsets to try in search of a nonzero byte.
 const TRIES: usize = 8;
 
@@ -328,9 +333,7 @@ impl Machine {
         };
         let read: Vec<_> = control.last_reads.iter().filter(is_there).cloned().collect();
         if is_fatal {
-            places.retain(|(name, ..)| {
-                ["IDENTITY", "CURRENT", "MANIFEST"].iter().any(|of| name.starts_with(of))
-            });
+            places.retain(|(name, ..)| is_needed_to_open(name));
         } else if !read.is_empty() && dice.one_in(2) {
             places = read.into_iter().map(|(file, offset, len)| (file, offset, offset + len)).collect();
         }

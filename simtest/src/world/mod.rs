@@ -45,6 +45,7 @@ mod trace;
 mod wiped;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -341,13 +342,12 @@ impl Access {
 }
 
 /// The end of a fault.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 enum End {
     DiskTimes(usize),
     Delays,
-    Cut { from: Host, to: Host },
-    Apart(Host),
-    SetApart(Host),
+    /// The links that a fault has cut, from one host to another.
+    Cut(Vec<(Host, Host)>),
     Rot(usize),
     Full(usize),
 }
@@ -592,20 +592,16 @@ impl World {
             }
             Fault::WallClock { by_ms } => system::jump_wall(by_ms),
             Fault::Cut { to_member, ms } => {
-                let (from, to) = if to_member { (CLIENTS, host) } else { (host, CLIENTS) };
                 self.coverage.count("network_cuts");
-                self.network.set_cut(from, to, true);
-                self.later(ms, End::Cut { from, to });
+                self.cut(vec![if to_member { (CLIENTS, host) } else { (host, CLIENTS) }], ms);
             }
             Fault::Apart { deaf, mute, ms } => {
                 self.coverage.count("members_apart");
-                self.set_apart(host, deaf, mute);
-                self.later(ms, End::Apart(host));
+                self.cut(self.peer_links(host..=host, deaf, mute), ms);
             }
             Fault::SetApart { deaf, mute, ms } => {
                 self.coverage.count("sets_apart");
-                self.set_set_apart(host, deaf, mute);
-                self.later(ms, End::SetApart(host));
+                self.cut(self.peer_links(sets::hosts_of(sets::set_of(host)), deaf, mute), ms);
             }
             Fault::CrashInMove { role, outage, down_ms } => {
                 if let Some(schedule) = &mut self.schedule {
@@ -715,12 +711,27 @@ impl World {
         }
     }
 
-    /// Blocks or unblocks a member's incoming (`deaf`) and outgoing (`mute`) peer traffic.
-    fn set_apart(&self, host: Host, deaf: bool, mute: bool) {
-        for other in (1..=self.members.len()).filter(|other| *other != host) {
-            self.network.set_cut(other, host, deaf);
-            self.network.set_cut(host, other, mute);
+    /// The links from the other members to `hosts` if `deaf`, and those back if `mute`.
+    fn peer_links(&self, hosts: RangeInclusive<Host>, deaf: bool, mute: bool) -> Vec<(Host, Host)> {
+        let mut links = Vec::new();
+        for outside in self.members.iter().map(|member| member.host).filter(|host| !hosts.contains(host)) {
+            for inside in hosts.clone() {
+                links.extend(deaf.then_some((outside, inside)));
+                links.extend(mute.then_some((inside, outside)));
+            }
         }
+        links
+    }
+
+    /// Begins or ends a cut of each of `links`.
+    fn set_cuts(&self, links: &[(Host, Host)], cut: bool) {
+        links.iter().for_each(|(from, to)| self.network.set_cut(*from, *to, cut));
+    }
+
+    /// Cuts `links` for `ms`.
+    fn cut(&mut self, links: Vec<(Host, Host)>, ms: u64) {
+        self.set_cuts(&links, true);
+        self.later(ms, End::Cut(links));
     }
 
     /// Schedules the end of a fault after `ms`, or at `calm_ms` if that is earlier.
@@ -734,9 +745,7 @@ impl World {
         match end {
             End::DiskTimes(at) => self.members[at].set_disk_times(self.usual.1),
             End::Delays => self.network.set_delays(self.usual.0),
-            End::Cut { from, to } => self.network.set_cut(from, to, false),
-            End::Apart(host) => self.set_apart(host, false, false),
-            End::SetApart(host) => self.set_set_apart(host, false, false),
+            End::Cut(links) => self.set_cuts(&links, false),
             End::Full(at) => self.members[at].disk.set_room(None),
             End::Rot(at) => self.members[at].repair(self.now_ms, &mut self.coverage),
         }

@@ -67,8 +67,9 @@ struct Inner {
     /// The segments in flight, by arrival time and sequence number.
     flying: BTreeMap<(u64, u64), Segment>,
     next_segment: u64,
-    /// The cut links, as (from, to). Their segments are held in `waiting`.
-    cut: BTreeSet<(Host, Host)>,
+    /// The number of faults that cut each link, as (from, to); never 0. Segments on these links are held in
+    /// `waiting`.
+    cut: BTreeMap<(Host, Host), usize>,
     waiting: Vec<Segment>,
     listeners: BTreeMap<(Host, Port), Backlog>,
     /// The bytes per second of each stream to a host, if they are limited.
@@ -168,7 +169,7 @@ impl Network {
             next_stream: 0,
             flying: BTreeMap::new(),
             next_segment: 0,
-            cut: BTreeSet::new(),
+            cut: BTreeMap::new(),
             waiting: Vec::new(),
             listeners: BTreeMap::new(),
             rates: BTreeMap::new(),
@@ -191,11 +192,13 @@ impl Network {
         }
     }
 
-    /// Cuts the direction from one host to another, or heals it.
+    /// Begins or ends a cut of the direction from one host to another. Cuts may overlap, and the link heals when
+    /// the last one ends.
     pub(super) fn set_cut(&self, from: Host, to: Host, cut: bool) {
         let mut inner = self.0.lock();
-        if cut {
-            inner.cut.insert((from, to));
+        let cuts = inner.cut.entry((from, to)).or_default();
+        *cuts = cuts.checked_add_signed(if cut { 1 } else { -1 }).expect("a cut ends only once");
+        if *cuts > 0 {
             return;
         }
         inner.cut.remove(&(from, to));
@@ -378,7 +381,7 @@ impl Inner {
         let Segment { stream, to, .. } = segment;
         let Some(ends) = self.streams.get_mut(&stream) else { return };
         let hosts = (ends[1 - to].host, ends[to].host);
-        if self.cut.contains(&hosts) {
+        if self.cut.contains_key(&hosts) {
             self.waiting.push(segment);
             return;
         }
@@ -628,9 +631,9 @@ mod tests {
         });
         let processes = [server, client];
         run(&network, &processes, 0..20);
-        network.set_cut(1, 0, true);
+        [true, true, false].into_iter().for_each(|cut| network.set_cut(1, 0, cut));
         run(&network, &processes, 20..3_000);
-        assert!(report.lock().is_empty(), "one direction is cut");
+        assert!(report.lock().is_empty(), "one of the two cuts lasts");
         network.set_cut(1, 0, false);
         run(&network, &processes, 3_000..30_000);
         assert_eq!(*report.lock(), ["echoed"]);

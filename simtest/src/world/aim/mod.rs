@@ -12,7 +12,6 @@
 mod events;
 mod plan;
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -39,8 +38,6 @@ pub(super) struct Aims {
     shots: Vec<Shot>,
     /// An observer for each member, while an aim waits for an event.
     observers: Vec<Observer>,
-    /// The links that are cut, from the first member to the second.
-    cuts: BTreeSet<(usize, usize)>,
     /// The number of members in each replica set.
     set_size: usize,
     /// The time by which all faults must have ended. Without one, `is_held` may prolong them.
@@ -143,30 +140,6 @@ impl World {
         }
         shots.retain(|shot| !matches!(shot.stage, Stage::Over));
         self.aims.shots.append(&mut shots);
-        if self.aims.changed_ms == self.now_ms {
-            self.update_links();
-        }
-    }
-
-    /// Cuts the links that an active fault needs, and restores those that none needs any more. Two victims share
-    /// a link, so neither's end may restore it.
-    fn update_links(&mut self) {
-        let mut cuts = BTreeSet::new();
-        for shot in &self.aims.shots {
-            if let (Stage::Active { victim, .. }, Strike::CutLinks { deaf, mute }) =
-                (shot.stage, shot.aim.strike)
-            {
-                for other in (0..self.members.len()).filter(|other| *other != victim) {
-                    cuts.extend(
-                        deaf.then_some((other, victim)).into_iter().chain(mute.then_some((victim, other))),
-                    );
-                }
-            }
-        }
-        for link @ (from, to) in cuts.symmetric_difference(&self.aims.cuts) {
-            self.network.set_cut(self.members[*from].host, self.members[*to].host, cuts.contains(link));
-        }
-        self.aims.cuts = cuts;
     }
 
     /// The awaited events that have begun in this tick, each with its member.
@@ -235,6 +208,7 @@ impl World {
         }
         (self.aims.changed_ms, self.aims.strikes) = (self.now_ms, self.aims.strikes + 1);
         let (member, now) = (&mut self.members[victim], Duration::from_millis(self.now_ms));
+        let host = member.host;
         match aim.strike {
             Strike::StalledDisk => member.set_disk_stalled(true),
             Strike::FullDisk => {
@@ -245,8 +219,7 @@ impl World {
             Strike::Kill(_) | Strike::PowerLoss(_) => {
                 member.disk.order_first(self.aims.crash(aim).expect("a crash"))
             }
-            // See `update_links`.
-            Strike::CutLinks { .. } => {}
+            Strike::CutLinks { deaf, mute } => self.set_cuts(&self.peer_links(host..=host, deaf, mute), true),
         }
     }
 
@@ -254,6 +227,7 @@ impl World {
         self.trace.event("fault", format_args!("member {victim}: end of {strike:?}"));
         self.aims.changed_ms = self.now_ms;
         let member = &mut self.members[victim];
+        let host = member.host;
         match strike {
             Strike::StalledDisk => member.set_disk_stalled(false),
             Strike::FullDisk => member.disk.set_room(None),
@@ -261,7 +235,9 @@ impl World {
             // The downtime ends by itself, unless another fault has prolonged it.
             Strike::Kill(_) | Strike::PowerLoss(_) if self.aims.deadline_ms.is_some() => {}
             Strike::Kill(_) | Strike::PowerLoss(_) => member.end_downtime(self.now_ms),
-            Strike::CutLinks { .. } => {}
+            Strike::CutLinks { deaf, mute } => {
+                self.set_cuts(&self.peer_links(host..=host, deaf, mute), false)
+            }
         }
     }
 }

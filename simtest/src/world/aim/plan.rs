@@ -102,10 +102,15 @@ impl Aimed {
         aims
     }
 
-    pub(in crate::world) fn is_valid(&self, plan: &Plan) -> bool {
-        self.pair.is_valid()
-            && self.at_ms < plan.calm_ms
-            && self.upgrades_from.is_none_or(|version| FormatVersion::supported(version).is_some())
+    /// The rule that this aim breaks, if any.
+    pub(in crate::world) fn problem(&self, plan: &Plan) -> Option<&'static str> {
+        if self.at_ms >= plan.calm_ms {
+            Some("`at_ms` must precede `calm_ms`")
+        } else if self.upgrades_from.is_some_and(|version| FormatVersion::supported(version).is_none()) {
+            Some("`upgrades_from` must be a cluster version")
+        } else {
+            self.pair.problem()
+        }
     }
 }
 
@@ -139,9 +144,20 @@ impl Pair {
         self.second.iter().chain([&self.first]).map(|aim| aim.after_ms + aim.ms).sum()
     }
 
-    pub(in crate::world) fn is_valid(&self) -> bool {
-        let is_limited = |aim: &Aim| aim.ms.max(aim.after_ms) <= MS_MAX && aim.victim < 9;
-        self.first.event.is_some() && is_limited(&self.first) && self.second.iter().all(is_limited)
+    /// The rule that this pair breaks, if any.
+    pub(in crate::world) fn problem(&self) -> Option<&'static str> {
+        let mut aims = [&self.first].into_iter().chain(&self.second);
+        if self.first.event.is_none() {
+            Some("`first` needs an `event`")
+        } else if aims.clone().any(|aim| aim.ms.max(aim.after_ms) > MS_MAX) {
+            Some("`ms` and `after_ms` must not exceed a day")
+        } else if aims.clone().any(|aim| aim.victim >= 9) {
+            Some("a `victim` must be below 9")
+        } else if aims.any(|aim| aim.strike == Strike::CutLinks { deaf: false, mute: false }) {
+            Some("`cut_links` needs `deaf` or `mute`")
+        } else {
+            None
+        }
     }
 }
 

@@ -131,7 +131,9 @@ impl World {
             self.tick()?;
         }
         self.pass(AFTERMATH_MS)?;
-        self.set_copy_fault(phase.fault, [copier, source], false);
+        if !matches!(phase.fault, CopyFault::SilentLink(_)) {
+            self.set_copy_fault(phase.fault, [copier, source], false);
+        }
         self.network.set_rate(self.members[copier].host, None);
         signals.is_over.store(true, Relaxed);
         self.limit_ms = self.now_ms + END_MS;
@@ -166,12 +168,7 @@ impl World {
             CopyFault::SlowSource => {
                 self.members[source].set_disk_times(Times { min_ms: 0, max_ms: 2_000 * u64::from(begins) });
             }
-            CopyFault::SilentLink(_) => {
-                for other in self.members.iter().map(|member| member.host).filter(|other| *other != host) {
-                    self.network.set_cut(host, other, begins);
-                    self.network.set_cut(other, host, begins);
-                }
-            }
+            CopyFault::SilentLink(_) => self.set_cuts(&self.peer_links(host..=host, true, true), begins),
         }
     }
 }

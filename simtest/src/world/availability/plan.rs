@@ -67,24 +67,18 @@ impl Scenario {
     /// Validates the scenario.
     ///
     /// # Errors
-    /// If a phase or the repair rounds are invalid, or incompatible with the plan.
+    /// If an aim, a phase or the repair rounds are invalid, or incompatible with the plan.
     pub fn check(&self) -> Result<(), String> {
+        if self.plan.members == 0 || self.plan.groups == 0 || self.plan.sets == 0 {
+            return Err("`members`, `groups` and `sets` must be at least 1".to_owned());
+        }
         if self.copy.as_ref().is_some_and(|phase| !phase.is_valid(&self.plan) || !allows_phase(&self.plan)) {
             return Err(
                 "invalid `copy`: it needs three members, times of at most 26 s, and no `lies_from_ms`"
                     .to_owned(),
             );
         }
-        let has_aims = !self.aims.is_empty() || !self.rounds.is_empty();
-        if has_aims && self.repair.is_some()
-            || !self.aims.iter().all(|aimed| aimed.is_valid(&self.plan))
-            || !self.rounds.iter().all(|round| round.is_valid(&self.plan) && allows_phase(&self.plan))
-        {
-            return Err("invalid `aims` or `rounds`: a first aim needs an `event`, times are at most a day, and a `victim` is \
-                 below 9. `at_ms` must precede `calm_ms`, `upgrades_from` must be a cluster version, and a `cause` must \
-                 fit the cluster. Neither combines with `repair`, nor `rounds` with `lies_from_ms`"
-.to_owned());
-        }
+        self.check_aims()?;
         if let Some(rounds) = &self.repair {
             return check_rounds(self, rounds);
         }
@@ -125,6 +119,20 @@ impl Scenario {
             return Ok(());
         };
         Err(format!("invalid `availability`: {problem}"))
+    }
+
+    fn check_aims(&self) -> Result<(), String> {
+        if self.repair.is_some() && !(self.aims.is_empty() && self.rounds.is_empty()) {
+            return Err("`aims` and `rounds` do not combine with `repair`".to_owned());
+        }
+        if !self.rounds.is_empty() && !allows_phase(&self.plan) {
+            return Err("`rounds` do not combine with `lies_from_ms`".to_owned());
+        }
+        let aims = self.aims.iter().enumerate().map(|(at, aim)| ("aims", at, aim.problem(&self.plan)));
+        let rounds = self.rounds.iter().enumerate().map(|(at, it)| ("rounds", at, it.problem(&self.plan)));
+        aims.chain(rounds).try_for_each(|(list, at, problem)| {
+            problem.map_or(Ok(()), |problem| Err(format!("invalid `{list}[{at}]`: {problem}")))
+        })
     }
 }
 
@@ -387,6 +395,29 @@ fn ends_with_sets(plan: &Plan) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalid_aim_is_named_with_its_rule() {
+        use serde_json::json;
+        let valid = json!({ "event": "vote", "strike": "pause", "ms": 10 });
+        for (field, value, want) in [
+            ("event", json!(null), "`first` needs an `event`"),
+            ("victim", json!(9), "a `victim` must be below 9"),
+            ("after_ms", json!(u64::MAX), "`ms` and `after_ms` must not exceed a day"),
+            (
+                "strike",
+                json!({ "cut_links": { "deaf": false, "mute": false } }),
+                "`cut_links` needs `deaf` or `mute`",
+            ),
+        ] {
+            let mut first = valid.clone();
+            first[field] = value;
+            let rounds = json!([{ "pair": { "first": valid } }, { "pair": { "first": first } }]);
+            let rounds = serde_json::from_value(rounds).unwrap();
+            let scenario = Scenario { rounds, ..Scenario::bare(Plan::calm(1, 3)) };
+            assert_eq!(scenario.check(), Err(format!("invalid `rounds[1]`: {want}")));
+        }
+    }
 
     #[test]
     fn a_plan_file_keeps_its_phase_and_rejects_unknown_fields() {

@@ -214,7 +214,8 @@ impl Probes {
                 Err(_) => "no response".to_owned(),
             };
             let request = format!("{request:?}");
-            self.cycles.lock()[member].last_error = format!("{request:.80} at {began_ms}: {error}");
+            let more = if request.len() > 80 { "..." } else { "" };
+            self.cycles.lock()[member].last_error = format!("{request:.80}{more} at {began_ms} ms: {error}");
             // Only the client of a faulty member fails for so long.
             self.pause(Duration::from_millis(now_ms() - first_ms) > QUIET_PAUSE).await;
         }

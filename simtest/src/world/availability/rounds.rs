@@ -112,8 +112,14 @@ impl Round {
         rounds
     }
 
-    pub(super) fn is_valid(&self, plan: &Plan) -> bool {
-        self.pair.is_valid() && self.cause.is_none_or(|cause| cause.fits(plan))
+    /// The rule that this round breaks, if any.
+    pub(super) fn problem(&self, plan: &Plan) -> Option<&'static str> {
+        if self.cause.is_some_and(|cause| !cause.fits(plan)) {
+            return Some(
+                "the member of its `cause` must exist, and `replace` needs one set of three or more",
+            );
+        }
+        self.pair.problem()
     }
 }
 
@@ -142,11 +148,9 @@ impl World {
             self.trace.event("world", format_args!("{round:?}"));
             self.aims = Aims::new(plan.set_size(), Vec::new(), None);
             self.limit_ms = self.now_ms + END_MS + round.pair.total_ms();
-            let transfers = probes.transfers();
             self.run_round(plan, round, &probes)?;
             if round.pair.first.ms >= HOUR_MS && self.aims.strikes > 0 {
                 self.coverage.count("faults_of_an_hour");
-                self.coverage.count_many("transfers_in_an_hour", probes.transfers() - transfers);
             }
             if round.cause == Some(Cause::AddLearner) {
                 probes.order(Order::RemoveLearner);
@@ -170,8 +174,11 @@ impl World {
         // The aim first learns the members' state.
         self.tick()?;
         self.provoke(plan, round.cause, leader, probes);
-        // The time limits count from `since_ms`, which advances whenever a fault begins or ends.
+        // The time limits count from `since_ms`: the last begin or end of a fault, the last transfer in a long one,
+        // or the last time when the members did not have to serve.
         let (mut since_ms, mut returning) = (self.now_ms, Vec::new());
+        // The number of transfers before the quiet part, which includes the round's cause.
+        let mut earlier_transfers = None;
         loop {
             let mut victims = Vec::from_iter(self.aims.victims());
             victims.dedup();
@@ -189,6 +196,9 @@ impl World {
             }
             if has_served && self.aims.is_idle() {
                 self.coverage.count_if("rounds_without_their_event", self.aims.strikes == 0);
+                if let Some(earlier) = earlier_transfers {
+                    self.coverage.count_many("transfers_in_an_hour", probes.transfers() - earlier);
+                }
                 return Ok(());
             }
             self.aims.is_held = round.is_lasting && must_serve && !has_served;
@@ -197,6 +207,9 @@ impl World {
                 && self.aims.strikes == 1
                 && (BUSY_MS..round.pair.first.ms.saturating_sub(BUSY_MS)).contains(&lasted_ms);
             probes.set_quiet(is_quiet);
+            if is_quiet {
+                earlier_transfers.get_or_insert(probes.transfers());
+            }
             if is_quiet && must_serve && lasted_ms % QUIET_TRANSFER_MS < TELL_MS {
                 self.move_leader_among_others(plan, victims[0], probes);
                 since_ms = self.now_ms;

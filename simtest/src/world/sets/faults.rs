@@ -81,16 +81,6 @@ impl World {
         self.members.retain(|member| !member.is_dismantled() && Some(set_of(member.host)) != removed);
     }
 
-    /// Cuts the set of `host` off from the other sets, or ends that. Clients still reach it.
-    pub(in crate::world) fn set_set_apart(&self, host: Host, deaf: bool, mute: bool) {
-        for outside in (1..=self.members.len()).filter(|other| set_of(*other) != set_of(host)) {
-            for inside in hosts_of(set_of(host)) {
-                self.network.set_cut(outside, inside, deaf);
-                self.network.set_cut(inside, outside, mute);
-            }
-        }
-    }
-
     fn crash_in_move(&mut self, schedule: &mut Schedule) {
         let Some(&(place, role, outage, down_ms)) = schedule.crashes.first() else { return };
         let Some((from, to)) = schedule.sets.board().moving else { return };
