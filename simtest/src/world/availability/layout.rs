@@ -80,18 +80,21 @@ impl Layout {
     }
 }
 
-/// Whether `group` owns `prefix`. If not, makes the prefix a range and starts its move.
+/// Whether `group` owns all of `prefix`. If not, splits at the prefix's ends and starts the move of one range
+/// between them. There may be several, since the rounds' keys can have caused splits.
 async fn place(store: &Store, prefix: &'static str, group: u32) -> raft::Result<bool> {
-    let ranges = store.ranges()?;
-    if ranges.iter().rfind(|range| range.start <= prefix).is_some_and(|range| range.group == group) {
-        return Ok(true);
-    }
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().expect("no prefix is empty") += 1;
+    let ranges = store.ranges()?;
+    let first = ranges.iter().rposition(|range| range.start <= prefix).unwrap_or(0);
+    let mut overlapping = ranges[first..].iter().take_while(|range| range.start < end);
+    let Some(misplaced) = overlapping.find(|range| range.group != group) else { return Ok(true) };
+    tracing::info!(prefix, start = ?misplaced.start, from = misplaced.group, to = group, "placing a range");
+    let key = misplaced.start.clone().max(prefix.into());
     for key in [prefix.as_bytes().to_vec(), end] {
         if !ranges.iter().any(|range| range.start == key) {
             store.range_change(RangeChange::Split(key.into())).await?;
         }
     }
-    store.range_change(RangeChange::Move { key: prefix.into(), to: group }).await.map(|_| false)
+    store.range_change(RangeChange::Move { key, to: group }).await.map(|_| false)
 }
