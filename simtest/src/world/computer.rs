@@ -41,6 +41,9 @@ pub(super) struct Computer {
     is_disk_stalled: bool,
     /// The injected bit flips that the world has not undone yet.
     rots: Vec<Rot>,
+    /// The files whose rot was undone during a rebuild. The member resumes it without opening its store, so one
+    /// without peers still rejects that store once, and names the corruption that it had found.
+    mended_in_rebuild: Vec<String>,
     /// Whether the disk has lost data that it had reported as synced.
     forgot: bool,
     /// Whether the member has lost its disk, and still has its old ID.
@@ -99,6 +102,7 @@ impl Computer {
             disk_times,
             is_disk_stalled: false,
             rots: Vec::new(),
+            mended_in_rebuild: Vec::new(),
             forgot: false,
             is_wiped: false,
             has_corrupt_identity: false,
@@ -148,7 +152,10 @@ impl Computer {
         if running.wire.told.lock().differ > 0 {
             return Err("the leader found that members have not the same".to_owned());
         }
-        self.is_copying &= !*running.wire.served.lock();
+        if *running.wire.served.lock() {
+            self.is_copying = false;
+            self.mended_in_rebuild.clear();
+        }
         if let Some(old) = self.old_store.take_if(|_| OldStore::is_replaced(&*self.disk.contents()))
             && self.rots.is_empty()
         {
@@ -184,6 +191,11 @@ impl Computer {
             }
             (Err(error), _) if excused || self.is_about_identity(&error.to_string()) => {
                 self.note_refusal(&error.to_string(), coverage);
+                self.leave(now_ms + RESTART_MS);
+            }
+            (Err(error), _) if self.mended_in_rebuild.iter().any(|file| error.to_string().contains(file)) => {
+                coverage.count("mended_rot_refused");
+                self.mended_in_rebuild.clear();
                 self.leave(now_ms + RESTART_MS);
             }
             (ended, _) => return Err(format!("the member ended by itself: {ended:?}")),
@@ -392,6 +404,7 @@ impl Computer {
     fn take_new_disk(&mut self) {
         self.disk = Machine::new(self.network.clone(), self.host, self.trace.clone());
         self.rots.clear();
+        self.mended_in_rebuild.clear();
         self.old_store = None;
         self.is_copying = false;
     }
@@ -501,6 +514,9 @@ impl Computer {
         coverage.count_if("rots_read", self.disk.rotten_reads() > 0);
         self.leave(now_ms + RESTART_MS);
         self.crash(coverage);
+        if self.disk.contents().list().is_ok_and(|names| names.iter().any(|name| name == "REBUILD")) {
+            self.mended_in_rebuild.extend(self.rots.iter().map(|rot| rot.file.clone()));
+        }
         // Undo in reverse order, so that each flip finds the surrounding bytes as it left them.
         for rot in std::mem::take(&mut self.rots).into_iter().rev() {
             self.disk.mend(&rot);
