@@ -41,8 +41,8 @@ pub(super) struct Computer {
     is_disk_stalled: bool,
     /// The injected bit flips that the world has not undone yet.
     rots: Vec<Rot>,
-    /// The files whose rot was undone during a rebuild. The member resumes it without opening its store, so one
-    /// without peers still rejects that store once, and names the corruption that it had found.
+    /// The files whose rot was undone during the rebuild of a member without peers. It resumes the rebuild without opening
+    /// its store, so it still rejects that store once, and names the corruption that it had found.
     mended_in_rebuild: Vec<String>,
     /// Whether the disk has lost data that it had reported as synced.
     forgot: bool,
@@ -507,14 +507,16 @@ impl Computer {
     }
 
     /// Powers the machine off and undoes the injected bit flips, if there are any.
-    pub(super) fn repair(&mut self, now_ms: u64, coverage: &mut Coverage) {
+    pub(super) fn repair(&mut self, now_ms: u64, is_alone: bool, coverage: &mut Coverage) {
         if self.rots.is_empty() {
             return;
         }
         coverage.count_if("rots_read", self.disk.rotten_reads() > 0);
         self.leave(now_ms + RESTART_MS);
         self.crash(coverage);
-        if self.disk.contents().list().is_ok_and(|names| names.iter().any(|name| name == "REBUILD")) {
+        if is_alone
+            && self.disk.contents().list().is_ok_and(|names| names.iter().any(|name| name == "REBUILD"))
+        {
             self.mended_in_rebuild.extend(self.rots.iter().map(|rot| rot.file.clone()));
         }
         // Undo in reverse order, so that each flip finds the surrounding bytes as it left them.

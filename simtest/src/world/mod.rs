@@ -747,7 +747,10 @@ impl World {
             End::Delays => self.network.set_delays(self.usual.0),
             End::Cut(links) => self.set_cuts(&links, false),
             End::Full(at) => self.members[at].disk.set_room(None),
-            End::Rot(at) => self.members[at].repair(self.now_ms, &mut self.coverage),
+            End::Rot(at) => {
+                let is_alone = self.members.len() == 1;
+                self.members[at].repair(self.now_ms, is_alone, &mut self.coverage);
+            }
         }
     }
 }
