@@ -14,6 +14,8 @@ use engine::disk::MemoryDisk;
 use engine::{Direction, KeyRange, Space};
 use gungraun::{library_benchmark, library_benchmark_group, main};
 
+#[path = "support/allocator.rs"]
+mod allocator;
 #[path = "support/data.rs"]
 mod data;
 #[path = "support/embedded.rs"]
@@ -26,6 +28,9 @@ mod node;
 use embedded::db_paths;
 use member::Load;
 use node::Node;
+
+#[global_allocator]
+static ALLOCATOR: allocator::Bump = allocator::Bump::new();
 
 /// The number of keys in the index that the benchmarks read.
 const KEYS: u64 = 5_000;
