@@ -153,17 +153,19 @@ try_image() {
   grep -qF "$VERSION" <<<"$said" || { echo "$1 in its image says: $said" >&2; exit 1; }
 }
 
-# materials NAME: every crate in it, with version and licence, as CycloneDX.
+# materials NAME: glibc and every crate that builds the binary, with version and license, as CycloneDX.
 materials() {
   cargo tree --locked --offline --target "$TARGET" -e normal,build --prefix none --no-dedupe -p "${PACKAGE[$1]}" --format '{p}|{l}' |
     sed 's/ (\*)$//; s/ (proc-macro)//; s/ (\/[^)]*)//' | sort -u |
-    jq -Rnc --arg name "$1" --arg version "$VERSION" --arg created "$CREATED" '{
+    jq -Rnc --arg name "$1" --arg version "$VERSION" --arg created "$CREATED" \
+      --arg glibc "$(sed -n 's/^Built-Using: glibc (= \(.*\))$/\1/p' "$WORK/$1/LICENSES.txt")" '{
       bomFormat: "CycloneDX", specVersion: "1.6", version: 1,
       metadata: {timestamp: $created, component: {type: "application", name: $name, version: $version}},
-      components: [inputs | split("|") | (.[0] | split(" v")) as [$crate, $of] | {
+      components: [{type: "library", name: "glibc", version: $glibc, licenses: [{expression: "LGPL-2.1-or-later"}]},
+      (inputs | split("|") | (.[0] | split(" v")) as [$crate, $of] | {
         type: "library", name: $crate, version: $of, purl: "pkg:cargo/\($crate)@\($of)",
         licenses: (if (.[1] // "") == "" then [] else [{expression: (.[1] | gsub("/"; " OR "))}] end)
-      }]
+      })]
     }' | jq . >"$OUT/$1-$VERSION$SUFFIX.cdx.json"
 }
 

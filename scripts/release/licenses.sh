@@ -37,7 +37,9 @@ esac
 target=$machine-unknown-linux-gnu
 cd "$ROOT"
 rust_docs=$(rustc --print sysroot)/share/doc/rust
-[ -f "$rust_docs/COPYRIGHT-library.html" ] || reject "$rust_docs/COPYRIGHT-library.html not found: use a toolchain from rustup, $OR_COPY"
+for notices in "$rust_docs"/COPYRIGHT{,-library}.html; do
+  [ -f "$notices" ] || reject "$notices not found: use a toolchain from rustup, $OR_COPY"
+done
 work=$(mktemp -d -t keelson-licenses.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 
@@ -99,12 +101,37 @@ describe_crate() {
   done
 }
 
-# The notices of std name these licenses without their texts.
+strip_html() {
+  sed -E 's/<[^>]*>//g; s/&(lt|#60);/</g; s/&(gt|#62);/>/g; s/&(quot|#34);/"/g; s/&#(39|x27);/'\''/g; s/&(amp|#38);/\&/g; s/^[[:space:]]+//' | cat -s
+}
+
+# cite_from_toolchain NAME [VERSION]: cites a crate's entry in the notices of the whole toolchain: that of VERSION, or else the newest.
+cite_from_toolchain() {
+  local versions version
+  versions=$(sed -nE "s/.*<h3>.* $1-([0-9][^<]*)<.*/\1/p" "$rust_docs/COPYRIGHT.html" | sort -V)
+  [ -n "$versions" ] || reject "$rust_docs/COPYRIGHT.html has no notices of $1, which the standard library contains: use another toolchain, $OR_COPY"
+  version=$(grep -xF -- "${2:-}" <<<"$versions" || tail -n 1 <<<"$versions")
+  # "In libstd" is wrong for exactly these crates.
+  awk -v title=" $1-$version</h3>" '/<h3>/ {inside = index($0, title)} inside && !/In libstd/' "$rust_docs/COPYRIGHT.html" | strip_html >"$work/entry"
+  cite "Notices of $1 $version" "$work/entry"
+}
+
+# The library's own notices omit compiler_builtins and the crates that print backtraces, and name some licenses without their texts.
 describe_std() {
-  local id
+  local id crates crate
   for id in Apache-2.0 BSD-2-Clause LLVM-exception MIT Unicode-3.0; do cite "Standard text of $id" "$rust_docs/licenses/$id.txt"; done
-  sed -E 's/<[^>]*>//g; s/&(lt|#60);/</g; s/&(gt|#62);/>/g; s/&(quot|#34);/"/g; s/&#(39|x27);/'\''/g; s/&(amp|#38);/\&/g; s/^[[:space:]]+//' \
-    "$rust_docs/COPYRIGHT-library.html" | cat -s
+  printf '\n%s\n' "compiler_builtins (MIT AND Apache-2.0 WITH LLVM-exception), which derives from LLVM's compiler-rt and contains libm"
+  cite_from_toolchain libm
+  # A crate's metadata has the paths of its sources.
+  crates=$(grep -rahoE --include='*.rlib' --include='*.rmeta' '/rust/deps/[A-Za-z0-9_.+-]+/src/' "$(rustc --print target-libdir --target "$target")" |
+    cut -d/ -f4 | sort -u) || reject "no standard library for $target: run 'rustup target add $target', $OR_COPY"
+  for crate in $crates; do
+    if grep -qF " $crate</h3>" "$rust_docs/COPYRIGHT-library.html"; then continue; fi
+    [[ $crate =~ ^(.+)-([0-9]+\.[0-9]+\..+)$ ]] || reject "the standard library's crate '$crate' has no version: use another toolchain, $OR_COPY"
+    printf '\n%s\n' "$crate"
+    cite_from_toolchain "${BASH_REMATCH[@]:1}"
+  done
+  strip_html <"$rust_docs/COPYRIGHT-library.html"
 }
 
 # Sets GLIBC_VERSION and GLIBC_LICENSE from the Debian package of the libc.a that the linker finds.

@@ -13,19 +13,24 @@ set -euo pipefail
 files=$(realpath -m "${1:-$ROOT/target/release-files}") version=$(workspace_version) architecture=$(release_architecture)
 [ -f "$files/SHA256SUMS" ] || reject "$files has no release files: run scripts/release.sh"
 need "scripts/peers/helm.sh builds it" "$PEERS/bin/helm"
+suffix=''
+[ "$architecture" = amd64 ] || suffix=-$architecture
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 (cd "$files" && step sha256sum --check SHA256SUMS)
 for name in keelson keelson-operator; do
   gzip -dc "$files/$name-$version-linux-$architecture.gz" >"$work/$name"
-  image=$files/$name-$version-image.tar chart=$files/$name-$version.tgz
-  [ "$architecture" = amd64 ] || image=$files/$name-$version-$architecture-image.tar
+  image=$files/$name-$version$suffix-image.tar chart=$files/$name-$version.tgz
   layer=$(tar -xOf "$image" ./manifest.json | jq -r '.[0].Layers[0]')
   tar -xOf "$image" "./$layer" | tar -xzO "./$name" | step cmp - "$work/$name"
   licenses=$files/$name-$version-linux-$architecture.LICENSES.txt
   step grep -qF "$(sha256sum <"$work/$name" | cut -d' ' -f1)" "$licenses"
-  step grep -q '^Built-Using: glibc ' "$licenses"
+  glibc=$(jq -er '.components[] | select(.name == "glibc") | .version' "$files/$name-$version$suffix.cdx.json")
+  step grep -qxF "Built-Using: glibc (= $glibc)" "$licenses"
+  # Panic messages name the standard library's crates that were linked.
+  linked=$(grep -aoE '/rust/deps/[A-Za-z0-9_.+-]+/src/' "$work/$name" | cut -d/ -f4 | sort -u)
+  for crate in $linked compiler_builtins; do step grep -qF "$crate" "$licenses"; done
   tar -xOf "$image" "./$layer" | tar -xzO ./LICENSES.txt | step cmp - "$licenses"
 
   step "$PEERS/bin/helm" lint "$chart"
