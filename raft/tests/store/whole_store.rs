@@ -234,9 +234,9 @@ async fn a_copy_continues_after_a_broken_link() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_resumes_after_a_restart_and_from_another_source() {
-    for kills_source in [false, true] {
+    for (kills_source, promotes_source) in [(false, false), (true, false), (true, true)] {
         let mut cluster = aged(Cluster::new(3), LARGE).await;
-        let (leader, new) = (cluster.leader().await, cluster.add(true).await.unwrap());
+        let (mut survivor, new) = (cluster.leader().await, cluster.add(true).await.unwrap());
         sleep(SECOND).await;
         let is_slow = slow_down(&cluster);
         // A move to another source flushes too, however few keys there are.
@@ -250,7 +250,12 @@ async fn a_copy_resumes_after_a_restart_and_from_another_source() {
                 cluster.cold.values().for_each(|it| it.read_bytes.store(0, Ordering::Relaxed));
                 // Trials of other sources would read bytes of their own.
                 is_slow.store(false, Ordering::Relaxed);
+                if promotes_source {
+                    cluster.store(cluster.leader().await).move_leader(source).await.unwrap();
+                }
                 if kills_source {
+                    // All members are slow, so the source may be the leader even without a transfer.
+                    survivor = source % 3 + 1;
                     cluster.network.cut(source, true);
                     std::future::pending::<()>().await;
                 }
@@ -267,7 +272,7 @@ async fn a_copy_resumes_after_a_restart_and_from_another_source() {
         assert!(lines.iter().any(|line| line.starts_with("resuming an interrupted copy")), "{lines:#?}");
         let read = read_bytes(&cluster);
         assert!(read < LARGE.bytes(), "{read} bytes were read after the interruption");
-        check_copy(&mut cluster, new, leader).await;
+        check_copy(&mut cluster, new, survivor).await;
     }
 }
 
