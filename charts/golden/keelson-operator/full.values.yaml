@@ -1,5 +1,5 @@
 replicas: 3
-image: {repository: registry.example.com/keelson-operator, tag: "0.1.6"}
+image: {repository: registry.example.com/keelson-operator, tag: "0.1.7"}
 imagePullSecrets: [{name: registry}]
 maxUnavailable: 5
 force: {enabled: true}

@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   podSelector:
     matchLabels:
@@ -56,9 +56,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   maxUnavailable: 1
   selector:
@@ -76,9 +76,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
   annotations:
     iam.gke.io/gcp-service-account: drain@shop.iam.gserviceaccount.com
 ---
@@ -91,9 +91,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 data:
   config.yaml: |
     maxUnavailable: 5
@@ -119,9 +119,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -161,9 +161,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -178,9 +178,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -199,9 +199,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -216,9 +216,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   clusterIP: None
   selector:
@@ -236,9 +236,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   replicas: 3
   selector:
@@ -250,12 +250,12 @@ spec:
       labels:
         app.kubernetes.io/name: keelson-operator
         app.kubernetes.io/instance: keelson-operator
-        app.kubernetes.io/version: "0.1.6"
+        app.kubernetes.io/version: "0.1.7"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: keelson-operator-0.1.6
+        helm.sh/chart: keelson-operator-0.1.7
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: bf1bdbe022b2c8cb390cb6ad96aeb2c8654e16839be02dc5c4da7ac043df9b59
+        checksum/config: b5e10edc6c84631d9f07773320fd173d35b1fca4f658cab6627e2a9be890f140
         example.com/team: platform
     spec:
       serviceAccountName: keelson-operator
@@ -281,7 +281,7 @@ spec:
                   app.kubernetes.io/instance: keelson-operator
       containers:
       - name: keelson-operator
-        image: "registry.example.com/keelson-operator:0.1.6"
+        image: "registry.example.com/keelson-operator:0.1.7"
         imagePullPolicy: IfNotPresent
         args:
         - run
@@ -332,9 +332,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   nodes:
     matchLabels: {"kubernetes.azure.com/scalesetpriority":"spot"}
@@ -353,9 +353,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   nodes:
     matchLabels: {"eks.amazonaws.com/capacityType":"SPOT"}
@@ -374,9 +374,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   nodes:
     matchLabels: {"cloud.google.com/gke-preemptible":"true"}
@@ -398,9 +398,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   nodes:
     matchLabels: {"cloud.google.com/gke-spot":"true"}
@@ -419,9 +419,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   nodes:
     matchLabels: {"karpenter.sh/capacity-type":"spot"}
@@ -442,9 +442,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   selector:
     matchLabels:
@@ -462,9 +462,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   groups:
   - name: keelson-operator
@@ -528,9 +528,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   selector:
     matchLabels:

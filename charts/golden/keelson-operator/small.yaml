@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   maxUnavailable: 1
   selector:
@@ -28,9 +28,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 ---
 # Source: keelson-operator/templates/config.yaml
 apiVersion: v1
@@ -41,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 data:
   config.yaml: |
     maxUnavailable: 10%
@@ -60,9 +60,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -100,9 +100,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -117,9 +117,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -138,9 +138,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -155,9 +155,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.6
+    helm.sh/chart: keelson-operator-0.1.7
 spec:
   replicas: 2
   selector:
@@ -169,12 +169,12 @@ spec:
       labels:
         app.kubernetes.io/name: keelson-operator
         app.kubernetes.io/instance: keelson-operator
-        app.kubernetes.io/version: "0.1.6"
+        app.kubernetes.io/version: "0.1.7"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: keelson-operator-0.1.6
+        helm.sh/chart: keelson-operator-0.1.7
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 1b7b7bc8b72ddcbe452a30616c4f168ed1f106cb88cca1406067d8d45dd5e40c
+        checksum/config: 6be235d5cd24fdc8baccc9dd39e2f53c682bdb5740a08b89837983d3543e5bf7
     spec:
       serviceAccountName: keelson-operator
       securityContext:
@@ -196,7 +196,7 @@ spec:
                   app.kubernetes.io/instance: keelson-operator
       containers:
       - name: keelson-operator
-        image: "keelson-operator:0.1.6"
+        image: "keelson-operator:0.1.7"
         imagePullPolicy: IfNotPresent
         args:
         - run

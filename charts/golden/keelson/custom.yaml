@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
     team: storage
 spec:
   maxUnavailable: 1
@@ -31,9 +31,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
     team: storage
   annotations:
     example.com/internal: "true"
@@ -55,9 +55,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
     team: storage
 spec:
   clusterIP: None
@@ -80,9 +80,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
     team: storage
 spec:
   replicas: 5
@@ -100,8 +100,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.1.6
-        helm.sh/chart: keelson-0.1.6
+        app.kubernetes.io/version: 0.1.7
+        helm.sh/chart: keelson-0.1.7
         role: store
         team: storage
     spec:
@@ -131,11 +131,11 @@ spec:
       initContainers:
       - args:
         - --version
-        image: keelson:0.1.6
+        image: keelson:0.1.7
         name: version
       containers:
       - name: keelson
-        image: "keelson:0.1.6@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+        image: "keelson:0.1.7@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -215,9 +215,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
     team: storage
 spec:
   schedule: "*/4 * * * *"
@@ -232,8 +232,8 @@ spec:
             app.kubernetes.io/instance: keelson
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.1.6
-            helm.sh/chart: keelson-0.1.6
+            app.kubernetes.io/version: 0.1.7
+            helm.sh/chart: keelson-0.1.7
             role: backup
             team: storage
           annotations:
@@ -248,7 +248,7 @@ spec:
           serviceAccountName: "keelson-backup"
           containers:
           - name: backup
-            image: "keelson:0.1.6@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+            image: "keelson:0.1.7@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
             imagePullPolicy: IfNotPresent
             securityContext:
               allowPrivilegeEscalation: false

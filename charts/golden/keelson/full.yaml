@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   podSelector:
     matchLabels:
@@ -46,9 +46,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   maxUnavailable: 1
   selector:
@@ -66,9 +66,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
     grafana_dashboard: "1"
 data:
   keelson.json: |
@@ -158,9 +158,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
   annotations:
     helm.sh/resource-policy: keep
     # Argo CD would prune the claim once backups are turned off or go to S3, in spite of Helm's annotation.
@@ -182,9 +182,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   type: ClusterIP
   selector:
@@ -203,9 +203,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -226,9 +226,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   replicas: 3
   serviceName: keelson-peers
@@ -245,8 +245,8 @@ spec:
         app.kubernetes.io/instance: keelson
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: keelson
-        app.kubernetes.io/version: 0.1.6
-        helm.sh/chart: keelson-0.1.6
+        app.kubernetes.io/version: 0.1.7
+        helm.sh/chart: keelson-0.1.7
       annotations:
         example.com/team: storage
     spec:
@@ -287,7 +287,7 @@ spec:
             app.kubernetes.io/instance: keelson
       containers:
       - name: keelson
-        image: "registry.example.com/keelson:0.1.6"
+        image: "registry.example.com/keelson:0.1.7"
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
@@ -360,9 +360,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-backup
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   schedule: "*/4 * * * *"
   concurrencyPolicy: Forbid
@@ -376,8 +376,8 @@ spec:
             app.kubernetes.io/instance: keelson
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: keelson-backup
-            app.kubernetes.io/version: 0.1.6
-            helm.sh/chart: keelson-0.1.6
+            app.kubernetes.io/version: 0.1.7
+            helm.sh/chart: keelson-0.1.7
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
@@ -400,7 +400,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
           - name: backup
-            image: "registry.example.com/keelson:0.1.6"
+            image: "registry.example.com/keelson:0.1.7"
             imagePullPolicy: IfNotPresent
             securityContext:
               allowPrivilegeEscalation: false
@@ -445,9 +445,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   selector:
     matchLabels:
@@ -465,9 +465,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   groups:
   # A cluster is the targets of one job in one namespace. keelson_set_id tells its members from etcd's, whatever the job's name.
@@ -651,9 +651,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   selector:
     matchLabels:
@@ -674,9 +674,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   matchConstraints:
     namespaceSelector:
@@ -715,9 +715,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
-    app.kubernetes.io/version: "0.1.6"
+    app.kubernetes.io/version: "0.1.7"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-0.1.6
+    helm.sh/chart: keelson-0.1.7
 spec:
   policyName: keelson.ops
   validationActions: [Deny]

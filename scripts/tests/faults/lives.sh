@@ -8,7 +8,7 @@
 # The default is 20 lives from seed 1. A failed life prints its seed and steps, and keeps its logs and data directories; the exit code is then 1.
 # Needs root or user namespaces, to mount a tmpfs for each member, and etcd and etcdctl in PATH or $PEERS/bin.
 # env: SERVER (default target/release/keelson), LOAD (default target/release/keelson-load), OLD (the last release's binary; by default
-#      RELEASE=d1a992d1 is built from git), JOBS (lives at a time; default two for each core), PORT=21000 (24 ports for each job),
+#      RELEASE=09fabe97 is built from git), JOBS (lives at a time; default two for each core), PORT=21000 (24 ports for each job),
 #      KEEP=1 (also keeps the logs of clean lives). OLD=none needs neither the last release nor etcd, and suits seeds that begin on neither.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -16,7 +16,7 @@ set -euo pipefail
 cd "$ROOT"
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 SERVER=$(realpath -m "${SERVER:-$TARGET/release/keelson}") LOAD=${LOAD:-$TARGET/release/keelson-load}
-FIRST=${1:-1} COUNT=${2:-20} OPTIONS=("${@:3}") JOBS=${JOBS:-$((2 * $(nproc)))} PORT=${PORT:-21000} RELEASE=${RELEASE:-d1a992d1}
+FIRST=${1:-1} COUNT=${2:-20} OPTIONS=("${@:3}") JOBS=${JOBS:-$((2 * $(nproc)))} PORT=${PORT:-21000} RELEASE=${RELEASE:-09fabe97}
 [[ $FIRST =~ ^(0|[1-9][0-9]*)$ && $COUNT =~ ^[1-9][0-9]*$ && $JOBS =~ ^[1-9][0-9]*$ ]] || usage
 PATH=$PEERS/bin:$PATH
 UNSHARE=(unshare --mount)

@@ -4,7 +4,7 @@
 #   scripts/tests/kube/chart-scenarios.sh [trial | upgrade | scaling | failures | restore | sets]...      default: all
 #
 # nodes.sh describes the cluster and what it needs.
-# env: SERVER (default target/release/keelson). OLD is the server of RELEASE (default d1a992d1), and is built from git if unset.
+# env: SERVER (default target/release/keelson). OLD is the server of RELEASE (default 09fabe97), and is built from git if unset.
 #      PEERS (default ~/.cache/keelson-peers) has Kubernetes, helm and etcdctl.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -12,7 +12,7 @@ set -euo pipefail
 cd "$ROOT"
 SCENARIOS=(trial upgrade scaling failures restore sets)
 for scenario; do [[ " ${SCENARIOS[*]} " == *" $scenario "* ]] || usage; done
-RELEASE=${RELEASE:-d1a992d1}
+RELEASE=${RELEASE:-09fabe97}
 SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
 need "build it, or set SERVER" "$SERVER"
 OLD=${OLD:-${RELEASED_SERVER:-$(build_release "$RELEASE")}}

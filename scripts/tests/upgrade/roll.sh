@@ -6,14 +6,14 @@
 # On the way, learners copy the compacted store and must serve the voters' data: a new binary from old members, an old binary from
 # new members under the hold, and a new binary from new members without it.
 #
-#   [RELEASE=d1a992d1 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
+#   [RELEASE=09fabe97 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] [TWO_SETS=1] scripts/tests/upgrade/roll.sh
 #
 # Without OLD the release is built from git, and without NEW this checkout is. Uses 70 ports from PORT on, on 127.0.0.1.
 # RAFT_GROUPS="" runs only the sets. TWO_SETS=0 skips them, and is needed if OLD is release 1068678.
 # Needs curl and jq. After a failure the data directories and logs are kept.
 set -euo pipefail
 export LC_ALL=C
-RELEASE=${RELEASE:-d1a992d1}
+RELEASE=${RELEASE:-09fabe97}
 PORT=${PORT:-15000} RAFT_GROUPS=${RAFT_GROUPS-1 3}
 LAYOUTS=$RAFT_GROUPS
 if [ "${TWO_SETS:-1}" = 1 ] && [ "$RELEASE" != 1068678 ]; then LAYOUTS+=" sets"; fi

@@ -10,7 +10,8 @@ use super::record::Client;
 use super::surface::wait_for_metrics;
 use super::{Fixture, Member};
 
-const RELEASES: [&str; 7] = ["26b16b3", "26ac069", "5bcff03", "76b3ec2", "d0553f03", "30f283f4", "d1a992d1"];
+const RELEASES: [&str; 8] =
+    ["26b16b3", "26ac069", "5bcff03", "76b3ec2", "d0553f03", "30f283f4", "d1a992d1", "09fabe97"];
 
 #[tokio::test]
 async fn a_member_opens_with_all_its_data() {

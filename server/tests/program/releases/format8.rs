@@ -7,7 +7,7 @@ use super::{Fixture, Member};
 use crate::common::scrape::Scrape;
 use crate::common::{page, until};
 
-const RELEASES: [&str; 2] = ["30f283f4", "d1a992d1"];
+const RELEASES: [&str; 3] = ["30f283f4", "d1a992d1", "09fabe97"];
 
 #[tokio::test]
 async fn a_standby_keeps_its_role_and_follows_the_log() {
@@ -29,7 +29,11 @@ async fn a_standby_keeps_its_role_and_follows_the_log() {
 #[tokio::test]
 async fn a_recovered_member_serves_is_backed_up_and_goes_back() {
     // The first digits of each fixture's revision: 0.1.4 added a billion, and later releases count from the clock.
-    for (release, revisions) in [("30f283f4", "revisions 10000000"), ("d1a992d1", "revisions 63401420916")] {
+    for (release, revisions) in [
+        ("30f283f4", "revisions 10000000"),
+        ("d1a992d1", "revisions 63401420916"),
+        ("09fabe97", "revisions 63709762868"),
+    ] {
         let fixture = Fixture::unpack(release, "recovered");
         let run = |words: &str, want: &str| {
             let (succeeded, output) = fixture.run(words);
