@@ -55,8 +55,8 @@ pub use replica::DiskReader;
 pub use state::{Predecessor, is_fork_id};
 pub use store::{MemberVersion, Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Bump, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, PeerSurvey, Rebuild,
-    RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged, StoppedMember,
+    Archive, Asker, Bump, Clocks, Deletion, Import, ImportTail, ImportedChange, LoggedRequest, PeerSurvey,
+    Rebuild, RebuildPort, RecoverOptions, Recovered, Recovery, RevisionAt, Salvage, Salvaged, StoppedMember,
     Survivors, Unstarted, cancel_rebuild, diverged_store, format1, has_complete_copy, is_force_outdated,
     join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
 };

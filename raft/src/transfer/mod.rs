@@ -20,7 +20,9 @@ mod loader;
 mod repair;
 mod salvage;
 
-pub use archive::{Archive, Clocks, RecoverOptions, Recovered, Recovery, RevisionAt, Survivors, partial_set};
+pub use archive::{
+    Archive, Clocks, Deletion, RecoverOptions, Recovered, Recovery, RevisionAt, Survivors, partial_set,
+};
 pub use bump::Bump;
 pub(crate) use digest::digest;
 pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};

@@ -5,8 +5,8 @@
 #
 # It is restored from the cluster's history; from a backup, after a compaction; and after its top owner was deleted, while the garbage
 # collector has a backlog. Each time the collector is then made to examine dependents, and every object must be there with its UID.
-# Last, the namespace is reinstalled, and a restore must leave the new objects alone. A neighbouring namespace and cluster-scoped
-# objects of the same name must be unchanged. Exits 1 otherwise.
+# Then the namespace is reinstalled, and a restore must leave the new objects alone. A neighbouring namespace and cluster-scoped
+# objects of the same name must be unchanged. Last, a CRD is deleted, and its undo must bring back its objects. Exits 1 otherwise.
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries,
 #      SERVER (default target/release/keelson), PORT=25790, APIPORT=25870, KEEP=1 keeps logs and data.
 set -euo pipefail
@@ -193,4 +193,11 @@ for skipped in 'new UID: /registry/pods/shop/db-0' 'progress has changed: /regis
   grep -q "$skipped" "$DIR/report" || finding "the restore did not report: $skipped"
 done
 [ "$(kube k get pv new -o 'jsonpath={.status.phase}')" = Bound ] || finding "the new volume is no longer bound"
+
+tenants() { kube k get tenants -o 'jsonpath={.items[*].metadata.uid}' 2>/dev/null || true; }
+uids=$(tenants)
+kube k delete crd tenants.keelson.test
+keelson restore --exact-key /registry/apiextensions.k8s.io/customresourcedefinitions/tenants.keelson.test --before-delete \
+  --verify-after 2s || finding "the undo of a CRD failed"
+wait_for "the objects of the restored CRD" 120 "$uids" tenants
 tell_findings

@@ -72,10 +72,10 @@ async fn compare(flags: &Flags) -> Result<Counts, Failure> {
     let selection = flags.keys.selection()?.unwrap_or_else(|| Selection::default().prefix(b""));
     let from = match flags.rev {
         Some((from, _)) => Some(Point::At(At::Revision(from))),
-        None => flags.keys.point(flags.at, flags.from.is_some())?,
+        None => flags.keys.point(flags.at, flags.from.is_some())?.filter(|point| *point != Point::Missing),
     };
     let from = from.ok_or_else(|| Failure::usage("choose a point with --rev, --at or --before-delete"))?;
-    let to = Point::At(flags.rev.filter(|(_, to)| *to > 0).map_or(At::Newest, |(_, to)| At::Revision(to)));
+    let to = flags.rev.filter(|(_, to)| *to > 0).map_or(At::Newest, |(_, to)| At::Revision(to));
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut written = Ok(());
     let mut each = |change: &Change| {
@@ -94,7 +94,7 @@ async fn compare(flags: &Flags) -> Result<Counts, Failure> {
         flags.identity.reject("needs --from")?;
         Source::cluster(&Client::connect(&flags.store.store()).await?)
     };
-    let compared = source.diff(&selection, (&from, &to), &mut each).await;
+    let compared = source.diff(&selection, (&from, to), &mut each).await;
     let (counts, warnings) = compared.map_err(|error| Failure::failed(&error))?;
     warnings.iter().for_each(|warning| super::output::warn(warning));
     written.and_then(|()| out.flush()).map_err(|error| Failure::failed(&error))?;

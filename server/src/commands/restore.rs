@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use raft::Bump;
-use server::backup::undo::{Point, Selection};
+use server::backup::undo::Selection;
 use server::backup::{self, At, Catalogue, Restored};
 use server::client::Client;
 use server::config::Invocation;
@@ -37,7 +37,7 @@ With --replication-factor, each member gets only the keys of its replica set, an
 A backup made with --from-data-dir implies --bump-revision 1000000000 --mark-compacted; --bump-revision 0 turns that off.
 
 With a selection (--namespace, --prefix, --exact-key), keys are restored into the running cluster at --endpoints, from its own
-history or --from backups. Keys that are modified concurrently are skipped.
+history or --from backups. Keys that exist are reverted only with --at. Keys that are modified concurrently are skipped.
 
   keelson restore --namespace shop
   keelson restore --exact-key /app/colour --before-delete
@@ -152,7 +152,7 @@ fn restore_selection(flags: &Flags, selection: &Selection) -> Result<String, Fai
     if !has_backups {
         flags.identity.reject("needs --from")?;
     }
-    let point = flags.keys.point(flags.at, has_backups)?.or(has_backups.then_some(Point::At(At::Newest)));
+    let point = flags.keys.point(flags.at, has_backups)?;
     let point = point.ok_or_else(|| {
         Failure::usage("choose a point with --at or --before-delete, or backups with --from")
     })?;

@@ -20,8 +20,8 @@ pub(super) struct WriteFlags {
     /// resource
     #[arg(long, requires = "selection")]
     dry_run: bool,
-    /// Also delete keys that were created after the restore point
-    #[arg(long, requires = "selection")]
+    /// Also delete keys that were created after the point of --at
+    #[arg(long, requires_all = ["selection", "at"], conflicts_with = "before_delete")]
     delete_new: bool,
     /// Also restore keys whose lease has expired or been revoked, without that lease. By default they are
     /// skipped and listed
@@ -78,7 +78,7 @@ pub(super) async fn run(
     has_namespace: bool,
 ) -> Result<String, Failure> {
     let source = backups.map_or_else(|| Source::cluster(client), Source::backups);
-    let plan = Plan::read_with(client, &source, selection, point, flags.options()).await;
+    let plan = Plan::read(client, &source, selection, point, flags.options()).await;
     let mut plan = plan.map_err(|error| Failure::failed(&error))?;
     if !flags.dry_run && !plan.objections().is_empty() {
         return Err(Failure::failed(&format!("nothing was restored: {}", plan.objections().join("\n"))));
@@ -99,11 +99,14 @@ pub(super) async fn run(
         (ExpiredKeys::Skip, "skipped, its lease no longer exists (see --include-expired)")
     };
     let revision = plan.revision();
+    // `--at` pins a relative time or a namespace's deletion. Any other restore would revert keys with it.
+    let is_pinned = matches!(point, Point::At(_)) || has_namespace;
+    let with_point = revision.filter(|_| is_pinned).map(|it| format!(" with --at {it}")).unwrap_or_default();
     let outcome = if flags.dry_run {
         plan.dry_run(expired_keys, &mut each).await.map_err(|error| Failure::failed(&error))
     } else {
         let applied = plan.apply_until(expired_keys, &mut each, interrupted()).await;
-        applied.map_err(|error| failure(&error, revision))
+        applied.map_err(|error| failure(&error, &with_point))
     };
     printer.finish();
     let outcome = outcome?;
@@ -112,9 +115,14 @@ pub(super) async fn run(
     let mut text = if flags.dry_run || has_namespace { summary(resources) } else { String::new() };
     let Counts { created, changed, deleted } = outcome.counts;
     let would = if flags.dry_run { "would be " } else { "" };
+    text += &revision.map(|revision| format!("as of revision {revision}: ")).unwrap_or_default();
     text += &format!(
-        "as of revision {revision}: {created} {would}recreated, {changed} {would}reverted, {deleted} {would}deleted\n"
+        "{created} {would}recreated, {changed} {would}reverted, {deleted} {would}deleted, {} {would}left deleted\n",
+        outcome.left_deleted
     );
+    for key in &outcome.kept {
+        text += &format!("skipped, it exists, and only --at reverts it: {}\n", readable(key.escape_ascii()));
+    }
     for key in outcome.expired {
         text += &format!("{action}: {}\n", readable(key.escape_ascii()));
     }
@@ -133,22 +141,28 @@ pub(super) async fn run(
     for key in &outcome.gone {
         text += &format!("deleted again after the restore: {}\n", readable(key.escape_ascii()));
     }
+    text.extend(outcome.uncovered.iter().map(|line| format!("{line}\n")));
+    let has_missed = outcome.counts == Counts::default()
+        && !matches!(point, Point::At(_))
+        && (outcome.left_deleted > 0 || !outcome.kept.is_empty());
+    let advice = format!("To see what is missing, add --dry-run and repeat the command{with_point}");
     let problem = match (outcome.restart_failure, outcome.gone.len()) {
+        (None, 0) if has_missed && !flags.dry_run => "nothing was restored".to_owned(),
         (None, 0) => return Ok(text),
-        (Some(failure), _) => format!("the objects are restored, but not verified: {failure}"),
+        (Some(failure), _) => format!("the objects are restored, but not verified: {failure}. {advice}"),
         (None, count) => {
-            format!("{count} restored objects were deleted again; their owners and Events may say why")
+            format!(
+                "{count} restored objects were deleted again; their owners and Events may say why. {advice}"
+            )
         }
     };
     // The command fails anyway, and with the more important message.
     let _ = output::print(&text);
-    Err(Failure::failed(&format!(
-        "{problem}. To see what is missing, repeat the command with --at {revision} --dry-run"
-    )))
+    Err(Failure::failed(&problem))
 }
 
 /// Builds the error message of a failed restore: what it has written, and how to continue.
-fn failure(error: &ApplyError, revision: i64) -> Failure {
+fn failure(error: &ApplyError, with_point: &str) -> Failure {
     let advice = match error.phase {
         Phase::Preparing => "nothing was restored: repeat the command",
         Phase::Writing => "the restore is incomplete: repeat it",
@@ -156,7 +170,7 @@ fn failure(error: &ApplyError, revision: i64) -> Failure {
             "all changes were written, but not verified: to see what is missing, add --dry-run and repeat the command"
         }
     };
-    Failure::failed(&format!("{error}; {advice} with --at {revision}"))
+    Failure::failed(&format!("{error}; {advice}{with_point}"))
 }
 
 /// A table of the changes by resource; nothing if no key is a Kubernetes object.

@@ -28,8 +28,8 @@ pub(super) struct SelectionFlags {
     /// Decode \xNN and \\ in keys and prefixes, as they are printed
     #[arg(long, requires = "selection")]
     escaped: bool,
-    /// Use the point just before the selection, or KEY, was last deleted or began to terminate. The default
-    /// with --namespace
+    /// Take each deleted key from just before its own deletion. Under a prefix, this covers the last deletion
+    /// and the 5 minutes before it; with KEY, all deletions from that of KEY on. The default with --namespace
     #[arg(long, value_name = "KEY", require_equals = true, requires = "selection", conflicts_with = "at")]
     before_delete: Option<Option<OsString>>,
 }
@@ -58,7 +58,7 @@ impl SelectionFlags {
         Ok(match (at, &self.before_delete) {
             (Some(at), _) => Some(point_at(at, has_backups)?),
             (None, Some(Some(key))) => Some(Point::BeforeDelete(Some(self.key(key)?))),
-            (None, None) if self.namespace.is_empty() => None,
+            (None, None) if self.namespace.is_empty() => has_backups.then_some(Point::Missing),
             (None, _) => Some(Point::BeforeDelete(None)),
         })
     }

@@ -18,13 +18,11 @@
 //! * `clean` takes a backup that contains no remains of compacted values. `offline` takes a backup from the
 //!   data directories of stopped members.
 //! * `restore` builds a data directory from a backup, and `times` maps a time to a revision.
-//! * [`undo`] restores selected keys into a running cluster. `put_back` restores one prefix, and `compare`
-//!   diffs one.
+//! * [`undo`] restores selected keys into a running cluster.
 
 mod catalogue;
 mod checkpoints;
 mod clean;
-mod compare;
 mod copy;
 mod encryption;
 mod entry;
@@ -35,7 +33,6 @@ mod location;
 mod meter;
 mod names;
 mod offline;
-mod put_back;
 mod remote;
 mod restore;
 mod s3;
@@ -57,7 +54,6 @@ pub use keys::{Identities, Recipients};
 pub use location::holds_backups;
 pub use meter::Progress;
 pub use offline::DataDirs;
-pub use put_back::{Back, PutBack, put_back, put_back_from, put_back_with};
 pub use restore::{
     At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from, restore_member, restore_member_with,
 };

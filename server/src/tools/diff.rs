@@ -78,7 +78,7 @@ pub async fn diff(
 /// sorted and disjoint.
 pub(crate) async fn compare<S: Snapshot>(
     before: &S,
-    after: &S,
+    after: &impl Snapshot<Error = S::Error>,
     ranges: &[KeyRange],
     each: &mut dyn FnMut(&Change),
 ) -> Result<Counts, S::Error> {

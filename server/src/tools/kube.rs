@@ -12,7 +12,7 @@ mod object;
 mod transition;
 
 pub(crate) use encryption::encryption_key;
-pub(crate) use layout::Layout;
+pub(crate) use layout::{DEFINITIONS, Layout};
 pub(crate) use lease::Lease;
 pub(crate) use object::{ClaimSpec, Object, Reference, ServiceSpec, VolumeSpec, has_magic, is_opaque, spec};
 pub(crate) use transition::{is_allocated_claim, is_unfinished_job, unsafe_change};

@@ -70,9 +70,9 @@ impl<'a, S: Snapshot> Scan<'a, S> {
 
     /// One step of a merge join: takes the lowest key of the two scans, and returns its pair from each that
     /// has it. Both are `None` at the end.
-    pub(crate) async fn join(
+    pub(crate) async fn join<T: Snapshot<Error = S::Error>>(
         &mut self,
-        other: &mut Self,
+        other: &mut Scan<'_, T>,
     ) -> Result<(Option<KeyValue>, Option<KeyValue>), S::Error> {
         futures_util::future::try_join(self.fill(), other.fill()).await?;
         let order = match (self.page.front(), other.page.front()) {

@@ -6,10 +6,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use server::backup::undo::{Plan, Point, Selection, Source};
-use server::backup::{
-    At, BackupError, Catalogue, ExpiredKeys, PutBack, Saved, put_back, put_back_with, restore, save,
-};
+use server::backup::undo::{Options, Outcome, Plan, Point, Selection, Source};
+use server::backup::{At, BackupError, Catalogue, ExpiredKeys, Saved, restore, save};
 use server::client::{Client, ClientOptions};
 use server::diff::{Change, Counts};
 use server::pb::etcdserverpb as pb;
@@ -256,16 +254,14 @@ fn a_revision_is_that_of_the_time_since_the_last_restore() {
             (At::Time(before), Ok("old9"), "a time is of one past alone"),
             (At::Time(between), Err("no backup covers that time"), "nothing served then"),
         ] {
-            let back =
-                put_back(&client, folder.path(), b"own/", PutBack { at, ..PutBack::default() }, &mut |_| ())
-                    .await;
+            let planned = plan(&client, folder.path(), b"own/", at, false).await;
             match want {
                 Ok(want) => {
-                    back.expect(why);
+                    apply(planned).await;
                     assert_eq!(own(running).await[0].1, want, "{at:?}: {why}");
                 }
                 Err(want) => {
-                    let error = back.expect_err(why).to_string();
+                    let error = planned.expect_err(why).to_string();
                     assert!(error.contains(want), "{at:?}: {why}: {error}");
                 }
             }
@@ -312,11 +308,28 @@ async fn own(running: &Running) -> Vec<(String, String, i64)> {
     found.into_iter().map(|pair| (text(&pair.key), text(&pair.value), pair.lease)).collect()
 }
 
-/// Plans the restore of `own/` from the newest backup.
-async fn plan(client: &Client, folder: &Path) -> Plan {
-    let (backups, own) =
-        (Catalogue::open_read_only(folder).expect("opened"), Selection::default().prefix(b"own/"));
-    Plan::read(client, &Source::backups(&backups), &own, &Point::At(At::Newest), false).await.expect("read")
+/// Plans the restore of a prefix from backups.
+async fn plan(
+    client: &Client,
+    folder: &Path,
+    prefix: &[u8],
+    at: At,
+    deletes_new: bool,
+) -> Result<Plan, BackupError> {
+    let (backups, mut options) = (Catalogue::open_read_only(folder)?, Options::default());
+    options.deletes_new = deletes_new;
+    Plan::read(
+        client,
+        &Source::backups(&backups),
+        &Selection::default().prefix(prefix),
+        &Point::At(at),
+        options,
+    )
+    .await
+}
+
+async fn apply(plan: Result<Plan, BackupError>) -> Outcome {
+    soon(plan.expect("planned").apply(ExpiredKeys::Skip, &mut |_| ())).await.expect("restored")
 }
 
 #[test]
@@ -337,14 +350,14 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         let before = own(running).await;
         let client = client(running).await;
 
-        let rehearsal = PutBack { is_rehearsal: true, deletes: true, ..PutBack::default() };
-        let back = put_back(&client, folder.path(), b"own/", rehearsal, &mut |_| ()).await.expect("told");
-        assert_eq!(back.counts, Counts { created: 1, changed: 2, deleted: 1 });
+        let mut dry_run = plan(&client, folder.path(), b"own/", At::Newest, true).await.expect("planned");
+        let outcome = dry_run.dry_run(ExpiredKeys::Skip, &mut |_| ()).await.expect("listed");
+        assert_eq!(outcome.counts, Counts { created: 1, changed: 2, deleted: 1 });
         assert_eq!(own(running).await, before, "nothing was done");
 
-        let plan = plan(&client, folder.path()).await;
+        let planned = plan(&client, folder.path(), b"own/", At::Newest, false).await;
         put(&address, "own/contested", "theirs").await;
-        let outcome = soon(plan.apply(ExpiredKeys::Skip, &mut |_| ())).await.expect("put back");
+        let outcome = apply(planned).await;
         assert_eq!(outcome.counts, Counts { created: 1, changed: 1, deleted: 0 });
         assert_eq!(outcome.conflicts, ["own/contested"]);
         let want = [
@@ -358,8 +371,7 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         let now: Vec<_> = now.iter().map(|(key, value, lease)| (&**key, &**value, *lease)).collect();
         assert_eq!(now, want);
 
-        let how = PutBack { deletes: true, at: At::Revision(6), ..PutBack::default() };
-        put_back(&client, folder.path(), b"", how, &mut |_| ()).await.expect("put back");
+        apply(plan(&client, folder.path(), b"", At::Revision(6), true).await).await;
         let now: Vec<_> = own(running).await.into_iter().map(|(key, value, _)| (key, value)).collect();
         let old = ["own/changed", "own/contested", "own/gone", "own/same"];
         assert_eq!(now, old.map(|key| (key.to_owned(), "old".to_owned())));
@@ -395,9 +407,9 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             revoke(address, 8).await;
             put_leased(&address, "own/taken", "new", 7).await;
 
-            let dry_run = PutBack { is_rehearsal: true, ..PutBack::default() };
-            let back = put_back(&client, folder.path(), b"own/", dry_run, &mut |_| ()).await.expect("listed");
-            assert_eq!(back.left, ["own/expired", "own/taken"]);
+            let mut plan = plan(&client, folder.path(), b"own/", At::Newest, false).await.expect("planned");
+            let listed = plan.dry_run(ExpiredKeys::Skip, &mut |_| ()).await.expect("listed");
+            assert_eq!(listed.expired, ["own/expired", "own/taken"]);
 
             // Lease 9 ends after it was looked up, between the writes of its two keys.
             let mut each = |change: &Change| {
@@ -409,17 +421,50 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
                     other.join().expect("revoked");
                 }
             };
-            let back =
-                put_back_with(&client, folder.path(), b"own/", PutBack::default(), expired_keys, &mut each);
-            let (back, expired) = soon(back).await.expect("put back");
-            assert_eq!(expired, ["own/expired", "own/taken", "own/late"], "{expired_keys:?}");
-            assert_eq!((back.counts.created, back.left.len()), (created, 0), "{expired_keys:?}");
+            let outcome = soon(plan.apply(expired_keys, &mut each)).await.expect("restored");
+            assert_eq!(outcome.expired, ["own/expired", "own/taken", "own/late"], "{expired_keys:?}");
+            let counts = (outcome.counts.created, outcome.left_deleted as u64, outcome.conflicts.len());
+            assert_eq!(counts, (created, 5 - created, 0), "{expired_keys:?}");
             let now = own(running).await;
             let now: Vec<_> =
                 now.iter().map(|(key, value, lease)| format!("{}={value}@{lease}", &key[4..])).collect();
             assert_eq!(now.join(" "), want, "{expired_keys:?}");
         });
     }
+}
+
+#[test]
+fn an_undo_leaves_keys_that_were_deleted_long_before() {
+    static BEHIND_MS: AtomicU64 = AtomicU64::new(3_600_000);
+    let (dir, folder) =
+        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let wall_clock = || now_ms() - BEHIND_MS.load(Ordering::Relaxed);
+    served_with(Settings { wall_clock, ..small(dir.path()) }, dir, async |running| {
+        let client = client(running).await;
+        for (key, minutes_ago) in [("own/a", 60), ("own/b", 6), ("own/c", 4), ("own/d", 0)] {
+            BEHIND_MS.store(minutes_ago * 60_000, Ordering::Relaxed);
+            put(&running.client, key, "v").await;
+            let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
+            client.kv().delete_range(delete).await.expect("deleted");
+        }
+        backup(running, folder.path()).await;
+        let backups = Catalogue::open_read_only(folder.path()).expect("opened");
+        let own = Selection::default().prefix(b"own/");
+        for source in [Source::cluster(&client), Source::backups(&backups)] {
+            for (first, want, left) in
+                [(None, "own/c own/d", "own/b"), (Some("own/b"), "own/b own/c own/d", "own/a")]
+            {
+                let (point, mut keys) = (Point::BeforeDelete(first.map(Into::into)), Vec::new());
+                let mut plan =
+                    Plan::read(&client, &source, &own, &point, Options::default()).await.expect("planned");
+                let mut each = |change: &Change| keys.push(change.key().escape_ascii().to_string());
+                let outcome = plan.dry_run(ExpiredKeys::Skip, &mut each).await.expect("listed");
+                assert_eq!((&*keys.join(" "), outcome.left_deleted), (want, 4 - keys.len()), "{source:?}");
+                assert_eq!(outcome.uncovered[0], format!("left deleted, it was deleted earlier: {left}"));
+            }
+            compact(running, put(&running.client, "other", "v").await).await;
+        }
+    });
 }
 
 #[test]
@@ -544,7 +589,7 @@ fn large_values_go_back_too() {
             put(&running.client, key, "new").await;
         }
         let client = client(running).await;
-        put_back(&client, folder.path(), b"own/", PutBack::default(), &mut |_| ()).await.expect("put back");
+        apply(plan(&client, folder.path(), b"own/", At::Newest, false).await).await;
         assert!(own(running).await.iter().all(|(_, value, _)| *value == old));
     });
 }
@@ -610,8 +655,7 @@ fn a_clock_that_was_ahead_never_selects_the_wrong_revision() {
         backup(running, folder.path()).await;
         let client = client(running).await;
         for (time_ms, want) in [(times[2], "revisions 2 to 4"), (times[2], "revision 4 was the newest")] {
-            let how = PutBack { at: At::Time(time_ms), ..PutBack::default() };
-            let error = put_back(&client, folder.path(), b"k", how, &mut |_| ()).await.expect_err(want);
+            let error = plan(&client, folder.path(), b"k", At::Time(time_ms), false).await.expect_err(want);
             assert!(error.to_string().contains(want), "{want}: {error}");
         }
     });

@@ -124,7 +124,7 @@ fn encrypted_backups_are_incremental_and_reveal_nothing() {
         );
         soon(put(&client, "/secrets/HIDDEN-2", "accident")).await;
         expect(
-            place.run(&format!("restore --from enc --identity a --prefix / {endpoints}")),
+            place.run(&format!("restore --from enc --identity a --at now --prefix / {endpoints}")),
             Ok("1 reverted"),
         );
 

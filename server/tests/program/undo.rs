@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt as _;
 
 use serde_json::{Value, json};
-use server::backup::undo::{Plan, Point, Selection, Source};
+use server::backup::undo::{Options, Plan, Point, Selection, Source};
 use server::backup::{At, ExpiredKeys};
 use server::client::{Client, ClientOptions, interval};
 use server::diff::Change;
@@ -22,6 +22,7 @@ use crate::common::program::keelson;
 use crate::common::until;
 
 mod controllers;
+mod deletions;
 mod objects;
 
 const SHOP: &str = "/registry/namespaces/shop";
@@ -89,7 +90,7 @@ async fn connect(addresses: &[SocketAddr]) -> Client {
 
 async fn plan(client: &Client, revision: i64) -> Plan {
     let (selection, point) = (Selection::default().prefix(b"/app/"), Point::At(At::Revision(revision)));
-    Plan::read(client, &Source::cluster(client), &selection, &point, false).await.unwrap()
+    Plan::read(client, &Source::cluster(client), &selection, &point, Options::default()).await.unwrap()
 }
 
 /// An object in JSON, as a custom resource is stored.
@@ -149,7 +150,9 @@ async fn a_namespace_comes_back_alone_and_owners_first() {
     assert_eq!(cluster.listed(&format!("restore {shop} --from backups --dry-run")), keys);
     let diffs =
         ["", " --from backups", " --at 14"].map(|flags| cluster.listed(&format!("diff {shop}{flags}")));
-    assert_eq!(cluster.listed(&format!("restore {shop} --controllers-stopped")), keys);
+    assert_eq!(cluster.listed(&format!("restore {shop} --dry-run")), keys);
+    cluster.compact().await;
+    assert_eq!(cluster.listed(&format!("restore {shop} --from backups --controllers-stopped")), keys);
     assert_eq!(cluster.values("/k/").await.len(), keys.len());
     assert_eq!(cluster.values("/k/namespaces/").await, [built_in("shop", b"")]);
     keys.sort_unstable();
@@ -185,17 +188,20 @@ async fn a_namespace_that_cannot_be_restored_is_rejected_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_point_that_would_lose_later_changes_is_reported() {
+async fn each_namespace_returns_as_it_was_before_its_own_deletion() {
     let cluster = Cluster::new(1, "").await;
     let (secret, other) = ("/registry/secrets/shop/a", "/registry/namespaces/other");
     for key in [SHOP, other, secret] {
         cluster.put(key, object(key, &[])).await;
     }
     cluster.delete(SHOP).await;
+    cluster.put(other, object("later", &[])).await;
+    cluster.put(secret, object("live", &[])).await;
     cluster.delete(other).await;
     expect(cluster.run("backup --to early"), Ok(""));
     let both = "restore --namespace shop --namespace other --controllers-stopped";
-    expect(cluster.run(both), Ok("select it alone with --at 5"));
+    expect(cluster.run(both), Ok("2 recreated, 0 reverted"));
+    assert_eq!(cluster.values("/registry/").await, ["later", SHOP, "live"].map(|uid| object(uid, &[])));
     cluster.put(secret, object("rotated", &[])).await;
     expect(cluster.run("backup --to late"), Ok(""));
     for source in ["", " --from late"] {
@@ -205,10 +211,11 @@ async fn a_point_that_would_lose_later_changes_is_reported() {
             "{source}"
         );
     }
+    let revision = cluster.put(SHOP, object("last", &[])).await;
     cluster.delete(SHOP).await;
     expect(
         cluster.run("restore --namespace shop --from early --dry-run"),
-        Ok("after the newest backup; omit --from"),
+        Ok(&format!("as of revision {revision}:")),
     );
 }
 
@@ -274,7 +281,8 @@ async fn keys_prefixes_and_points_are_those_of_diff() {
     for (flags, want) in [
         ("--exact-key a --before-delete", "a"),
         ("--exact-key c/1 --exact-key a --before-delete", "a c/1"),
-        ("--prefix b/ --before-delete", "b/2"),
+        ("--prefix b/ --before-delete", "b/1 b/2"),
+        ("--prefix= --before-delete=b/2", "b/2 c/1"),
         ("--prefix b/ --before-delete=b/1", "b/1 b/2"),
         ("--prefix c --prefix b/ --prefix b --exact-key b/1 --at 6", "b/1 b/2 c/1"),
         (&format!("--prefix= --at {time}"), "a ab b/1 b/2 c/1"),
@@ -288,6 +296,8 @@ async fn keys_prefixes_and_points_are_those_of_diff() {
     cluster.compact().await;
     for (flags, want) in [
         ("--prefix a", "choose a point"),
+        ("--prefix a --before-delete --delete-new", "cannot be used with"),
+        ("--prefix a --from backups --delete-new", "--at"),
         ("--prefix a --at 0", "greater than 0"),
         ("--prefix a --at 9000-01-01T00:00:00Z", "future"),
         (&format!("--prefix a --at {time}"), "use a backup"),
@@ -304,6 +314,10 @@ async fn a_user_needs_only_the_prefix_which_may_be_binary() {
     let cluster = Cluster::new(1, "--bcrypt-cost=4").await;
     cluster.put(b"\xfe\x01a", "old").await;
     cluster.delete(b"\xfe").await;
+    for key in [b"\xfe\x02a", b"\xfe\x02b"] {
+        cluster.put(key, "old").await;
+        cluster.delete(key).await;
+    }
     let mut auth = cluster.client.auth();
     for name in ["root", "app"] {
         auth.user_add(pb::AuthUserAddRequest {
@@ -318,7 +332,7 @@ async fn a_user_needs_only_the_prefix_which_may_be_binary() {
             .await
             .unwrap();
     }
-    let ((key, range_end), perm_type) = (interval(b"\xfe\x01"), authpb::permission::Type::Readwrite.into());
+    let ((key, range_end), perm_type) = (interval(b"\xfe"), authpb::permission::Type::Readwrite.into());
     let perm = Some(authpb::Permission { perm_type, key, range_end });
     auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "app".into(), perm })
         .await
@@ -326,6 +340,14 @@ async fn a_user_needs_only_the_prefix_which_may_be_binary() {
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     expect(cluster.run(r"diff --user app:pw --rev 2.. --escaped --prefix \xfe\x01"), Ok("1 deleted"));
     expect(cluster.run(b"restore --user app:pw --before-delete --prefix=\xfe\x01"), Ok("1 recreated"));
+    expect(
+        cluster.run(b"restore --user app:pw --before-delete --prefix=\xfe\x02"),
+        Err("--before-delete=KEY"),
+    );
+    expect(
+        cluster.run(b"restore --user app:pw --before-delete=\xfe\x02a --prefix=\xfe\x02"),
+        Ok("2 recreated"),
+    );
 }
 
 #[tokio::test]

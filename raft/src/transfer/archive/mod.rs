@@ -39,6 +39,8 @@ pub use times::{Clocks, RevisionAt};
 
 /// Bytes of the log read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
+/// Revisions whose versions a search for deletions holds in memory at once.
+const READ_REVISIONS: i64 = 1 << 20;
 /// The TTL, in seconds, for a restored lease whose TTL is unknown: it ended before the archive was made, and
 /// its grant is purged from the log.
 const TTL_SECONDS: i64 = 3600;
@@ -59,6 +61,17 @@ impl std::fmt::Debug for Archive {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Archive").field("revision", &self.revision()).finish_non_exhaustive()
     }
+}
+
+/// The deletion of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Deletion {
+    /// The deleted key.
+    pub key: Bytes,
+    /// The first revision without the key.
+    pub revision: i64,
+    /// When it was proposed, by the leader's clock, in Unix milliseconds; 0 if unknown.
+    pub time_ms: u64,
 }
 
 /// The effects of one batch of the log.
@@ -344,6 +357,38 @@ impl Archive {
             Ok(KeyValue { key, create_revision, mod_revision, version, value, lease })
         };
         found.into_iter().take(limit).map(pair).collect()
+    }
+
+    /// The deletions in `range` after the oldest revision and up to `revision`, oldest first. Reads the whole
+    /// log, if there are any.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn deletions(&self, range: &KeyRange, revision: i64) -> Result<Vec<Deletion>> {
+        let mut deletions = Vec::new();
+        for engine in self.engines() {
+            for from in (self.oldest() + 1..=revision).step_by(READ_REVISIONS as usize) {
+                let versions =
+                    engine.history(Space::Kv, range, from, revision.min(from + READ_REVISIONS - 1))?;
+                let tombstones = versions.into_iter().filter(|meta| meta.value.is_none());
+                deletions.extend(tombstones.map(|it| Deletion {
+                    key: it.key,
+                    revision: it.modified.main,
+                    time_ms: 0,
+                }));
+            }
+        }
+        deletions.sort_by_key(|deletion| deletion.revision);
+        let before_log = self.stored.home.history.front().map_or(0, |start| start.point.revision);
+        let mut untimed = deletions.iter_mut().skip_while(|it| it.revision <= before_log).peekable();
+        if untimed.peek().is_some() {
+            self.walk(|step| {
+                while let Some(deletion) = untimed.next_if(|it| it.revision <= step.revision) {
+                    deletion.time_ms = step.wall_time_ms;
+                }
+            })?;
+        }
+        Ok(deletions)
     }
 
     /// The leases at `revision`, each with its full TTL.

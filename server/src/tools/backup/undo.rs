@@ -8,8 +8,9 @@
 //! READING ORDER
 //! 1. `view` reads the keys at one revision of a cluster or a backup. `selection` defines the keys to
 //!    restore.
-//! 2. `history` finds deletions and the times of revisions in a running cluster. `source` resolves a restore
-//!    point, such as a time, to a revision.
+//! 2. `past` combines views into the keys to restore. `history` reads deletions and the times of revisions
+//!    from a running cluster. `deletions` finds what an undo takes back, and `source` resolves any restore
+//!    point to a past.
 //! 3. `changes` buffers the planned writes, `comparison` decides on them according to `options`, and `order`
 //!    sorts them.
 //! 4. `checks` rejects Kubernetes namespaces that cannot be restored. With `outside`, it finds losses that
@@ -21,11 +22,13 @@ mod changes;
 mod checks;
 mod comparison;
 mod controllers;
+mod deletions;
 mod encryption;
 mod history;
 mod options;
 mod order;
 mod outside;
+mod past;
 mod plan;
 mod selection;
 mod source;

@@ -7,6 +7,8 @@
 use bytes::Bytes;
 
 const REGISTRY: &str = "/registry/";
+/// The resource path of CustomResourceDefinitions, which are named `PLURAL.GROUP`.
+pub(crate) const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Layout {
@@ -59,6 +61,14 @@ impl Layout {
 
     pub(crate) fn is_namespace(&self, key: &[u8]) -> bool {
         self.resource(key) == Some("namespaces")
+    }
+
+    /// If `key` is that of a CustomResourceDefinition, the prefix of its objects.
+    pub(crate) fn defined_prefix(&self, key: &[u8]) -> Option<Bytes> {
+        let layout = self.of_key(key);
+        let name = std::str::from_utf8(key.strip_prefix(&layout.key(DEFINITIONS, "")[..])?).ok()?;
+        let (plural, group) = name.split_once('.')?;
+        Some(layout.key(&format!("{group}/{plural}"), ""))
     }
 
     /// The resource as kubectl names it.

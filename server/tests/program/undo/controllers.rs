@@ -80,6 +80,24 @@ async fn objects_are_written_while_no_controller_manager_leads() {
 }
 
 #[tokio::test]
+async fn an_undo_recreates_what_the_collector_deletes_meanwhile_but_reverts_nothing() {
+    let (cluster, edited) = (Cluster::with_backlog().await, "/registry/secrets/shop/edited");
+    cluster.put(edited, object("edited", &[])).await;
+    cluster.lead("old").await;
+    let mut command = keelson(&[]);
+    command.args(["restore", "--prefix=/registry/", "--before-delete", "--verify-after=0s"]);
+    let mut child = command.args(["--endpoints", cluster.client.endpoint()]).spawn().unwrap();
+    until(async || cluster.lease().await["holderIdentity"] != "old").await;
+    cluster.delete(DEPENDENT).await;
+    cluster.put(edited, object("edited", &["shop"])).await;
+    cluster.await_release().await;
+    cluster.lead("new").await;
+    assert!(child.wait().unwrap().success());
+    assert_eq!(cluster.values(DEPENDENT).await, [object("dependent", &["owner"])]);
+    assert_eq!(cluster.values(edited).await, [object("edited", &["shop"])]);
+}
+
+#[tokio::test]
 async fn a_restore_fails_if_objects_have_gone_again() {
     for (key, successor) in [(OWNER, None), (OWNER, Some("another")), (DEPENDENT, None)] {
         let cluster = Cluster::with_backlog().await;

@@ -19,6 +19,8 @@ const MEMORY_BYTES: usize = 64 << 20;
 pub(super) enum Action {
     Write,
     Unchanged,
+    /// Leave the key alone, since it exists and is not to be reverted.
+    Keep,
     /// Leave the key alone, for this printable reason.
     Skip(String),
 }

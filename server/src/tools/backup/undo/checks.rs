@@ -7,15 +7,17 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use bytes::Bytes;
 
 use super::changes::{Step, Values};
+use super::deletions::is_terminating;
 use super::outside::deleted_outside;
+use super::past::Past;
 use super::selection::Selection;
-use super::source::is_terminating;
 use super::view::{View, is_denied};
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::protocol::space::readable;
 use crate::tools::backup::{BackupError, Result};
 use crate::tools::kube::{
-    ClaimSpec, Layout, Object, ServiceSpec, VolumeSpec, is_allocated_claim, is_unfinished_job, spec,
+    ClaimSpec, DEFINITIONS, Layout, Object, ServiceSpec, VolumeSpec, is_allocated_claim, is_unfinished_job,
+    spec,
 };
 use crate::tools::scan::{Scan, Snapshot as _, key_range, prefix_range};
 
@@ -33,11 +35,13 @@ pub(super) async fn reject_terminating(selection: &Selection, now: &View<'_>) ->
 }
 
 /// Rejects a namespace that was not intact at the restore point, or has been replaced since.
-pub(super) async fn check_namespaces(selection: &Selection, then: &View<'_>, now: &View<'_>) -> Result<()> {
-    let (revision, uid) = (then.revision(), |pair: &KeyValue| Object::parse(&pair.value).map(|it| it.uid));
+pub(super) async fn check_namespaces(selection: &Selection, past: &Past<'_>, now: &View<'_>) -> Result<()> {
+    let uid = |pair: &KeyValue| Object::parse(&pair.value).map(|it| it.uid);
     let remedy = "delete the new one and restore with";
     for name in &selection.namespaces {
         let key = key_range(&selection.namespace_key(name));
+        let Some(then) = past.view_of(&key.start) else { continue };
+        let revision = then.revision();
         let reason = match (then.first(&key).await?, now.first(&key).await?) {
             (None, _) => {
                 format!("did not exist at revision {revision}; check the name, --etcd-prefix and --at")
@@ -69,7 +73,7 @@ pub(super) struct Losses<'a> {
     pub(super) selection: &'a Selection,
     pub(super) layout: &'a Layout,
     /// The keys at the restore point. If `None`, deleted cluster-scoped objects are not searched for.
-    pub(super) then: Option<&'a View<'a>>,
+    pub(super) then: Option<&'a Past<'a>>,
     pub(super) now: &'a View<'a>,
     /// The UIDs of all selected objects at the restore point.
     pub(super) uids: &'a HashSet<String>,
@@ -143,9 +147,7 @@ impl Losses<'_> {
                     ));
                 }
                 // These two are built in, though stored under their group.
-                Some(
-                    "apiextensions.k8s.io/customresourcedefinitions" | "apiregistration.k8s.io/apiservices",
-                ) => {}
+                Some(DEFINITIONS | "apiregistration.k8s.io/apiservices") => {}
                 Some(resource) if resource.contains('.') => custom.extend(self.layout.resource_name(key)),
                 _ => {}
             }
@@ -160,11 +162,14 @@ impl Losses<'_> {
                 ));
             }
         }
-        if let Some(then) = self.then.filter(|_| !self.selection.namespaces.is_empty()) {
+        let view_of = |name: &String| self.then?.view_of(&self.selection.namespace_key(name));
+        let mut views: Vec<_> = self.selection.namespaces.iter().filter_map(view_of).collect();
+        views.dedup_by_key(|view| view.revision());
+        for then in views {
             found.extend(deleted_outside(self.selection, [then, self.now], self.uids).await?);
         }
         for name in custom {
-            let key = self.layout.key("apiextensions.k8s.io/customresourcedefinitions", &name);
+            let key = self.layout.key(DEFINITIONS, &name);
             if !self.is_written(&key) && self.now.first(&key_range(&key)).await?.is_none() {
                 found.insert(format!(
                     "the definition of {name} is missing; its objects are not served until it is installed"

@@ -1,17 +1,21 @@
 //! Compares the selected keys at the restore point with the cluster, and decides which to write.
 //!
+//! A key that exists is changed only if the restore reverts to a revision or a time.
+//!
 //! A Kubernetes object is skipped if Kubernetes would never make the change, or if the garbage collector
 //! would delete the result. Unchanged objects are buffered too, so that the comparison can be repeated
 //! without the history.
 
 use std::collections::{BTreeSet, HashSet};
 
-use bytes::Bytes;
 use engine::KeyRange;
 
 use super::changes::{Action, Step, Values};
 use super::options::Options;
+use super::past::{Left, Past};
+use super::selection::merged;
 use super::view::{Lookup, View};
+use super::write::Outcome;
 use crate::protocol::pb::mvccpb::KeyValue;
 use crate::tools::backup::Result;
 use crate::tools::diff::Change;
@@ -22,27 +26,46 @@ use crate::tools::scan::Scan;
 pub(super) struct Comparison {
     /// The planned writes. They are in key order until the plan reorders them.
     pub(super) writes: Vec<Step>,
-    /// The Kubernetes objects that are unchanged or skipped, in key order.
+    /// The keys that are kept or skipped, and the Kubernetes objects that are unchanged, in key order.
     pub(super) kept: Vec<Step>,
     pub(super) values: Values,
     pub(super) ranges: Vec<KeyRange>,
+    /// The sorted, disjoint ranges in which keys that exist may be changed.
+    reverted: Vec<KeyRange>,
+    pub(super) left: Left,
     layout: Layout,
     options: Options,
 }
 
 impl Comparison {
+    /// Compares the `selected` ranges, and whatever else `then` covers. With `reverts`, keys that exist in
+    /// `selected` may be changed.
     pub(super) async fn read(
-        [then, now]: [&View<'_>; 2],
-        ranges: Vec<KeyRange>,
+        (then, now): (&Past<'_>, &View<'_>),
+        (selected, reverts): (Vec<KeyRange>, bool),
         layout: &Layout,
         options: Options,
     ) -> Result<Comparison> {
+        let ranges = merged(then.covered().chain(selected.iter().cloned()).collect());
         let (mut past, mut present) = (Scan::new(then, &ranges), Scan::new(now, &ranges));
-        let (values, layout) = (Values::new(), layout.clone());
-        let mut this = Comparison { writes: Vec::new(), kept: Vec::new(), values, ranges, layout, options };
+        let mut this = Comparison {
+            writes: Vec::new(),
+            kept: Vec::new(),
+            values: Values::new(),
+            ranges,
+            reverted: if reverts { selected } else { Vec::new() },
+            left: Left::default(),
+            layout: layout.clone(),
+            options,
+        };
         let mut steps = Vec::new();
-        while let pairs @ ((Some(_), _) | (_, Some(_))) = present.join(&mut past).await? {
-            steps.extend(this.step(pairs)?);
+        while let (current, old) = present.join(&mut past).await?
+            && (current.is_some() || old.is_some())
+        {
+            // An object that was never deleted may own deleted ones, or be next in line for the garbage collector.
+            let is_survivor = |pair: &&KeyValue| then.view_of(&pair.key).is_none() && this.is_object(pair);
+            let old = old.or_else(|| current.as_ref().filter(is_survivor).cloned());
+            steps.extend(this.step((current, old))?);
         }
         this.divide(steps);
         Ok(this)
@@ -54,9 +77,14 @@ impl Comparison {
         earlier.sort_by(|a, b| a.change.key().cmp(b.change.key()));
         let (mut present, mut steps) = (Lookup::new(now, &self.ranges), Vec::new());
         for step in earlier {
-            if step.is_kubernetes {
+            if step.is_kubernetes && step.action != Action::Keep {
                 let current = present.get(step.change.key()).await?;
-                let old = self.values.load(&step)?.after().cloned();
+                let old = match &current {
+                    Some(pair) if step.action == Action::Unchanged && !self.reverts(&pair.key) => {
+                        current.clone()
+                    }
+                    _ => self.values.load(&step)?.after().cloned(),
+                };
                 steps.extend(self.step((current, old))?);
             } else {
                 steps.push(step);
@@ -66,13 +94,19 @@ impl Comparison {
         Ok(())
     }
 
-    /// The skipped keys, each with its reason.
-    pub(super) fn skipped(&self) -> Vec<(Bytes, String)> {
-        let with_reason = |step: &Step| match &step.action {
-            Action::Skip(reason) => Some((step.change.key().clone(), reason.clone())),
-            _ => None,
-        };
-        self.kept.iter().filter_map(with_reason).collect()
+    /// The outcome before anything is written.
+    pub(super) fn outcome(&self) -> Outcome {
+        let left_deleted = self.left.earlier.len() + self.left.compacted.len();
+        let mut outcome = Outcome { left_deleted, uncovered: self.left.lines(), ..Outcome::default() };
+        for step in &self.kept {
+            outcome.left_deleted += usize::from(step.recreates());
+            match &step.action {
+                Action::Skip(reason) => outcome.skipped.push((step.change.key().clone(), reason.clone())),
+                Action::Keep => outcome.kept.push(step.change.key().clone()),
+                Action::Write | Action::Unchanged => {}
+            }
+        }
+        outcome
     }
 
     /// The UIDs of all selected objects at the restore point.
@@ -91,7 +125,8 @@ impl Comparison {
     }
 
     fn step(&mut self, (current, old): (Option<KeyValue>, Option<KeyValue>)) -> Result<Option<Step>> {
-        if old.is_none() && !self.options.deletes_new {
+        let is_kept = current.as_ref().is_some_and(|pair| !self.reverts(&pair.key));
+        if old.is_none() && (is_kept || !self.options.deletes_new) {
             return Ok(None);
         }
         let is_kubernetes = current.iter().chain(&old).any(|pair| self.is_object(pair));
@@ -99,6 +134,7 @@ impl Comparison {
         let action = match (live == restored, is_kubernetes) {
             (true, false) => return Ok(None),
             (true, true) => Action::Unchanged,
+            (false, _) if is_kept => Action::Keep,
             (false, true) if !self.options.overwrites_objects => {
                 unsafe_change(live, restored).map_or(Action::Write, Action::Skip)
             }
@@ -111,6 +147,11 @@ impl Comparison {
             (Some(current), None) => Change::Deleted(current),
         };
         self.values.store(change, action, is_kubernetes).map(Some)
+    }
+
+    fn reverts(&self, key: &[u8]) -> bool {
+        let after = self.reverted.partition_point(|range| range.start <= key);
+        self.reverted[..after].last().is_some_and(|range| range.contains(key))
     }
 
     /// Whether the value is a Kubernetes object. Other applications store JSON and CBOR too, so those count

@@ -1,5 +1,4 @@
-//! Searches the uncompacted history of a running cluster for the revision to restore, given a deletion or a
-//! time.
+//! Reads deletions and the times of revisions from the uncompacted history of a running cluster.
 //!
 //! Deletions are found with a watch, which needs only read permission for the keys and works on etcd too. The
 //! times of revisions come from Keelson's `KeyHistory` call.
@@ -9,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::KeyRange;
 use futures_util::{StreamExt as _, stream};
+use raft::Deletion;
 use tonic::Status;
 
 use super::view::USE_BACKUPS;
@@ -30,18 +30,23 @@ pub(super) async fn newest(cluster: &Failover, range: &KeyRange) -> Result<i64> 
     Ok(response.into_inner().header.map_or(0, |header| header.revision))
 }
 
-/// Finds the last deletion in `range` at or after revision `from`. Returns its revision, and one of the
-/// deleted keys.
-pub(super) async fn last_deletion(
+/// The deletions in `range` after the oldest readable revision and up to `revision`, oldest first and without
+/// their times. Also returns that oldest revision.
+pub(super) async fn deletions(
     cluster: &Failover,
     range: &KeyRange,
-    from: i64,
-) -> Result<Option<(i64, Bytes)>> {
-    let revisions = (from, newest(cluster, range).await?);
-    let filter = pb::watch_create_request::FilterType::Noput;
-    Ok(cluster
-        .call_untimed(async |client| Ok(last_event(&client, range, revisions, Some(filter)).await?))
-        .await?)
+    revision: i64,
+) -> Result<(Vec<Deletion>, i64)> {
+    let filter = Some(pb::watch_create_request::FilterType::Noput);
+    let (events, oldest) =
+        cluster.call_untimed(async |client| Ok(events(&client, range, (1, revision), filter).await?)).await?;
+    let readable = events.into_iter().filter(|(revision, _)| *revision > oldest);
+    Ok((readable.map(|(revision, key)| Deletion { key, revision, time_ms: 0 }).collect(), oldest))
+}
+
+/// When `key` was changed at `revision`, in Unix milliseconds; 0 if that is unknown.
+pub(super) async fn time_of_change(cluster: &Failover, key: &Bytes, revision: i64) -> Result<u64> {
+    Ok(key_history(cluster, key.clone(), revision).await?.versions.first().map_or(0, |it| it.time_ms))
 }
 
 /// The revision that was the newest at a time. Bisects, and so assumes that the leader's clock was not set
@@ -68,12 +73,11 @@ pub(super) async fn revision_at(cluster: &Failover, time_ms: u64) -> Result<i64>
 
 async fn time_of(cluster: &Failover, revision: i64) -> Result<Option<u64>> {
     let all = prefix_range(b"");
-    let event = cluster
-        .call_untimed(async |client| Ok(last_event(&client, &all, (revision, revision), None).await?))
+    let (events, _) = cluster
+        .call_untimed(async |client| Ok(events(&client, &all, (revision, revision), None).await?))
         .await?;
-    let Some((_, key)) = event else { return Ok(None) };
-    let versions = key_history(cluster, key, revision).await?.versions;
-    Ok(versions.first().map(|version| version.time_ms).filter(|time_ms| *time_ms > 0))
+    let Some((_, key)) = events.last() else { return Ok(None) };
+    Ok(Some(time_of_change(cluster, key, revision).await?).filter(|time_ms| *time_ms > 0))
 }
 
 async fn key_history(cluster: &Failover, key: Bytes, revision: i64) -> Result<KeyHistoryResponse> {
@@ -86,14 +90,15 @@ async fn key_history(cluster: &Failover, key: Bytes, revision: i64) -> Result<Ke
     })
 }
 
-/// The revision and key of the last event among the uncompacted revisions `from..=to`.
-async fn last_event(
+/// The revision and key of each event among the uncompacted revisions `from..=to`. Also returns the oldest
+/// readable revision, if that is above `from`; otherwise `from`.
+async fn events(
     client: &Client,
     range: &KeyRange,
     (mut from, to): (i64, i64),
     filter: Option<pb::watch_create_request::FilterType>,
-) -> std::result::Result<Option<(i64, Bytes)>, Status> {
-    let mut last = None;
+) -> std::result::Result<(Vec<(i64, Bytes)>, i64), Status> {
+    let (mut events, mut oldest) = (Vec::new(), from);
     while from <= to {
         let ((key, range_end), filters) = (on_wire(range), filter.into_iter().map(i32::from).collect());
         let create =
@@ -109,7 +114,7 @@ async fn last_event(
             let response =
                 responses.message().await?.ok_or_else(|| Status::unavailable("the watch was closed"))?;
             if response.compact_revision > 0 {
-                from = response.compact_revision.max(from + 1);
+                (oldest, from) = (response.compact_revision, response.compact_revision.max(from + 1));
                 break;
             }
             if response.canceled {
@@ -121,10 +126,10 @@ async fn last_event(
             for pair in response.events.into_iter().filter_map(|event| event.kv) {
                 from = pair.mod_revision + 1;
                 if pair.mod_revision <= to {
-                    last = Some((pair.mod_revision, pair.key));
+                    events.push((pair.mod_revision, pair.key));
                 }
             }
         }
     }
-    Ok(last)
+    Ok((events, oldest))
 }

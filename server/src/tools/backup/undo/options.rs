@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// How [`Plan::read_with`](super::Plan::read_with) plans a restore.
+/// How [`Plan::read`](super::Plan::read) plans a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// Delete the keys that were created after the restore point.
+    /// Delete the keys that were created after the restore point, if that is a [`Point::At`](super::Point::At).
     pub deletes_new: bool,
     /// Also make the changes to Kubernetes objects that Kubernetes itself would never make.
     pub overwrites_objects: bool,

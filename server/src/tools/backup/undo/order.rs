@@ -15,7 +15,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::changes::Step;
-use crate::tools::kube::Layout;
+use crate::tools::kube::{DEFINITIONS, Layout};
 
 /// The stages of a restore, in write order. They cover the dependencies that are not owner references.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +79,7 @@ fn ranks(steps: &[Step], layout: &Layout) -> Vec<(Stage, usize)> {
 fn stage(step: &Step, layout: &Layout) -> Stage {
     match layout.resource(step.change.key()) {
         _ if step.object.is_none() && !step.is_opaque => Stage::Objects,
-        Some("apiextensions.k8s.io/customresourcedefinitions" | "serviceaccounts") => Stage::Prerequisites,
+        Some(DEFINITIONS | "serviceaccounts") => Stage::Prerequisites,
         Some("pods") => Stage::Pods,
         Some("services/endpoints" | "endpointslices") => Stage::Endpoints,
         Some("namespaces") => Stage::Namespaces,

@@ -54,7 +54,7 @@ pub struct ApplyError {
 #[derive(Debug)]
 pub struct Plan {
     cluster: Arc<Failover>,
-    revision: i64,
+    revision: Option<i64>,
     /// Whether the values come from the cluster's own history.
     is_recent: bool,
     selection: Selection,
@@ -65,9 +65,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Compares the selection at `point` with the cluster of `client`. With `deletes_new`, keys created since
-    /// are to be deleted. The other [`Options`] have their defaults, so kube-controller-manager keeps
-    /// running.
+    /// Compares the selection at `point` with the cluster of `client`.
     ///
     /// # Errors
     /// [`BackupError::NotThere`] if the source lacks the point, a part of the selection matches nothing, or a
@@ -77,38 +75,28 @@ impl Plan {
         source: &Source<'_>,
         selection: &Selection,
         point: &Point,
-        deletes_new: bool,
-    ) -> Result<Plan> {
-        Plan::read_with(client, source, selection, point, Options { deletes_new, ..Options::default() }).await
-    }
-
-    /// Plans a restore like [`Plan::read`], with explicit `Options`.
-    ///
-    /// # Errors
-    /// As [`Plan::read`].
-    pub async fn read_with(
-        client: &Client,
-        source: &Source<'_>,
-        selection: &Selection,
-        point: &Point,
         options: Options,
     ) -> Result<Plan> {
         let (cluster, mut warnings) = (Arc::new(Failover::starting_with(client)), Vec::new());
         let now = View::live(&cluster, 0);
         reject_terminating(selection, &now).await?;
-        let then = source.open(selection, point, Some(&now), &mut warnings).await?;
-        let revision = then.revision();
+        let then = source.open(selection, point, &now, &mut warnings).await?;
+        let (revision, reverts) = (then.revision(), matches!(point, Point::At(_)));
         check_namespaces(selection, &then, &now).await?;
         for name in selection.namespaces.iter().filter(|_| *point == Point::BeforeDelete(None)) {
-            if now.first(&key_range(&selection.namespace_key(name))).await?.is_some() {
+            let key = selection.namespace_key(name);
+            if let Some(revision) = then.view_of(&key).map(View::revision)
+                && now.first(&key_range(&key)).await?.is_some()
+            {
                 return Err(BackupError::NotThere(format!(
                     "namespace {name} has been restored since its last deletion; to revert all changes since then too, pass --at {revision}"
                 )));
             }
         }
         for (range, label) in selection.explicit.iter().zip(&selection.labels) {
-            if then.first(range).await?.is_none()
-                && !(options.deletes_new && now.first(range).await?.is_some())
+            if let Some(revision) = revision
+                && then.first(range).await?.is_none()
+                && !(reverts && options.deletes_new && now.first(range).await?.is_some())
             {
                 return Err(BackupError::NotThere(format!(
                     "there was no {label} at revision {revision}: check the selection, or choose another --at"
@@ -116,14 +104,17 @@ impl Plan {
             }
         }
 
-        let ranges = selection.ranges([&then, &now]).await?;
-        let mut comparison = Comparison::read([&then, &now], ranges, &selection.layout, options).await?;
+        // A revert has only one view. Any other restore writes nothing that `then` does not cover.
+        let selected = selection.ranges(&Vec::from_iter(then.views().take(1).chain([&now]))).await?;
+        let mut comparison =
+            Comparison::read((&then, &now), (selected, reverts), &selection.layout, options).await?;
         let selection = &selection.for_objects_of(comparison.layouts(), &mut warnings);
         let layout = &selection.layout;
         let (uids, steps) = (&comparison.uids(), &comparison.writes);
         let losses = Losses { selection, layout, then: Some(&then), now: &now, uids, steps };
         warnings.extend(losses.find(&mut comparison.values).await?);
-        let is_recent = matches!(then, View::Live(_));
+        let is_recent = then.views().all(|view| matches!(view, View::Live(_)));
+        comparison.left = then.left;
         let (unused_keys, objections) = check_keys(&mut comparison, layout, &now, options, is_recent).await?;
         warnings.extend(unused_keys);
         comparison.writes = arrange(std::mem::take(&mut comparison.writes), layout);
@@ -134,9 +125,9 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The revision that the values come from.
+    /// The revision that the values come from; `None` if deleted keys or namespaces each have their own.
     #[must_use]
-    pub fn revision(&self) -> i64 {
+    pub fn revision(&self) -> Option<i64> {
         self.revision
     }
 
@@ -153,13 +144,6 @@ impl Plan {
         &self.objections
     }
 
-    /// The number of objects to write whose owners cannot be read, because they are encrypted at rest or in
-    /// CBOR.
-    #[must_use]
-    pub fn opaque_objects(&self) -> usize {
-        self.comparison.writes.iter().filter(|step| step.is_opaque).count()
-    }
-
     /// Reports what [`Plan::apply`] would write.
     ///
     /// # Errors
@@ -170,7 +154,7 @@ impl Plan {
         each: &mut dyn FnMut(&Change),
     ) -> Result<Outcome> {
         let mut writer = Writer::new(&self.cluster, expired_keys, each);
-        writer.outcome.skipped = self.comparison.skipped();
+        writer.outcome = self.comparison.outcome();
         for step in &self.comparison.writes {
             let mut change = self.comparison.values.load(step)?;
             if writer.admit(&mut change).await? {
@@ -324,7 +308,7 @@ async fn write(
 ) -> Result<(Outcome, i64)> {
     phase.set(Phase::Writing);
     let mut writer = Writer::new(cluster, expired_keys, each);
-    writer.outcome.skipped = comparison.skipped();
+    writer.outcome = comparison.outcome();
     for step in &comparison.writes {
         if step.waits {
             writer.flush().await?;

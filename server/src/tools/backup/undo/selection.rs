@@ -86,17 +86,33 @@ impl Selection {
         self.layout.key("namespaces", name)
     }
 
-    /// The prefixes, the exact keys, and the keys of the Namespace objects.
-    pub(super) fn subjects(&self) -> Vec<KeyRange> {
-        let namespaces = self.namespaces.iter().map(|name| key_range(&self.namespace_key(name)));
-        namespaces.chain(self.explicit.iter().cloned()).collect()
+    /// A selected range, which the user can be expected to have permission for; `None` if nothing is selected.
+    pub(super) fn any_range(&self) -> Option<KeyRange> {
+        let namespace = self.namespaces.first().map(|name| key_range(&self.namespace_key(name)));
+        namespace.or_else(|| self.explicit.first().cloned())
     }
 
-    /// Returns sorted, disjoint ranges that cover the selected keys in both `views`. Expanding namespaces
-    /// costs one read per resource type.
-    pub(super) async fn ranges(&self, views: [&View<'_>; 2]) -> Result<Vec<KeyRange>> {
-        let mut ranges = self.subjects();
-        for view in views.into_iter().filter(|_| !self.namespaces.is_empty()) {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let is_in = |name: &String| {
+            self.layout.namespace(key) == Some(name.as_str()) || self.namespace_key(name) == key
+        };
+        self.explicit.iter().any(|range| range.contains(key)) || self.namespaces.iter().any(is_in)
+    }
+
+    /// Returns sorted, disjoint ranges that cover the selected keys in all `views`.
+    pub(super) async fn ranges(&self, views: &[&View<'_>]) -> Result<Vec<KeyRange>> {
+        let mut ranges = self.explicit.clone();
+        for name in &self.namespaces {
+            ranges.extend(self.namespace_ranges(name, views).await?);
+        }
+        Ok(merged(ranges))
+    }
+
+    /// Returns sorted, disjoint ranges that cover a Namespace and its objects in all `views`. Costs one read per
+    /// view and resource type.
+    pub(super) async fn namespace_ranges(&self, name: &str, views: &[&View<'_>]) -> Result<Vec<KeyRange>> {
+        let mut ranges = vec![key_range(&self.namespace_key(name))];
+        for view in views {
             let mut rest = prefix_range(self.layout.root.as_bytes());
             while let Some(pair) = view.first(&rest).await? {
                 let Some(resource) = self.layout.resource(&pair.key) else {
@@ -104,18 +120,23 @@ impl Selection {
                     continue;
                 };
                 let below = |path: &str| prefix_range(&self.layout.key(resource, path));
-                ranges.extend(self.namespaces.iter().map(|name| below(&format!("{name}/"))));
+                ranges.push(below(&format!("{name}/")));
                 rest.start = below("").end.expect("the prefix ends with a slash");
             }
         }
-        ranges.dyn_sort_by(|a, b| a.start.cmp(&b.start));
-        ranges.dedup_by(|next, kept| {
-            let overlaps = kept.contains(&next.start);
-            if overlaps {
-                kept.end = kept.end.take().zip(next.end.take()).map(|(a, b)| a.max(b));
-            }
-            overlaps
-        });
-        Ok(ranges)
+        Ok(merged(ranges))
     }
+}
+
+/// Sorts `ranges`, and joins those that overlap.
+pub(super) fn merged(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
+    ranges.dyn_sort_by(|a, b| a.start.cmp(&b.start));
+    ranges.dedup_by(|next, kept| {
+        let overlaps = kept.contains(&next.start);
+        if overlaps {
+            kept.end = kept.end.take().zip(next.end.take()).map(|(a, b)| a.max(b));
+        }
+        overlaps
+    });
+    ranges
 }

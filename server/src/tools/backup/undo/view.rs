@@ -11,6 +11,8 @@ use crate::tools::backup::{BackupError, Result};
 use crate::tools::scan::{Live, Scan, Snapshot};
 
 pub(super) const USE_BACKUPS: &str = "use a backup, with --from DIR";
+/// Maximum number of concurrent reads of single keys.
+pub(super) const READS_MAX: usize = 32;
 const DENIED: &str = "permission denied: the user needs access to all selected keys";
 
 #[derive(Debug, Clone)]
@@ -30,13 +32,19 @@ impl<'a> View<'a> {
         *revision
     }
 
+    /// A view of the same cluster or backup at `revision`.
+    pub(super) fn at(&self, revision: i64) -> View<'a> {
+        match self {
+            View::Live(live) => View::Live(Live { revision, ..*live }),
+            View::Backup(archive, _) => View::Backup(Rc::clone(archive), revision),
+        }
+    }
+
     /// A view of the same backup at `revision`; `None` if the backup lacks it, or this is a view of a
     /// cluster.
     pub(super) fn rewound(&self, revision: i64) -> Option<View<'a>> {
         let View::Backup(archive, _) = self else { return None };
-        (archive.oldest()..=archive.revision())
-            .contains(&revision)
-            .then(|| View::Backup(Rc::clone(archive), revision))
+        (archive.oldest()..=archive.revision()).contains(&revision).then(|| self.at(revision))
     }
 
     /// Makes a view of a cluster read keys without values, to save network traffic. A view of a backup is

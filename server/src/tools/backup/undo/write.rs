@@ -39,6 +39,12 @@ pub enum ExpiredKeys {
 pub struct Outcome {
     /// The keys that were written, or would be.
     pub counts: Counts,
+    /// The number of keys that stay deleted, for whatever reason.
+    pub left_deleted: usize,
+    /// A report of the deletions that an undo does not cover, and of how to take them back too.
+    pub uncovered: Vec<String>,
+    /// Keys that exist with another value than the restored one, and were not to be reverted.
+    pub kept: Vec<Bytes>,
     /// Keys that were skipped because another client changed them.
     pub conflicts: Vec<Bytes>,
     /// Keys whose lease no longer exists, whether skipped or restored.
@@ -88,7 +94,9 @@ impl<'a> Writer<'a> {
         }
         old.lease = 0;
         self.outcome.expired.push(old.key.clone());
-        Ok(self.expired_keys == ExpiredKeys::Restore)
+        let is_admitted = self.expired_keys == ExpiredKeys::Restore;
+        self.outcome.left_deleted += usize::from(!is_admitted && matches!(change, Change::Created(_)));
+        Ok(is_admitted)
     }
 
     pub(super) fn report(&mut self, change: &Change) {
