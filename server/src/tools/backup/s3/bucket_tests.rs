@@ -1,4 +1,6 @@
-//! The catalogue on a bucket in memory: its index, archived objects, and a lock that lapses.
+//! The catalogue on a bucket in memory: its index, archived objects, faulty responses, and a lock that lapses.
+
+use http::Method;
 
 use super::fake::Fake;
 use super::*;
@@ -140,5 +142,55 @@ fn a_lapsed_lock_is_renewed_unless_another_backup_has_run() {
         drop(catalogue);
         assert_eq!(fake.state().objects.contains_key(&table(1).stored), meanwhile != "nothing");
         assert!(!fake.state().objects.keys().any(|name| name.starts_with("LOCK")));
+    }
+}
+
+#[test]
+fn an_incomplete_listing_is_an_error() {
+    for end in ["", "<NextMarker>x</NextMarker>", "<NextContinuationToken>0</NextContinuationToken>"] {
+        let fake = Fake::default();
+        (1..=3).for_each(|number| store(&fake, number, table(number)));
+        fake.state().truncated = Some((4, end));
+        for is_writable in [true, false] {
+            let listed = Bucket::new(fake.client(), is_writable).and_then(|bucket| bucket.list());
+            assert!(listed.unwrap_err().to_string().contains("incomplete listing"), "{end}");
+        }
+        assert_eq!(fake.state().objects.len(), 6, "{end}");
+    }
+}
+
+#[test]
+fn an_upload_is_complete_if_only_the_response_was_lost() {
+    let (fake, bytes) = (Fake::default(), vec![0; object::PART_BYTES + 1]);
+    fake.state().put("old", bytes.clone());
+    let bucket = Bucket::new(fake.client(), true).unwrap();
+    let mut upload = bucket.create("new").unwrap();
+    upload.write(&bytes).unwrap();
+    fake.state().lost = Some((Method::POST, "uploadId"));
+    upload.finish().unwrap();
+    assert!(fake.state().lost.is_none());
+    let writer = bucket.writer().unwrap().lock();
+    assert!(!writer.is_new("new", 1) && !writer.is_new("old", bytes.len() as u64));
+}
+
+#[test]
+fn a_lock_is_removed_if_only_the_response_was_lost() {
+    let fake = Fake::default();
+    fake.state().lost = Some((Method::PUT, "LOCK-"));
+    Bucket::new(fake.client_with_attempts(1), true).unwrap_err();
+    assert!(fake.state().objects.is_empty());
+}
+
+#[test]
+fn a_change_whose_response_was_lost_is_not_taken_for_another_backup() {
+    for (changed, is_added, is_own) in [(1, false, true), (2, true, true), (2, true, false)] {
+        let (fake, name) = (Fake::default(), empty(changed, changed, 1).name());
+        store(&fake, 1, table(1));
+        let mut writer = Writer::open(&fake.client()).unwrap();
+        fake.state().objects.retain(|it, _| !it.starts_with("LOCK") && *it != name);
+        if is_added {
+            fake.state().put(&name, "");
+        }
+        assert_eq!(writer.check_lock(Some(if is_own { &name } else { "other" })).is_ok(), is_own, "{name}");
     }
 }

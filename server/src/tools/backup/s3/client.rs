@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::classes::{Class, Classes};
+use super::page::{Class, Page};
 use crate::tools::backup::storage::{REJECTED, UNAVAILABLE};
 
 /// Objects by name.
@@ -99,29 +99,41 @@ impl Client {
     }
 
     /// Lists at least the objects whose names begin with `start`, with a request for each thousand.
+    ///
+    /// A listing that cannot be continued is an error: pruning would delete the files of the entries that it lacks.
     pub(super) fn list(&self, start: &str) -> io::Result<Listing> {
         let prefix = format!("{}/{start}", self.prefix).trim_start_matches('/').to_owned();
-        let (mut listing, mut page_token) = (Listing::new(), None);
+        let (mut listing, mut token) = (Listing::new(), None);
+        let incomplete = || {
+            io::Error::new(
+                UNAVAILABLE,
+                "the server has sent an incomplete listing; it must support ListObjectsV2",
+            )
+        };
         loop {
             let (store, prefix) = (Arc::clone(&self.store), Some(prefix.clone()).filter(|it| !it.is_empty()));
-            let options =
-                PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
+            let options = PaginatedListOptions {
+                delimiter: Some("/".into()),
+                page_token: token.clone(),
+                ..Default::default()
+            };
             let mut page =
                 match self.run(async move { store.list_paginated(prefix.as_deref(), options).await }) {
                     // A policy may allow only the location's exact prefix, and so does a directory bucket.
                     Err(error) if error.kind() == REJECTED && !start.is_empty() => return self.list(""),
                     page => page?,
                 };
-            let classes: Classes = page.result.extensions.remove().unwrap_or_default();
+            let parsed: Page = page.result.extensions.remove().flatten().ok_or_else(incomplete)?;
             for ObjectMeta { location, size, last_modified, e_tag, .. } in page.result.objects {
                 let Some(name) = location.filename() else { continue };
                 let version =
                     Version { bytes: size, modified_ms: last_modified.timestamp_millis(), etag: e_tag };
-                listing.insert(name.to_owned(), Listed { version, class: classes.of(name) });
+                listing.insert(name.to_owned(), Listed { version, class: parsed.class_of(name) });
             }
-            page_token = page.page_token.filter(|token| !token.is_empty());
-            if page_token.is_none() {
-                return Ok(listing);
+            match page.page_token.filter(|next| !next.is_empty()) {
+                None if !parsed.is_truncated => return Ok(listing),
+                Some(next) if token.as_ref() != Some(&next) => token = Some(next),
+                _ => return Err(incomplete()),
             }
         }
     }

@@ -11,7 +11,7 @@ use tokio_rustls::rustls::ClientConfig;
 use super::trust::tls_config;
 use super::variables::{Variables, means_true};
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Connector(ClientConfig);
 
 impl Connector {

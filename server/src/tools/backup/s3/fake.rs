@@ -6,7 +6,9 @@ use std::sync::Arc;
 use http::Method;
 use http_body_util::BodyExt as _;
 use object_store::ClientOptions;
-use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::client::Client;
@@ -21,6 +23,10 @@ pub(super) struct State {
     pub(super) requests: usize,
     /// Downloads of the objects whose names begin with this are denied.
     pub(super) denied: Option<String>,
+    /// If set, listings have at most this many objects, and this in place of a continuation token.
+    pub(super) truncated: Option<(usize, &'static str)>,
+    /// The next request with this method whose URL contains this text takes effect, but its response is lost.
+    pub(super) lost: Option<(Method, &'static str)>,
     /// Advances with each put.
     clock_ms: i64,
     /// The parts of the one multipart upload, by number.
@@ -41,12 +47,18 @@ impl Fake {
     }
 
     pub(super) fn client(&self) -> Client {
+        self.client_with_attempts(3)
+    }
+
+    pub(super) fn client_with_attempts(&self, attempts: u32) -> Client {
         let variables = [
+            ("MAX_ATTEMPTS", &*attempts.to_string()),
             ("ENDPOINT_URL", "http://127.0.0.1:1"),
             ("ACCESS_KEY_ID", "id"),
             ("SECRET_ACCESS_KEY", "secret"),
-        ];
-        let variables = variables.map(|(name, value)| (format!("AWS_{name}"), value.to_owned())).into();
+        ]
+        .map(|(name, value)| (format!("AWS_{name}"), value.to_owned()))
+        .into();
         let store = configure("bucket", &variables, |_| Ok(self.clone())).unwrap().build().unwrap();
         Client::new(store, "main".into()).unwrap()
     }
@@ -63,7 +75,8 @@ impl State {
 
     fn page(&self, prefix: &str, after: Option<&String>) -> String {
         let wanted = self.objects.iter().filter(|(name, _)| name.starts_with(prefix) && Some(*name) > after);
-        let page: Vec<_> = wanted.take(1000).collect();
+        let (len, end) = self.truncated.unwrap_or((1000, ""));
+        let page: Vec<_> = wanted.take(len).collect();
         let rows = page.iter().map(|(name, Object { bytes, modified, class, .. })| {
             format!(
                 "<Contents><Key>main/{name}</Key><Size>{}</Size><LastModified>{modified}</LastModified>\
@@ -71,8 +84,10 @@ impl State {
                 bytes.len()
             )
         });
-        let next =
-            page.get(999).map(|(name, _)| format!("<NextContinuationToken>{name}</NextContinuationToken>"));
+        let next = page.get(len - 1).map(|(name, _)| match self.truncated {
+            None => format!("<NextContinuationToken>{name}</NextContinuationToken>"),
+            Some(_) => format!("<IsTruncated>true</IsTruncated>{end}"),
+        });
         format!("<R>{}</R>", rows.chain(next).collect::<String>())
     }
 
@@ -87,6 +102,9 @@ impl State {
                 Some(number) => _ = self.parts.insert(number.clone(), sent),
                 None => _ = self.put(name, sent),
             },
+            Method::POST | Method::DELETE if query.contains_key("uploadId") && self.parts.is_empty() => {
+                (status, body) = (404, "<Error><Code>NoSuchUpload</Code></Error>".into());
+            }
             Method::POST => {
                 if query.contains_key("uploadId") {
                     let parts = Vec::from_iter(std::mem::take(&mut self.parts).into_values());
@@ -108,7 +126,11 @@ impl State {
                 (Some(object), _) if !object.is_readable && request.method == Method::GET => {
                     (status, body) = (403, "<Error><Code>InvalidObjectState</Code></Error>".into());
                 }
-                (Some(object), None) => body.clone_from(&object.bytes),
+                (Some(object), None) => {
+                    let modified = object.modified.strftime("%a, %d %b %Y %H:%M:%S GMT");
+                    response = response.header("last-modified", modified.to_string());
+                    body.clone_from(&object.bytes);
+                }
                 (Some(Object { bytes, .. }), Some(range)) => {
                     let (first, last) = range.to_str().unwrap()["bytes=".len()..].split_once('-').unwrap();
                     response =
@@ -138,6 +160,14 @@ impl HttpService for Fake {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let sent = body.collect().await?.to_bytes().to_vec();
-        Ok(self.state().respond(&head, sent))
+        let mut state = self.state();
+        let response = state.respond(&head, sent);
+        match state
+            .lost
+            .take_if(|(method, text)| *method == head.method && head.uri.to_string().contains(*text))
+        {
+            Some(_) => Err(HttpError::new(HttpErrorKind::Interrupted, std::io::Error::other("reset"))),
+            None => Ok(response),
+        }
     }
 }

@@ -21,6 +21,7 @@ use ring::rand::{SystemRandom, generate};
 use tokio::sync::RwLock;
 
 use super::client::Client;
+use crate::tools::backup::storage::UNAVAILABLE;
 use crate::util::clock;
 
 const PREFIX: &str = "LOCK-";
@@ -121,11 +122,15 @@ impl Lock {
         LOCKS.lock().retain(|lock| lock.strong_count() > 0);
         LOCKS.lock().push(Arc::downgrade(&shared));
         let lock = Lock(Arc::clone(&shared));
-        client.run(async move {
+        let created = client.run(async move {
             let mut is_active = shared.is_active.write().await;
             shared.put().await.map(|()| *is_active = true)
-        })?;
-        Ok(lock)
+        });
+        if created.as_ref().is_err_and(|error| error.kind() == UNAVAILABLE) {
+            // Only the response may have been lost.
+            _ = client.run_within(EXIT_TIMEOUT, client.clone().delete(lock.0.name.clone()));
+        }
+        created.map(|()| lock)
     }
 
     /// Returns once no other lock exists. Removes those that are older by `stale`.

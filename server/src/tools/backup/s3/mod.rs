@@ -5,18 +5,18 @@
 //!   `profile_file` parses. `credentials` selects the source of credentials, and `settings` configures the
 //!   client.
 //! * `trust` verifies the server's certificate, and `connector` creates the HTTP clients.
-//! * `transport` gives each request a timeout, and with `retry` decides what is retried. `client` lets
-//!   synchronous code make requests, and `classes` adds the storage classes to its listings.
+//! * `transport` gives each request a timeout, decides with `retry` what is retried, and renews its
+//!   `signature`. `client` lets synchronous code make requests, and `page` completes its listings.
 //! * `lock` admits one `writer` at a time, and `object` reads and writes one object.
 //! * `entries` reads the catalogue entries, which `index` caches.
 //! * `secrets` removes credentials from error messages.
 //!
 //! The storage must support put, multipart upload, get, list and delete, and a listing must include every
-//! completed put. Conditional requests are not needed.
+//! completed put. Conditional requests are not needed. A request whose response is lost may have taken effect, so
+//! each must be safe to repeat.
 
 #[cfg(test)]
 mod bucket_tests;
-mod classes;
 mod client;
 mod connector;
 mod credentials;
@@ -26,6 +26,7 @@ mod fake;
 mod index;
 mod lock;
 mod object;
+mod page;
 mod profile;
 mod profile_file;
 #[cfg(test)]
@@ -33,6 +34,7 @@ mod profile_tests;
 mod retry;
 mod secrets;
 mod settings;
+mod signature;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -44,7 +46,6 @@ use std::io;
 use std::sync::Arc;
 
 use engine::disk::File;
-use object_store::RetryConfig;
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path as Key;
 use parking_lot::Mutex;
@@ -59,9 +60,6 @@ pub use lock::release_locks;
 use settings::NO_CHECKSUMS;
 use variables::Variables;
 use writer::Writer;
-
-/// Retries of a request for credentials. They are few, since a host may have no instance metadata at all.
-const CREDENTIAL_RETRIES: usize = 6;
 
 /// Backup storage under one prefix of an S3 bucket.
 #[derive(Debug)]
@@ -108,9 +106,9 @@ impl Bucket {
     }
 
     fn connect(settings: AmazonS3Builder, prefix: Key, is_writable: bool) -> io::Result<Bucket> {
-        let retry = RetryConfig { max_retries: CREDENTIAL_RETRIES, ..RetryConfig::default() };
-        let credentials = Arc::clone(settings.clone().with_retry(retry).build()?.credentials());
-        let client = Client::new(settings.with_credentials(Arc::clone(&credentials)).build()?, prefix)?;
+        let store = settings.build()?;
+        let credentials = Arc::clone(store.credentials());
+        let client = Client::new(store, prefix)?;
         client.run(async move { credentials.get_credential().await }).map_err(|error| {
             io::Error::other(format!(
                 "no AWS credentials found: tried AWS_ACCESS_KEY_ID, web identity, ~/.aws/credentials, container and \
@@ -175,8 +173,9 @@ impl Storage for Bucket {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
         let writer = Arc::clone(self.writer()?);
-        writer.lock().check_lock()?;
-        Ok(Box::new(Recorded { upload: object::create(&self.client, name)?, name: name.to_owned(), writer }))
+        writer.lock().check_lock(None)?;
+        let upload = object::create(&self.client, name)?;
+        Ok(Box::new(Recorded { upload, name: name.to_owned(), bytes: 0, writer }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -192,16 +191,24 @@ impl Storage for Bucket {
 struct Recorded {
     upload: Box<dyn Upload>,
     name: String,
+    bytes: u64,
     writer: Arc<Mutex<Writer>>,
 }
 
 impl Upload for Recorded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.bytes += bytes.len() as u64;
         self.upload.write(bytes)
     }
 
     fn finish(self: Box<Self>) -> io::Result<()> {
-        self.upload.finish()?;
+        if let Err(error) = self.upload.finish() {
+            // A server may respond so to the retry of a completion that succeeded.
+            let is_gone = error.to_string().contains("NoSuchUpload");
+            if !is_gone || !self.writer.lock().is_new(&self.name, self.bytes) {
+                return Err(error);
+            }
+        }
         self.writer.lock().record_written(&self.name);
         Ok(())
     }

@@ -21,9 +21,10 @@ pub(super) const NO_CHECKSUMS: (&str, &str) = ("AWS_REQUEST_CHECKSUM_CALCULATION
 /// fraction of it: see `transport`.
 const TIMEOUT: Duration = Duration::from_secs(300);
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-/// How long a request is retried. A member keeps an idle checkpoint for as long, and a retry repeats the
-/// request's signature, which is valid for 15 minutes.
+/// How long a request is retried. A member keeps an idle checkpoint for as long.
 const RETRY_WINDOW: Duration = Duration::from_secs(600);
+/// Retries of a request for credentials. They are few, since a host may have no instance metadata at all.
+const CREDENTIAL_RETRIES: usize = 6;
 const BACKOFF: BackoffConfig = BackoffConfig {
     init_backoff: Duration::from_millis(500),
     max_backoff: Duration::from_secs(8),
@@ -42,7 +43,7 @@ const PARTITIONS: [(&str, &str); 6] = [
 
 /// The configuration of a client for `bucket`. All its requests, those for credentials too, go through
 /// the connector that `connector` creates from the resolved variables.
-pub(super) fn configure<C: HttpConnector>(
+pub(super) fn configure<C: HttpConnector + Clone>(
     bucket: &str,
     variables: &Variables,
     connector: impl FnOnce(&Variables) -> io::Result<C>,
@@ -59,9 +60,11 @@ pub(super) fn configure<C: HttpConnector>(
     let options = ClientOptions::new().with_allow_http(is_plain).with_timeout(timeout);
     let inner = connector(&variables)?;
     let container_token = credentials::select(&mut variables)?;
+    let transport =
+        Transport { inner, timeout, container_token, credentials: None, secrets, warned: Arc::default() };
     let mut builder = AmazonS3Builder::new()
         .with_client_options(options)
-        .with_http_connector(Transport { inner, timeout, container_token, secrets, warned: Arc::default() })
+        .with_http_connector(transport.clone())
         .with_retry(retry(&variables, timeout)?)
         // Not every compatible server has it.
         .with_disable_bulk_delete(true);
@@ -74,7 +77,11 @@ pub(super) fn configure<C: HttpConnector>(
             builder = builder.with_config(key, value);
         }
     }
-    Ok(builder.with_bucket_name(bucket))
+    let builder = builder.with_bucket_name(bucket);
+    let retry = RetryConfig { max_retries: CREDENTIAL_RETRIES, ..RetryConfig::default() };
+    let credentials = Arc::clone(builder.clone().with_retry(retry).build()?.credentials());
+    let transport = Transport { credentials: Some(Arc::clone(&credentials)), ..transport };
+    Ok(builder.with_credentials(credentials).with_http_connector(transport))
 }
 
 /// Sets the default endpoints that the library does not know: those of FIPS, of dual-stack, and of regions in

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::stream;
 use http::{HeaderMap, Method};
 use http_body_util::StreamBody;
-use object_store::aws::{AmazonS3, AmazonS3ConfigKey as Setting};
+use object_store::aws::{AmazonS3, AmazonS3ConfigKey as Setting, AwsCredential};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
@@ -41,6 +41,8 @@ enum Server {
     Fails(usize, u16, &'static str),
     /// Its bucket is in eu-west-1, which it reports with this status.
     Elsewhere(u16),
+    /// Responds with 503 once. The first credentials that it issues expire meanwhile.
+    Expiring,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -76,6 +78,17 @@ impl HttpService for Mock {
                 return Err(HttpError::new(HttpErrorKind::Connect, io::Error::other(error)));
             }
             Server::Unimplemented => status = 501,
+            Server::Expiring => {
+                let attempts = self.requests.lock().iter().filter(|(url, _)| url.ends_with("/file")).count();
+                match request.headers().get("x-amz-security-token") {
+                    None if attempts == 0 => {
+                        body = CREDENTIALS.replace("2999", "2001").replace("\"t\"", "\"old\"").into();
+                    }
+                    Some(_) if attempts == 1 => status = 503,
+                    Some(token) if token == "old" => status = 400,
+                    _ => {}
+                }
+            }
             Server::Elsewhere(301) => {
                 let response =
                     http::Response::builder().status(301).header("x-amz-bucket-region", "eu-west-1");
@@ -221,6 +234,41 @@ async fn credentials_come_from_the_configured_endpoint() {
         let (url, headers) = mock.requests.lock().remove(0);
         let token = headers.get("authorization").map(|token| token.to_str().unwrap());
         assert_eq!((&*url, token), (want_url, want_token), "{given}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_attempt_is_signed_with_the_current_credentials() {
+    let mock = Mock::new(Server::Expiring);
+    let store = mock.store("CONTAINER_CREDENTIALS_FULL_URI=http://127.0.0.1:3/role");
+    store.put(&"file".into(), "bytes".into()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_renewed_signature_equals_that_of_the_library() {
+    let credential = AwsCredential { key_id: "id".to_owned(), secret_key: "secret".to_owned(), token: None };
+    let signed = async |given: &str| {
+        let mock = Mock::default();
+        mock.store(given).put(&"a file".into(), "bytes".into()).await.unwrap();
+        let (url, headers) = mock.requests.lock().remove(0);
+        let mut request = http::Request::put(url).body(b"bytes".to_vec().into()).unwrap();
+        *request.headers_mut() = headers;
+        request
+    };
+    for more in ["REGION=eu-west-1", "UNSIGNED_PAYLOAD=true REQUEST_PAYER=true"] {
+        let old = signed(&format!("ACCESS_KEY_ID=o/ld SECRET_ACCESS_KEY=old SESSION_TOKEN=old {more}")).await;
+        // Both must be signed within the same second.
+        let (renewed, mut want) = loop {
+            let pair =
+                (signature::renewed(&old, &credential).unwrap(), signed(&format!("{KEYS} {more}")).await);
+            if pair.0.headers()["x-amz-date"] == pair.1.headers()["x-amz-date"] {
+                break pair;
+            }
+        };
+        assert_eq!(renewed.headers(), want.headers(), "{more}");
+        assert!(signature::renewed(&want, &credential).is_none(), "it is recent");
+        want.headers_mut().insert("x-amz-date", "20200101T000000Z".parse().unwrap());
+        assert!(signature::renewed(&want, &credential).is_some(), "it is old");
     }
 }
 

@@ -16,24 +16,26 @@ use std::time::Duration;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Method, StatusCode};
 use object_store::ClientOptions;
+use object_store::aws::AwsCredentialProvider;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::classes::Classes;
 use super::client::describe;
 use super::object::PART_BYTES;
+use super::page::Page;
 use super::retry::{BRIEF_ATTEMPTS, Retry};
 use super::secrets::Secrets;
+use super::signature;
 
 /// Minimum interval between warnings of failed attempts.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
-/// Wraps an HTTP connector, and each client that it creates, to apply timeouts, send the container token and
-/// mask secrets in errors.
-#[derive(Debug)]
+/// Wraps an HTTP connector, and each client that it creates, to apply timeouts, renew signatures, send the
+/// container token and mask secrets in errors.
+#[derive(Debug, Clone)]
 pub(super) struct Transport<T> {
     pub(super) inner: T,
     /// Timeout of one attempt to transfer a whole part.
@@ -41,6 +43,8 @@ pub(super) struct Transport<T> {
     /// The token for the container credentials endpoint. It replaces an empty `Authorization` header: see
     /// `credentials`.
     pub(super) container_token: Option<HeaderValue>,
+    /// `None` in the clients that fetch these credentials.
+    pub(super) credentials: Option<AwsCredentialProvider>,
     /// The credentials to mask in error responses.
     pub(super) secrets: Secrets,
     /// When the last warning was printed.
@@ -54,6 +58,7 @@ impl<C: HttpConnector> HttpConnector for Transport<C> {
             inner,
             timeout: self.timeout,
             container_token,
+            credentials: self.credentials.clone(),
             secrets: self.secrets.clone(),
             warned: Arc::clone(&self.warned),
         }))
@@ -70,6 +75,13 @@ impl HttpService for Transport<HttpClient> {
         }
         // The other requests are for credentials.
         let is_s3 = headers.contains_key("x-amz-content-sha256");
+        // If no credentials can be fetched now, those of the signature may still be valid.
+        if let Some(credentials) = &self.credentials
+            && let Ok(credential) = credentials.get_credential().await
+            && let Some(renewed) = signature::renewed(&request, &credential)
+        {
+            request = renewed;
+        }
         let timeout = self.timeout_of(&request);
         let mut attempts = 0;
         let outcome = loop {
@@ -154,7 +166,7 @@ impl Transport<HttpClient> {
             }
             return Ok(HttpResponse::from_parts(head, secrets.summary(&text).into()));
         }
-        head.extensions.insert(Classes::parse(&text));
+        head.extensions.insert(Page::parse(&text));
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 

@@ -12,9 +12,9 @@ use std::io;
 use object_store::ObjectStoreExt as _;
 use sorted::internal::VecSet;
 
-use super::classes::Class;
 use super::client::{Client, Listing};
 use super::lock::{self, Lock};
+use super::page::Class;
 use crate::tools::backup::names::{ENDING, is_ours};
 use crate::tools::backup::storage::REJECTED;
 
@@ -68,6 +68,13 @@ impl Writer {
         self.written.insert(name.to_owned());
     }
 
+    /// Whether the object has this length, and was written since the listing.
+    pub(super) fn is_new(&self, name: &str, bytes: u64) -> bool {
+        let listed_ms = self.listing.get(name).map(|listed| listed.version.modified_ms);
+        let found = self.client.head(name);
+        found.is_ok_and(|it| it.size == bytes && Some(it.last_modified.timestamp_millis()) > listed_ms)
+    }
+
     /// The length of an object, provided that it can be read.
     ///
     /// A request for each of a store's files would be most of a small backup's cost. So the listing is
@@ -93,7 +100,7 @@ impl Writer {
 
     pub(super) fn put(&mut self, name: &str, text: &str) -> io::Result<()> {
         let (store, key) = (self.client.store(), self.client.key(name)?);
-        self.change(|| {
+        self.change(name, || {
             let (store, key, text) = (store.clone(), key.clone(), text.to_owned());
             async move { store.put(&key, text.into()).await.map(drop) }
         })?;
@@ -103,14 +110,15 @@ impl Writer {
 
     pub(super) fn remove(&mut self, name: &str) -> io::Result<()> {
         let client = self.client.clone();
-        self.change(|| client.clone().delete(name.to_owned()))?;
+        self.change(name, || client.clone().delete(name.to_owned()))?;
         self.listing.remove(name);
         self.written.remove(name);
         Ok(())
     }
 
-    /// Fails unless this process still is the only writer.
-    pub(super) fn check_lock(&mut self) -> io::Result<()> {
+    /// Fails unless this process still is the only writer. The object `in_doubt` may have been written or
+    /// deleted by a request of its own that got no response.
+    pub(super) fn check_lock(&mut self, in_doubt: Option<&str>) -> io::Result<()> {
         if self.lock.is_held()? {
             return Ok(());
         }
@@ -118,25 +126,27 @@ impl Writer {
         let lock = Lock::acquire(&self.client)?;
         let (known, found) = (self.names(), self.client.list("")?);
         let is_entry = |name: &str| name.ends_with(ENDING);
-        if known.iter().any(|name| (is_entry(name) || is_ours(name)) && !found.contains_key(*name))
-            || found.keys().any(|name| is_entry(name) && !known.contains(name))
-            || !lock.is_held()?
-        {
+        let gone = known
+            .iter()
+            .copied()
+            .filter(|name| (is_entry(name) || is_ours(name)) && !found.contains_key(*name));
+        let added = found.keys().filter(|name| is_entry(name) && !known.contains(name));
+        if gone.chain(added).any(|name| Some(name.as_str()) != in_doubt) || !lock.is_held()? {
             return Err(lock::lost());
         }
         self.lock = lock;
         Ok(())
     }
 
-    /// Runs a request that would harm another writer.
-    fn change<F>(&mut self, request: impl Fn() -> F) -> io::Result<()>
+    /// Runs a request that changes the object `name`, and would harm another writer.
+    fn change<F>(&mut self, name: &str, request: impl Fn() -> F) -> io::Result<()>
     where
         F: Future<Output = object_store::Result<()>> + Send + 'static,
     {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            self.check_lock()?;
+            self.check_lock((attempts > 1).then_some(name))?;
             match self.lock.guard(request()) {
                 Err(error) if error.kind() == io::ErrorKind::TimedOut && attempts < CHANGE_ATTEMPTS => {}
                 result => return result,

@@ -1,4 +1,4 @@
-//! Reads the storage classes from an S3 listing, which `object_store` leaves out.
+//! Reads what `object_store` leaves out of a page of an S3 listing: the storage classes, and whether it is the last.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,20 @@ pub(super) enum Class {
     Unknown,
 }
 
-/// The classes in one page of a listing, by the last part of the key.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Classes(BTreeMap<String, Class>);
+/// One page of a listing.
+#[derive(Debug, Clone)]
+pub(super) struct Page {
+    /// By the last part of the key.
+    classes: BTreeMap<String, Class>,
+    /// Whether the listing goes on after this page.
+    pub(super) is_truncated: bool,
+}
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Page {
+struct Response {
     contents: Vec<Object>,
+    is_truncated: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -34,9 +40,9 @@ struct Object {
     storage_class: String,
 }
 
-impl Classes {
-    /// A response that is no listing has no classes.
-    pub(super) fn parse(response: &str) -> Classes {
+impl Page {
+    /// `None` if the response is not well-formed.
+    pub(super) fn parse(response: &str) -> Option<Page> {
         let object = |Object { key, storage_class }| {
             let class = match storage_class.as_str() {
                 "STANDARD" | "STANDARD_IA" | "ONEZONE_IA" | "REDUCED_REDUNDANCY" | "GLACIER_IR" => {
@@ -47,11 +53,12 @@ impl Classes {
             };
             (key.rsplit('/').next().unwrap_or_default().to_owned(), class)
         };
-        let page: Page = quick_xml::de::from_str(response).unwrap_or_default();
-        Classes(page.contents.into_iter().map(object).collect())
+        let Response { contents, is_truncated } = quick_xml::de::from_str(response).ok()?;
+        let is_truncated = !matches!(is_truncated.trim(), "" | "false" | "False" | "0");
+        Some(Page { classes: contents.into_iter().map(object).collect(), is_truncated })
     }
 
-    pub(super) fn of(&self, name: &str) -> Class {
-        self.0.get(name).copied().unwrap_or_default()
+    pub(super) fn class_of(&self, name: &str) -> Class {
+        self.classes.get(name).copied().unwrap_or_default()
     }
 }
