@@ -201,7 +201,9 @@ pub(super) async fn open_store(
         answers: Budget::new(settings.answer_bytes),
         seed,
     };
-    begin_segment(&opened.engine);
+    // Backups identify a segment by its random incarnation and its length. The directory may be an older copy, so
+    // they may already hold another continuation of its last segment.
+    opened.engine.log().end_segment();
     let store = Store::open_with_spawners(opened, config, spawners, wake, keep).await?;
     if is_rebuilt {
         store.record_snapshot_install();
@@ -235,18 +237,6 @@ async fn choose_step(settings: &Settings, disk: &Arc<dyn Disk>, force: bool) -> 
 /// The members that the flags list.
 fn listed(settings: &Settings) -> &[MemberFacts] {
     settings.bootstrap.as_ref().map_or(&[][..], |origin| &origin.members)
-}
-
-/// Makes the member write to a new log segment. Backups identify a segment by its random incarnation and its
-/// length. The directory may be an older copy, so backups may already hold another continuation of its last
-/// segment.
-///
-/// On a nearly full disk the member continues that segment, because it needs the preallocated space.
-fn begin_segment(engine: &Engine) {
-    let needed = u64::from(engine.options().log.segment_bytes);
-    if engine.disk().free_bytes().is_ok_and(|free| free >= needed) {
-        engine.log().end_segment();
-    }
 }
 
 fn engine_options(settings: &Settings, seed: u64) -> Options {
