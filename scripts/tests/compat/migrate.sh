@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Moving from an etcd that goes on serving under writes, and back to another etcd. Each step must end with the same history
-# (HashKV), keys and leases on both sides; the pause of the hand-over is told: from the moment that the old store refuses puts
+# (HashKV), keys and leases on both sides; the pause of the hand-over is told: from the moment that the old store rejects writes
 # until the new one takes them.
 #
 #   scripts/tests/compat/migrate.sh [--keys 20000] [--rate 1000]
@@ -49,7 +49,7 @@ writer=$!
 pids+=("$writer")
 sleep 2
 member_flags "$new"
-"$BIN/keelson" migrate --from "http://127.0.0.1:$old" --data-dir "$work/keelson" --at-once --stop-writes "${MEMBER_FLAGS[@]}" --log-level error | tee "$work/moved"
+"$BIN/keelson" migrate --from "http://127.0.0.1:$old" --data-dir "$work/keelson" --at-once "${MEMBER_FLAGS[@]}" --log-level error | tee "$work/moved"
 ended=$(now_ms)
 serve "$new" "$BIN/keelson" --data-dir "$work/keelson"
 etcdctl_at "$new" put after x >/dev/null
@@ -57,6 +57,10 @@ took=$(grep -o 'cutover took [0-9]* ms' "$work/moved" | cut -d' ' -f3)
 echo "  pause: $(($(now_ms) - ended + took)) ms"
 kill "$writer" 2>/dev/null || true
 etcdctl_at "$new" del after >/dev/null
+for request in 'put late x' 'del leased1' 'lease grant 60' "lease revoke $lease" "compact $keys"; do
+  read -ra words <<<"$request"
+  [[ $(etcdctl_at "$old" "${words[@]}" 2>&1) == *'corrupt cluster'* ]] || { echo "  WRONG: etcd did not reject $request"; failed=1; }
+done
 # What was written to see that it can be written is no part of the old one.
 etcdctl_at "$old" alarm disarm >/dev/null
 etcdctl_at "$old" put after x >/dev/null

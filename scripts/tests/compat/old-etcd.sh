@@ -32,6 +32,13 @@ serves_the_same() {
   stop_processes TERM "$keelson"
   rm -r "$work/new"
 }
+# migrates: Keelson serves etcd's data, and etcd rejects even a deletion until its alarm is disarmed.
+migrates() {
+  "${migrate[@]}" --at-once
+  [[ $(ctl del key 2>&1) == *'corrupt cluster'* ]]
+  serves_the_same
+  ctl alarm disarm
+}
 # restored TOOL SNAPSHOT
 restored() {
   echo "  restored by $1 from ${2##*/}"
@@ -60,8 +67,7 @@ for binary in etcd-3.4 etcd-3.5 etcd; do
   await "$etcd" ctl put gone 1
   ctl put leased 1 --lease "$(etcdctl_at "$PORT" lease grant 3600 | cut -d' ' -f2)"
   for n in 1 2 3; do ctl put key $n; done
-  "${migrate[@]}" --at-once
-  serves_the_same
+  migrates
 
   ctl snapshot save "$work/$binary.db" 2>>"$MEMBER_LOG"
   restored etcdutl "$work/$binary.db"
@@ -72,8 +78,7 @@ for binary in etcd-3.4 etcd-3.5 etcd; do
     read -ra words <<<"$last"
     ctl "${words[@]}"
     ctl compact --physical "$(status_field "$PORT" revision)"
-    "${migrate[@]}" --at-once
-    serves_the_same
+    migrates
   done
 
   echo "  with users"
@@ -83,8 +88,7 @@ for binary in etcd-3.4 etcd-3.5 etcd; do
   rejected auth enable 2>>"$MEMBER_LOG"
   rejected role grant-permission app write c d
   rejected user grant-role root app
-  "${migrate[@]}" --at-once --stop-writes
-  serves_the_same
+  migrates
   unset ETCDCTL_USER
   stop_processes TERM "$etcd"
 done

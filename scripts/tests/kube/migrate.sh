@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A running one-machine Kubernetes goes over from etcd to Keelson: `keelson migrate` copies and follows the etcd, puts are stopped, and
+# A running one-machine Kubernetes goes over from etcd to Keelson: `keelson migrate` copies and follows the etcd, writes are stopped, and
 # Keelson takes its place at the same address. Nobody may have to list again, and what was there must go on.
 #
 #   scripts/tests/kube/migrate.sh [--nodes 50] [--pods 100]
@@ -31,13 +31,13 @@ wait_for "pods running" 240 $((PODS / 2)) running_pods
 count_caches
 
 say "migrating at revision $(revision)"
-"$SERVER" migrate --from "$CLIENT" --data-dir "$DIR/keelson" --at-once --stop-writes "${MEMBER_FLAGS[@]}" >"$DIR/moved" 2>&1 ||
+"$SERVER" migrate --from "$CLIENT" --data-dir "$DIR/keelson" --at-once "${MEMBER_FLAGS[@]}" >"$DIR/moved" 2>&1 ||
   { finding "migrate: $(tail -3 "$DIR/moved")"; exit 1; }
 stopped=$(now_ms)
 took=$(grep -o 'cutover took [0-9]* ms' "$DIR/moved" | cut -d' ' -f3)
 stop_processes KILL "$MEMBER_PID"
 start "$SERVER" --data-dir "$DIR/keelson"
-say "Keelson serves at revision $(revision), $(($(now_ms) - stopped + took)) ms after puts were stopped"
+say "Keelson serves at revision $(revision), $(($(now_ms) - stopped + took)) ms after writes were stopped"
 
 kube k scale deployment scaled --replicas="$PODS" >/dev/null
 wait_for "pods running" 240 "$PODS" nudged_running_pods

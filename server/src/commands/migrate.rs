@@ -2,11 +2,12 @@
 
 use std::ffi::OsString;
 
-use clap::Parser;
+use clap::{ArgAction, Parser};
 use server::config::{self, Invocation};
 use server::logging::Level;
-use server::migrate::{self, HandOver, Migrated};
+use server::migrate::{self, Cutover, Migrated};
 use server::serve::Settings;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
 use super::flags::{AccessFlags, parse_own};
@@ -19,15 +20,15 @@ const WAITS_BEFORE_NOTICE: u64 = 5;
 
 /// The help text after the flags.
 const HOW: &str = "\
-All other flags are server flags. The command copies the source while it serves, then replicates its changes. Once it has caught up:
+All other flags are server flags, for a cluster of one member. The command copies the source while it serves, then replicates its
+changes. Once it has caught up:
 
-  1. Stop all writes to the source, or use --stop-writes.
-  2. Press Enter or send SIGUSR1 to cut over: the last changes are copied, and the full history of both stores is compared.
-     A request that comes earlier takes effect once the command has caught up.
-  3. Start the member with the same server flags, and point the clients to it.
+  1. Press Enter or send SIGUSR1 to cut over: the source's writes are stopped, the last changes are copied, and the full history of
+     both stores is compared. A request that comes earlier takes effect once the command has caught up.
+  2. Start the member with the same server flags, point the clients to it, and stop the source.
 
 Revisions are preserved, so watches and client caches stay valid. Until the cutover, only the new directory is modified.
-If the migration is interrupted, run it again with the same directory.
+If the migration fails or is interrupted, the source accepts writes again; run it again with the same directory.
 
   keelson migrate --from http://10.0.0.1:2379 --data-dir /var/lib/keelson
   keelson --data-dir /var/lib/keelson";
@@ -47,9 +48,10 @@ struct Flags {
     /// Cut over as soon as the copy has caught up, without waiting for confirmation
     #[arg(long)]
     at_once: bool,
-    /// Raise the NOSPACE alarm on the source at cutover, so that it rejects puts. Undo with
-    /// `etcdctl alarm disarm` on the source
-    #[arg(long)]
+    /// Make the source reject writes from the cutover on, with a CORRUPT alarm that `etcdctl alarm disarm`
+    /// clears. With false, stop its clients yourself: their later writes are lost
+    #[arg(long, value_name = "BOOL", default_value_t = true)]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     stop_writes: bool,
     #[command(flatten)]
     access: AccessFlags,
@@ -73,30 +75,16 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
                 progress.say("the source is still changing; waiting for its writers to stop");
             }
         }
-        tell(&mut progress, step, flags.at_once);
+        tell(&mut progress, step, &flags);
     };
-    let hand_over = HandOver { until_in_step: flags.at_once, stops_writes: flags.stop_writes };
-    let run = async {
-        tokio::select! {
-            migrated = migrate::run(&source, &settings, hand_over, asked(), &mut told) => {
-                migrated.map_err(|error| Failure::failed(&error))
-            }
-            () = interrupted() => {
-                let stopped = if flags.stop_writes {
-                    ". If the cutover had started, the source rejects puts: run `etcdctl alarm disarm` on it"
-                } else {
-                    ""
-                };
-                Err(Failure::failed(&format!("interrupted; run the command again to restart the migration{stopped}")))
-            }
-        }
-    };
-    let migrated = super::block_on(run)??;
+    let cutover = Cutover { at_once: flags.at_once, stop_writes: flags.stop_writes };
+    let run = async { migrate::run(&source, &settings, cutover, asked(), interrupted(), &mut told).await };
+    let migrated = super::block_on(run)?.map_err(|error| Failure::failed(&error))?;
     drop(progress);
-    Ok(report(&settings, &migrated))
+    Ok(report(&settings, &migrated, &flags))
 }
 
-fn tell(progress: &mut Progress, step: migrate::Progress, at_once: bool) {
+fn tell(progress: &mut Progress, step: migrate::Progress, flags: &Flags) {
     match step {
         migrate::Progress::Copying(done, all) => progress.tell("copying", done, Unit::Bytes(all)),
         migrate::Progress::Importing(changes) => progress.tell("writing changes", changes, Unit::Count(0)),
@@ -104,8 +92,20 @@ fn tell(progress: &mut Progress, step: migrate::Progress, at_once: bool) {
             progress.tell("replicating", here.cast_unsigned(), Unit::Count(there.cast_unsigned()));
         }
         migrate::Progress::InStep(revision) => {
-            let what_now = if at_once { "" } else { ": stop all writes to the source, then press Enter" };
+            let what_now = match (flags.at_once, flags.stop_writes) {
+                (true, _) => "",
+                (false, true) => ": press Enter to stop the source's writes and cut over",
+                (false, false) => ": stop all writes to the source, then press Enter",
+            };
             progress.say(&format!("caught up at revision {revision}{what_now}"));
+        }
+        migrate::Progress::StoppingWrites => {
+            // Catching SIGHUP lets the cutover finish if the terminal is lost.
+            _ = signal(SignalKind::hangup());
+            progress.say(&format!(
+                "stopping the source's writes; if this command is killed, run {}",
+                undo(flags)
+            ));
         }
         migrate::Progress::Waiting(revision) => {
             progress.tell(
@@ -118,17 +118,28 @@ fn tell(progress: &mut Progress, step: migrate::Progress, at_once: bool) {
             progress.say(&format!("comparing the history up to revision {revision}"));
         }
         migrate::Progress::LeftStopped(reason) => {
-            progress
-                .say(&format!("the source still rejects puts ({reason}): run `etcdctl alarm disarm` on it"));
+            progress.say(&format!("the source may still reject writes ({reason}); run {}", undo(flags)));
         }
     }
 }
 
-fn report(settings: &Settings, migrated: &Migrated) -> String {
-    let Migrated { revision, hash, pause, .. } = migrated;
-    format!(
+fn report(settings: &Settings, migrated: &Migrated, flags: &Flags) -> String {
+    let Migrated { revision, hash, pause } = migrated;
+    let mut text = format!(
         "migrated to {} up to revision {revision}; hash {hash:08x} matches the source; cutover took {} ms\n",
         settings.data_dir.display(),
         pause.as_millis()
-    )
+    );
+    if flags.stop_writes {
+        text += &format!(
+            "the source now rejects writes; to use it instead of the new member, run {}\n",
+            undo(flags)
+        );
+    }
+    text
+}
+
+/// The command that lets the source accept writes again.
+fn undo(flags: &Flags) -> String {
+    format!("`etcdctl --endpoints {} alarm disarm`", server::redact::credentials(&flags.from.join(",")))
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "servers beside the test, whose start blocks")]
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,9 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use server::client::{Client, ClientOptions};
 use server::diff::{Change, Counts, diff};
 use server::import;
-use server::migrate::{self, HandOver, MigrateError, Migrated, Progress};
+use server::migrate::{self, Cutover, MigrateError, Migrated, Progress};
 use server::mirror::{self, MirrorError};
 use server::pb::etcdserverpb as pb;
+use server::pb::etcdserverpb::alarm_request::AlarmAction;
 use server::pb::etcdserverpb::request_op::Request;
 use server::serve::{Server, Settings};
 
@@ -20,8 +22,11 @@ use crate::common::bolt::{saved, seen};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::kv::{put, put_leased, put_op};
-use crate::common::{Connection, Running, served, served_with, settings, soon};
+use crate::common::kv::{put, put_leased, put_op, put_request};
+use crate::common::{Connection, Running, served, served_with, settings, soon, until};
+
+const CONFIRMED: Cutover = Cutover { at_once: false, stop_writes: true };
+const AT_ONCE: Cutover = Cutover { at_once: true, stop_writes: true };
 
 fn source(running: &Running) -> ClientOptions {
     // Nothing listens at the first endpoint.
@@ -79,19 +84,18 @@ fn a_store_moves_while_it_is_written_to() {
                 in_step.take().expect("told once").send(revision).expect("awaited");
             }
         };
-        // Stop writing to the source before requesting the hand-over.
+        // Stop writing to the source before requesting the cutover.
         let asked = async {
             let revision = is_in_step.await.expect("it comes to be in step");
             is_over.store(true, Ordering::Relaxed);
             assert!(writer.await.expect("it writes") >= revision);
         };
         let source = source(running);
-        let run = migrate::run(&source, &new, HandOver::default(), asked, &mut told);
+        let run = migrate::run(&source, &new, CONFIRMED, asked, pending(), &mut told);
         migrated = Some(soon(run).await.expect("migrated"));
         before = seen(connection).await;
     });
-    let Migrated { revision, written_since, .. } = migrated.expect("just set");
-    assert_eq!(written_since, None);
+    let Migrated { revision, .. } = migrated.expect("just set");
     served_with(new, target, async |running| {
         let connection = Connection::new(running.client).await;
         assert_eq!(seen(connection.clone()).await, before);
@@ -115,7 +119,7 @@ fn a_migration_that_was_cut_off_leaves_no_member_and_the_next_one_starts_over() 
             }
         };
         tokio::select! {
-            ended = migrate::run(&source, &new, HandOver::default(), std::future::pending(), &mut told) => {
+            ended = migrate::run(&source, &new, CONFIRMED, pending(), pending(), &mut told) => {
                 panic!("nobody asked for its end: {ended:?}");
             }
             told = soon(is_in_step) => told.expect("it comes to be in step"),
@@ -123,10 +127,10 @@ fn a_migration_that_was_cut_off_leaves_no_member_and_the_next_one_starts_over() 
         let start = settings(target.path());
         let started = tokio::task::spawn_blocking(move || Server::start(start).map(drop)).await;
         started.expect("no panic").expect_err("it is no member's");
-        let now = HandOver { until_in_step: true, ..HandOver::default() };
-        let again = soon(migrate::run(&source, &new, now, std::future::pending(), &mut |_| ())).await;
+        let again = soon(migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut |_| ())).await;
         assert_eq!(again.expect("migrated").revision, 62);
-        let once_more = migrate::run(&source, &new, now, std::future::pending(), &mut |_| ()).await;
+        disarm(&Client::connect(&source).await.expect("connected")).await;
+        let once_more = migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut |_| ()).await;
         assert!(matches!(once_more, Err(MigrateError::Target(_))), "a member's directory: {once_more:?}");
     });
 }
@@ -142,59 +146,143 @@ fn a_source_that_was_just_compacted_to_its_newest_revision_moves() {
         MaintenanceClient::new(connection.clone()).hash_kv(hash).await.expect("hashed");
         let compact = pb::CompactionRequest { revision: 62, physical: true };
         KvClient::new(connection).compact(compact).await.expect("compacted");
-        let now = HandOver { until_in_step: true, ..HandOver::default() };
         let (source, new) = (source(running), settings(target.path()));
-        soon(migrate::run(&source, &new, now, std::future::pending(), &mut |_| ())).await.expect("migrated");
+        soon(migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut |_| ()))
+            .await
+            .expect("migrated");
     });
 }
 
 #[test]
-fn the_source_can_be_made_to_stand_still() {
-    let target = tempfile::tempdir().expect("a directory");
+fn a_migrated_source_rejects_every_write_until_it_is_disarmed() {
+    let (target, second) =
+        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        live(&connection).await;
-        let hand_over = HandOver { until_in_step: true, stops_writes: true };
-        let new = settings(target.path());
+        live(&Connection::new(running.client).await).await;
         let source = source(running);
-        let run = soon(migrate::run(&source, &new, hand_over, std::future::pending(), &mut |_| ())).await;
-        run.expect("migrated");
-        let put = pb::PutRequest { key: "late".into(), ..Default::default() };
-        let refused = KvClient::new(connection.clone()).put(put).await.expect_err("it stands still");
-        assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
-        let alarms = pb::AlarmRequest::default();
-        let on = MaintenanceClient::new(connection).alarm(alarms).await.expect("told").into_inner();
-        assert_eq!(on.alarms.len(), 1);
+        let migrate = async |dir: &tempfile::TempDir| {
+            soon(migrate::run(&source, &settings(dir.path()), AT_ONCE, pending(), pending(), &mut |_| ()))
+                .await
+        };
+        migrate(&target).await.expect("migrated");
+        let again = migrate(&second).await;
+        assert!(matches!(again, Err(MigrateError::Alarmed)), "a second copy is a second writer: {again:?}");
+
+        let client = Client::connect(&source).await.expect("connected");
+        let (mut kv, mut leases) = (client.kv(), client.lease());
+        let delete = pb::DeleteRangeRequest { key: "k00".into(), ..Default::default() };
+        let success = vec![pb::RequestOp { request: Some(Request::RequestDeleteRange(delete.clone())) }];
+        for (what, error) in [
+            ("put", kv.put(put_request("late", "v")).await.err()),
+            ("deletion", kv.delete_range(delete).await.err()),
+            ("transaction", kv.txn(pb::TxnRequest { success, ..Default::default() }).await.err()),
+            ("compaction", kv.compact(pb::CompactionRequest { revision: 62, physical: false }).await.err()),
+            ("grant", leases.lease_grant(pb::LeaseGrantRequest { id: 8, ttl: 60 }).await.err()),
+            ("revocation", leases.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.err()),
+        ] {
+            assert_eq!(
+                error.as_ref().map(tonic::Status::message),
+                Some("etcdserver: corrupt cluster"),
+                "{what}"
+            );
+        }
+        disarm(&client).await;
+        assert_eq!(put(&client, "late", "v").await, 63);
     });
 }
 
 #[test]
-fn a_hand_over_that_fails_lets_the_source_take_puts_again() {
+fn a_lease_that_runs_out_during_the_cutover_expires_only_where_writes_are_accepted() {
     let target = tempfile::tempdir().expect("a directory");
+    let new = settings(target.path());
     served(async |running| {
-        let connection = Connection::new(running.client).await;
-        live(&connection).await;
-        let (in_step, is_in_step) = tokio::sync::oneshot::channel();
-        let mut in_step = Some(in_step);
-        let mut told = |progress| {
-            if let Progress::InStep(_) = progress {
-                in_step.take().expect("told once").send(()).expect("awaited");
-            }
+        let source = source(running);
+        let mut told = |progress| match progress {
+            Progress::StoppingWrites => meanwhile(&source, async |client| {
+                for (id, ttl) in [(7, 3), (8, 5)] {
+                    client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await.expect("granted");
+                }
+                put_leased(&client, "lock", "v", 7).await;
+            }),
+            Progress::Verifying(_) => meanwhile(&source, async |client| {
+                // In the last second of lease 8, lease 7 is overdue.
+                let request = pb::LeaseTimeToLiveRequest { id: 8, keys: false };
+                let ttl =
+                    async || client.lease().lease_time_to_live(request).await.expect("read").get_ref().ttl;
+                until(async || ttl().await <= 0).await;
+            }),
+            _ => {}
         };
+        let migrated = soon(migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut told)).await;
+        let client = Client::connect(&source).await.expect("connected");
+        assert_eq!(migrated.expect("migrated").revision, client.revision().await.expect("read"));
+        disarm(&client).await;
+        until(async || client.revision().await.expect("read") == 3).await;
+    });
+    served_with(new, target, async |running| {
+        let client = Client::connect(&source(running)).await.expect("connected");
+        until(async || client.revision().await.expect("read") == 3).await;
+    });
+}
+
+#[test]
+fn a_cutover_that_fails_leaves_the_source_as_the_only_writer() {
+    served(async |running| {
+        live(&Connection::new(running.client).await).await;
         let source = source(running);
         let client = Client::connect(&source).await.expect("connected");
-        let asked = async {
-            is_in_step.await.expect("it comes to be in step");
-            // A user that is added after the snapshot cannot be migrated, so the hand-over must fail.
-            let user =
-                pb::AuthUserAddRequest { name: "late".into(), password: "x".into(), ..Default::default() };
-            client.auth().user_add(user).await.expect("added");
-        };
-        let hand_over = HandOver { until_in_step: false, stops_writes: true };
-        let failed = soon(migrate::run(&source, &settings(target.path()), hand_over, asked, &mut told)).await;
-        assert!(matches!(failed, Err(MigrateError::Users)), "{failed:?}");
-        put(&connection, "after", "v").await;
+        let other = pb::AlarmMember { member_id: 0, alarm: pb::AlarmType::Corrupt as i32 };
+        for cause in ["users or roles changed", "interrupted", "was disarmed", "has a CORRUPT alarm"] {
+            let (target, interrupt) = (tempfile::tempdir().expect("a directory"), tokio::sync::Notify::new());
+            let mut told = |progress| {
+                if let Progress::Verifying(_) = progress {
+                    meanwhile(&source, async |client| match cause {
+                        "interrupted" => interrupt.notify_one(),
+                        "was disarmed" => disarm(&client).await,
+                        "has a CORRUPT alarm" => set_alarm(&client, AlarmAction::Activate, other).await,
+                        _ => {
+                            let role = pb::AuthRoleAddRequest { name: "late".into() };
+                            client.auth().role_add(role).await.expect("added");
+                        }
+                    });
+                }
+            };
+            let new = settings(target.path());
+            let failed =
+                soon(migrate::run(&source, &new, AT_ONCE, pending(), interrupt.notified(), &mut told));
+            let error = failed.await.expect_err(cause).to_string();
+            assert!(error.contains(cause), "{cause}: {error}");
+            assert!(!target.path().join("IDENTITY").exists(), "{cause}");
+            if cause == "has a CORRUPT alarm" {
+                assert_eq!(alarms(&client).await, [other], "it clears only its own");
+            } else {
+                put(&client, "after", "v").await;
+            }
+        }
     });
+}
+
+async fn alarms(client: &Client) -> Vec<pb::AlarmMember> {
+    client.maintenance().alarm(pb::AlarmRequest::default()).await.expect("listed").into_inner().alarms
+}
+
+async fn set_alarm(
+    client: &Client,
+    action: AlarmAction,
+    pb::AlarmMember { member_id, alarm }: pb::AlarmMember,
+) {
+    client
+        .maintenance()
+        .alarm(pb::AlarmRequest { action: action as i32, member_id, alarm })
+        .await
+        .expect("set");
+}
+
+/// As `etcdctl alarm disarm`.
+async fn disarm(client: &Client) {
+    for alarm in alarms(client).await {
+        set_alarm(client, AlarmAction::Deactivate, alarm).await;
+    }
 }
 
 /// Runs `requests` to their end, from a callback of the migration.
@@ -224,14 +312,14 @@ fn a_copy_outlasts_a_compaction() {
                 });
             }
         };
-        let (now, new) = (HandOver { until_in_step: true, ..HandOver::default() }, settings(target.path()));
-        let migrated = soon(migrate::run(&source, &new, now, std::future::pending(), &mut told)).await;
+        let new = settings(target.path());
+        let migrated = soon(migrate::run(&source, &new, AT_ONCE, pending(), pending(), &mut told)).await;
         assert_eq!(migrated.expect("migrated").revision, compacted);
     });
 }
 
 #[test]
-fn a_write_during_the_comparison_is_migrated_too() {
+fn a_write_to_a_writable_source_during_the_comparison_is_migrated_too() {
     let target = tempfile::tempdir().expect("a directory");
     served(async |running| {
         live(&Connection::new(running.client).await).await;
@@ -244,10 +332,9 @@ fn a_write_during_the_comparison_is_migrated_too() {
                 });
             }
         };
-        let (now, new) = (HandOver { until_in_step: true, ..HandOver::default() }, settings(target.path()));
-        let migrated = soon(migrate::run(&source, &new, now, std::future::pending(), &mut told)).await;
-        let Migrated { revision, written_since, .. } = migrated.expect("migrated");
-        assert_eq!((revision, written_since), (63, None));
+        let (new, writable) = (settings(target.path()), Cutover { stop_writes: false, ..AT_ONCE });
+        let migrated = soon(migrate::run(&source, &new, writable, pending(), pending(), &mut told)).await;
+        assert_eq!(migrated.expect("migrated").revision, 63);
     });
 }
 
@@ -276,8 +363,8 @@ fn leases_that_end_during_the_cutover_leave_no_key_behind_and_are_no_writes() {
             }
         };
         let asked = async { drop(tokio::spawn(ending)) };
-        let migrated = soon(migrate::run(&source, &new, HandOver::default(), asked, &mut told)).await;
-        assert_eq!(migrated.expect("migrated").written_since, None);
+        let writable = Cutover { stop_writes: false, ..CONFIRMED };
+        soon(migrate::run(&source, &new, writable, asked, pending(), &mut told)).await.expect("migrated");
     });
     served_with(new, target, async |running| {
         let connection = Connection::new(running.client).await;
@@ -357,10 +444,10 @@ fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
         assert_eq!(left.iter().map(|lease| lease.id).collect::<Vec<_>>(), [7]);
 
         put(&there, "stray", "v").await;
-        let ahead = soon(mirror::run(&source, &target, 3, std::future::pending(), &mut |_| ())).await;
+        let ahead = soon(mirror::run(&source, &target, 3, pending(), &mut |_| ())).await;
         assert!(matches!(ahead, Err(MirrorError::Ahead { .. })), "{ahead:?}");
         put(&kv, "other", "v").await;
-        let strayed = soon(mirror::run(&source, &target, 3, std::future::pending(), &mut |_| ())).await;
+        let strayed = soon(mirror::run(&source, &target, 3, pending(), &mut |_| ())).await;
         assert!(matches!(strayed, Err(MirrorError::NoCopy { .. })), "{strayed:?}");
         drop(stop);
         thread.join().expect("it ends well");

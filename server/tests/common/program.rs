@@ -75,6 +75,7 @@ impl Running {
         let signal = match signal {
             "ALRM" => Signal::ALARM,
             "CONT" => Signal::CONT,
+            "HUP" => Signal::HUP,
             "INT" => Signal::INT,
             "KILL" => Signal::KILL,
             "STOP" => Signal::STOP,

@@ -13,6 +13,7 @@ use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb::PutRequest;
 
 use crate::common::hosts::Hosts;
+use crate::common::kv::try_put;
 use crate::common::program::{Running, keelson};
 use crate::common::surroundings::Proxy;
 use crate::common::until;
@@ -32,7 +33,7 @@ async fn a_signal_during_the_copy_starts_the_cutover_once_it_has_caught_up() {
 }
 
 #[tokio::test]
-async fn a_write_while_the_store_is_finished_fails_the_migration() {
+async fn a_write_to_a_writable_source_while_the_store_is_finished_fails_the_migration() {
     let (source, dir) = (Hosts::with_topology("").found(1), tempfile::tempdir().expect("a directory"));
     let options =
         ClientOptions { endpoints: vec![source.address(0).to_string()], ..ClientOptions::default() };
@@ -40,6 +41,7 @@ async fn a_write_while_the_store_is_finished_fails_the_migration() {
         (Client::connect(&options).await.expect("connected"), Proxy::to(source.address(0).port()));
     let flags = [
         "migrate".to_owned(),
+        "--stop-writes=false".to_owned(),
         format!("--from={}", link.address()),
         format!("--data-dir={}", dir.path().display()),
     ];
@@ -59,6 +61,57 @@ async fn a_write_while_the_store_is_finished_fails_the_migration() {
     drop(process);
     let again = keelson(&flags).arg("--at-once").output().expect("it runs");
     assert!(again.status.success(), "{again:?}");
+    source.put(0, "still", "writable").await;
+}
+
+#[tokio::test]
+async fn the_source_stops_writing_only_for_a_member_that_can_serve() {
+    let mut hosts = Hosts::with_topology("").found(1);
+    let source = hosts.connect(0).await;
+    hosts.put(0, "large", &"v".repeat(1 << 20)).await;
+    let alone = hosts.initial_cluster(&[1]);
+    let migrate = |more: &str| {
+        let flags = format!("migrate --at-once --from={} {}", hosts.client_url(0), hosts.flags(1, 0, more));
+        hosts.keelson(&flags).output().expect("it runs")
+    };
+    for (more, want) in [
+        (hosts.initial_cluster(&[1, 2, 3]), "a new cluster of one member"),
+        (format!("{alone} --initial-cluster-state=existing"), "a new cluster of one member"),
+        (format!("{alone} --quota-backend-bytes=100"), "raise --quota-backend-bytes"),
+    ] {
+        let output = migrate(&more);
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(want),
+            "{output:?}"
+        );
+        assert!(!hosts.dir(1).exists(), "{more}");
+        hosts.put(0, "key", "v").await;
+    }
+
+    let output = migrate(&alone);
+    let undo = format!("`etcdctl --endpoints {} alarm disarm`", hosts.client_url(0));
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(&undo), "{output:?}");
+    try_put(&source, "late", "v").await.expect_err("the source is stopped");
+    hosts.start(1, 0, &alone);
+    assert_eq!(hosts.put(1, "late", "v").await, 6);
+}
+
+#[tokio::test]
+async fn sigterm_during_the_cutover_lets_the_source_write_again() {
+    let source = Hosts::with_topology("").found(1);
+    let link = Proxy::to(source.address(0).port());
+    let (process, lines) =
+        Running::begin(&mut source.keelson(&format!("migrate --from={} --data-dir=new", link.address())));
+    lines.find("caught up");
+    link.set_latency(Duration::from_millis(300));
+    process.signal("USR1");
+    lines.find("comparing the history");
+    process.signal("HUP");
+    process.signal("TERM");
+    lines.find("keelson: interrupted");
+    assert_eq!(process.exit_code(), Some(1));
+    assert!(!source.root().join("new/IDENTITY").exists());
+    source.put(0, "after", "v").await;
 }
 
 #[test]

@@ -183,9 +183,9 @@ impl HomeEvaluator {
         self.lessor.suspend(id);
     }
 
-    /// Whether lease expiry waits for the disk, or for a large deletion. An expired lease may hold keys that
-    /// are being deleted.
+    /// Whether lease expiry waits for the disk, for a CORRUPT alarm to be cleared, or for a large deletion. An
+    /// expired lease may hold keys that are being deleted.
     fn is_expiry_paused(&self) -> bool {
-        self.large.is_some() || matches!(self.fetches.expiry, ExpiryReads::Awaited)
+        self.large.is_some() || self.is_corrupt() || matches!(self.fetches.expiry, ExpiryReads::Awaited)
     }
 }

@@ -32,7 +32,7 @@ class Round:
         source.start()
         self.workloads.append(Workload(source, self.seed, ttl=2))
         time.sleep(self.chance.uniform(1, 3))
-        flags = ["--stop-writes"] * self.chance.randrange(2)
+        flags = ["--stop-writes=false"] * self.chance.randrange(2)
         command = [self.keelson, "migrate", "--from", source.endpoints, *flags, *migrated.identity(0)]
         migration = self.processes.start("migrate", command)
         # The first member is the one that is copied. It fails during the copy, or later.
@@ -44,6 +44,8 @@ class Round:
         revision = self.cut_over("migrate", migration)
         assert "WARNING" not in self.processes.log("migrate"), self.processes.log("migrate")
         migrated.start()
+        # The comparison needs leases to expire on the source too.
+        self.processes.run("disarm", [str(self.peers / "etcdctl"), "--endpoints", source.endpoints, "alarm", "disarm"])
         self.compare(source, migrated, revision)
         source.stop(signal.SIGKILL)
         return migrated

@@ -12,9 +12,8 @@ use raft::{GrantedLease, Import, ImportedChange};
 use tokio::time::Instant;
 
 use super::verify::verify;
-use super::{MigrateError, Migrated, Progress, Result, accounts, alarm, copy};
+use super::{MigrateError, Migrated, Progress, Result, accounts, copy};
 use crate::client::Failover;
-use crate::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::settings::Settings;
 use crate::tools::follow::Follower;
 use crate::tools::import::{Keys, keys};
@@ -59,7 +58,6 @@ impl<'a> Migration<'a> {
         follower.skip_to(import.settle()?);
         let mut migration = Migration { source, follower, held: Vec::new(), accounts, bump_marker };
 
-        alarm(source, AlarmAction::Get).await?;
         accounts::check(source, &migration.accounts).await?;
         let (ids, _) = leases::list(source).await?;
         leases::describe(source, &ids[..ids.len().min(CONCURRENCY)], false).await?;
@@ -127,7 +125,6 @@ impl<'a> Migration<'a> {
     ) -> Result<Migrated> {
         loop {
             let (revision, leases) = self.last_changes(&mut import, told).await?;
-            accounts::check(self.source, &self.accounts).await?;
             told(Progress::Verifying(revision));
             let (mut store, hash) =
                 verify(self.source, import.into_tail()?, revision, self.bump_marker).await?;
@@ -142,7 +139,9 @@ impl<'a> Migration<'a> {
                          was discarded; stop all writers, and run the migration again"
                     )));
                 }
-                return Ok(Migrated { revision, hash, pause: Duration::ZERO, written_since: None });
+                // No alarm stops these changes, so they are checked last.
+                accounts::check(self.source, &self.accounts).await?;
+                return Ok(Migrated { revision, hash, pause: Duration::ZERO });
             }
             import = store.into_import()?;
             told(Progress::Waiting(self.follower.revision()));
